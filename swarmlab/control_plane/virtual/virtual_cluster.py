@@ -52,6 +52,7 @@ MOST_EVENTS = 20_000
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
 _REMOVED = api.ChangeKind.REMOVED
+_MESSAGES = {state: state.name.lower() for state in api.TaskState}
 #: Components of a swarm that would create or stop tasks where Kubernetes does not.
 _NOT_FOR_PODS = (GlobalOrchestrator, JobsOrchestrator, ConstraintEnforcer)
 
@@ -465,7 +466,7 @@ class VirtualCluster(VirtualManager):
         for task, state in updates:
             if state not in statuses:
                 statuses[state] = api.TaskStatus(
-                    state=state, timestamp=self.events.now, message=state.name.lower(), err=error
+                    state=state, timestamp=self.events.now, message=_MESSAGES[state], err=error
                 )
             actions.append(api.Update(replace(task, status=self._images.with_facts(statuses[state], task))))
         if actions:
@@ -530,6 +531,7 @@ def found_virtual_cluster(
 
         store.commit(configure(store.view, settings)[0])
     state = DecisionState(store.view, EPOCH, {})
+    (placing_host or host).is_of_workload = True
     return VirtualCluster(
         state._replace(debounce=api.Duration(0)) if exact else state,
         host,

@@ -74,7 +74,8 @@ class ComponentRunner:
         if component not in self._components:
             raise KeyError(f"no component {component!r}, want one of {', '.join(self._components)}")
         self._queue.append(((component,), event))
-        self._drain()
+        if not self._running:
+            self._drain()
 
     def broadcast(self, event: Event, *, is_routine: bool = False) -> None:
         """Post `event` to every component in order: it is handled now, or after the queued events.
@@ -82,7 +83,8 @@ class ComponentRunner:
         `is_routine`: leave out the components that declare `ignores_routine`.
         """
         self._queue.append((None if is_routine else self._components, event))
-        self._drain()
+        if not self._running:
+            self._drain()
 
     @property
     def is_idle(self) -> bool:
@@ -98,7 +100,7 @@ class ComponentRunner:
 
     def flush_deferred(self) -> None:
         """Handle the deferred event now. Call this before reading a component's state."""
-        if self._deferred is not None:
+        if self._deferred is not None and not self._running:
             self._drain()
 
     def _drain(self) -> None:
@@ -107,8 +109,6 @@ class ComponentRunner:
                 # Any caller may be the one that ends the process, so each gets the first error.
                 raise self._broken
             raise RuntimeError("an earlier event was interrupted, so this runner accepts no more") from self._broken
-        if self._running:
-            return
         self._running = True
         if self._deferred is not None:
             self._queue.appendleft((self._components, self._deferred))

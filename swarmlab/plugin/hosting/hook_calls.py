@@ -191,9 +191,12 @@ class HookCalls:
     def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of the group's strategy, then those of each plugin."""
         strategy, scorers = self.registry.select(group).strategy, self.registry.hooks.scorers
+        own = find_own_score(strategy)
+        if own is None and not scorers:
+            return ()
         parts: list[Scores] = []
         check = partial(_check_scores, group, view)
-        if (own := find_own_score(strategy)) is not None:
+        if own is not None:
             for _, scores in self._call_hooks((own,), "score", check, group, view):
                 parts.append(replace(scores, decides=False) if scores.decides else scores)  # It breaks the ties.
         if scorers:

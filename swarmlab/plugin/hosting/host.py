@@ -55,8 +55,9 @@ from swarmlab.plugin.hosting.registry import (
     reset_strategy,
 )
 from swarmlab.plugin.hosting.result_forms import check_type
-from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
+from swarmlab.plugin.hosting.shortcuts import PlanShortcuts, StrategyTraits
 from swarmlab.plugin.hosting.stepwise import StepwisePlanner
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.hosting.validation import (
     call_located,
@@ -98,6 +99,8 @@ class Host(HookCalls):
 
     #: Whether time passes during calls; see `ClusterView.real_time`.
     real_time: bool = False
+    #: Whether it places the tasks of a simulated workload.
+    is_of_workload: bool = False
     #: See `ClusterView.is_estimate`.
     is_estimate: bool = False
     #: Whether a strategy or plugin has read `ClusterView.run_times`. Then the cluster counts them.
@@ -344,6 +347,16 @@ class Host(HookCalls):
             return None
         return self.traits_of(self.strategy).shortcuts
 
+    def find_plain_traits(self) -> StrategyTraits | None:
+        """Return the traits for all groups without labels, if a round may do without their plans.
+
+        None: it makes and validates each plan, as on live clusters, in traces of calls, and in checks of plugins.
+        """
+        if not (self.is_of_workload and self.caller.strict) or self.caller.on_call or self.registry.pools:
+            return None
+        traits = self.traits_of(self.registry.strategy)
+        return traits if traits.is_separable and self.evaluator is NO_EVALUATION else None
+
     def plan_groups(
         self, groups: Sequence[Group], view: ClusterView, priorities: Mapping[str, int] | None = None
     ) -> tuple[StrategyPlan, ...]:
@@ -396,6 +409,13 @@ class Host(HookCalls):
                     self.evaluator.evaluate(plan, groups, view, strategy.name, self.caller)
                 return plan, strategy
         return Plan(), chosen
+
+    def place_alone(self, group: Group, view: StepwiseView) -> Sequence[Placement]:
+        """Return what `place` would for one task, if the strategy `follows_order` and no term relates to the task."""
+        strategy = self.registry.strategy
+        work = partial(StepwisePlanner(self, strategy, is_trial=False).place_alone, group, view)
+        placement = self.caller.call(work, strategy.name, "place", None)
+        return () if placement is None else (placement,)
 
     def would_place(self, groups: Sequence[Group], view: ClusterView) -> Plan | None:
         """Return the plan that the strategies in use would make for the groups; None if one fails.

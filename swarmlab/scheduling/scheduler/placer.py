@@ -239,10 +239,11 @@ class StepPlacer:
     ) -> GangPlan:
         """Plan and assign the requested groups. Afterwards `left` holds the tasks without a node."""
         changes, host = self._changes, self._host
-        if not changes.records_reasons:
+        # `observing` also keeps the last branch, so that a refusal calls no rule of a plugin again.
+        if not (changes.records_reasons or host.hooks.filters or host.hooks.limits):
             return self._place(requested, pause, partial(changes.assign_plans, groups=groups, left=left, recorded=()))
         # Only the last MAX_RECORDS groups: the history would drop earlier records.
-        recorded = {group.id for group in requested[-MAX_RECORDS:]}
+        recorded = {group.id for group in requested[-MAX_RECORDS:] if changes.records_reasons}
 
         def note(view: SchedulerView, placement: Placement) -> LazyDecisionRecord | None:
             if placement.group not in recorded:

@@ -5,7 +5,7 @@ room is handed out twice. Every task takes the same path: `steps` orders it, `cl
 reserved for it, `placer` assigns it, and `refusals` says what follows if that fails. `RoundChanges` has the results.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 
 from swarmlab import api
 from swarmlab.plugin import Host
@@ -15,9 +15,9 @@ from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
-from swarmlab.scheduling.scheduler.filters import RESOURCES
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, RoundTasks
+from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, RoundTasks, TaskBatch
 from swarmlab.scheduling.scheduler.placer import StepPlacer, UnplacedTasks
+from swarmlab.scheduling.scheduler.plain_tasks import place_plain_tasks
 from swarmlab.scheduling.scheduler.refusals import (
     GivesUp,
     MissedTurn,
@@ -59,18 +59,30 @@ class SchedulingRound:
         `deferred`: ids of the groups that a later round decides.
         `backlog`: that of the earlier rounds, if there is neither a queue nor a history.
         """
-        changes = self.changes
         tasks, backlog = self._list_tasks(pending, backlog)
-        if deferred or not are_all_new(tasks, changes.view, self._host):
+        if deferred or not are_all_new(tasks, self.changes.view, self._host):
             self._decide_in_stages(tasks, pending, deferred, backlog)
-            return
-        step, before = RoundStep(Stage.NEW, tasks.unassigned), changes.view
-        placer = StepPlacer(changes, self._host, deferred)
-        if unplaced := self._plan(step, placer, backlog):
-            for outcome in self._judge(unplaced, RefusalRules(step, changes.view, before, {}, {}), pending):
+        else:
+            self._decide_new(tasks.unassigned, pending, backlog)
+
+    def _decide_new(self, batches: list[TaskBatch], pending: PendingTasks, backlog: Backlog | None) -> None:
+        """Take the step of `Stage.NEW` alone."""
+        changes, before = self.changes, self.changes.view
+        unplaced: list[UnplacedTasks] = []
+        placer = None
+        for offer in self._offer(batches, backlog) if backlog else [batches]:
+            left = place_plain_tasks(offer, pending, changes, self._host)
+            if left is None:
+                placer = placer or StepPlacer(changes, self._host, ())
+                left = placer.plan(RoundStep(Stage.NEW, offer))
+            unplaced += left
+        if unplaced:
+            rules = RefusalRules(RoundStep(Stage.NEW, batches), changes.view, before, {}, {})
+            for outcome in self._judge(unplaced, rules):
                 assert isinstance(outcome, StaysPending), "a new task without data can only wait"
                 self._leave_pending(outcome, pending)
-        self._set_next_round(placer)
+        if placer is not None:
+            self._set_next_round(placer)
 
     def _decide_in_stages(
         self, tasks: RoundTasks, pending: PendingTasks, deferred: Collection[str], backlog: Backlog | None
@@ -84,28 +96,17 @@ class SchedulingRound:
             with claims.open_to(step) as closed:
                 unplaced = placer.check(step) if step.nodes else self._plan(step, placer, backlog)
                 rules = RefusalRules(step, changes.view, closed, claims.predecessors, changes.displaced)
-                for outcome in self._judge(unplaced, rules, pending):
+                for outcome in self._judge(unplaced, rules):
                     self._apply(outcome, pending, steps, claims)
         changes.stop_tasks(find_tasks_to_stop(changes.view, self._blocked))
         if steps.held_back:
             self._delays.append(api.SECOND)
         self._set_next_round(placer)
 
-    def _judge(
-        self, unplaced: list[UnplacedTasks], rules: RefusalRules, pending: PendingTasks
-    ) -> Iterator[RefusalOutcome]:
-        if rules.step.stage is Stage.NEW and not self.changes.records_reasons:
-            unplaced = [each for each in unplaced if not self._keeps_reason(each, pending)]
+    def _judge(self, unplaced: list[UnplacedTasks], rules: RefusalRules) -> Iterator[RefusalOutcome]:
         self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
         for each in filter(self._needs_reason, unplaced):
             yield from rules.judge(each)
-
-    def _keeps_reason(self, unplaced: UnplacedTasks, pending: PendingTasks) -> bool:
-        """Return whether the tasks have a text, and still wait for resources alone. Nothing follows from that."""
-        group, batch, _, shortage = unplaced
-        if shortage or not batch.tasks[-1].status.err or pending.code_of(batch.names[0]) != RESOURCES:
-            return False
-        return self.changes.view.lacks_only_resources(group)
 
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:
         """Return the tasks, and the backlog if that has further ones. Successors are ordered among all tasks."""
@@ -122,9 +123,12 @@ class SchedulingRound:
     def _plan(self, step: RoundStep, placer: StepPlacer, backlog: Backlog | None) -> list[UnplacedTasks]:
         if not (backlog and step.stage is Stage.NEW):
             return placer.plan(step)
-        backlog.add(step.batches, self.changes.view.snapshot)
-        offers = backlog.offer(self._host.shortcuts, lambda: self.changes.view.table)
+        offers = self._offer(step.batches, backlog)
         return [each for batches in offers for each in placer.plan(RoundStep(Stage.NEW, batches))]
+
+    def _offer(self, batches: Sequence[TaskBatch], backlog: Backlog) -> Iterator[list[TaskBatch]]:
+        backlog.add(batches, self.changes.view.snapshot)
+        return backlog.offer(self._host.shortcuts, lambda: self.changes.view.table)
 
     def _may_be_accepted_later(self, unplaced: UnplacedTasks) -> bool:
         hooks, strategy = self._host.hooks, unplaced.strategy

@@ -82,9 +82,8 @@ class RoundChanges:
         self.records: list[Record] = []
         #: For plugins that observe decisions, after the commit; empty if there are none.
         self.decisions: list[Decision] = []
-        #: Status of the tasks that get a node, and of those whose node is confirmed.
+        #: Status of the tasks that get a node.
         self.assigned = api.TaskStatus(state=api.TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED)
-        self.confirmed = replace(self.assigned, message=CONFIRMED)
         #: {(row, kind): units assigned in this round}
         self._assigned_units: dict[tuple[int, str], dict[str, int]] = {}
         #: The tasks of each assignment, and their nodes.
@@ -118,7 +117,8 @@ class RoundChanges:
         first, nodes = batch.tasks[0], np.fromiter(places.values(), np.int64)
         placement = Placement.of(group.id, np.bincount(nodes))
         placed = TaskBatch.of(batch.id, [task for task in batch.tasks if task.id in places])
-        self.assign(group, placement, placed, nodes, self.confirmed if first.node_id else self.assigned, None)
+        status = replace(self.assigned, message=CONFIRMED) if first.node_id else self.assigned
+        self.assign(group, placement, placed, nodes, status, None)
         if first.node_id:
             self.add_record("confirmed", group, None, placement, len(batch.tasks) - len(places))
         elif MOVE_TO in first.annotations.labels:
@@ -161,23 +161,33 @@ class RoundChanges:
         recorded: Collection[str],
     ) -> None:
         """Assign the planned tasks. Afterwards `left` holds the tasks without a node."""
-        has_replaced_tasks = bool(self.view.replaced_tasks)
         has_pods = bool(self._columns.pod_services)
         for _, plan, strategy in parts:
             if plan.proof is not None:
                 self.records.append(Record("proof", {"strategy": strategy.name, **_proof_fields(plan.proof)}))
             for placement in _with_merged_steps(plan.placements, groups) if has_pods else plan.placements:
-                group = groups[placement.group]
-                total, places = placement.total, placement.nodes
-                batch, left[group.id] = left[group.id].split(total)
-                if total > len(places):
-                    places = places.repeat(placement.counts)
-                if has_replaced_tasks and total + len(left[group.id].tasks) > 1:
-                    places = self._keep_places(group, batch.tasks, places.tolist())
-                self.assign(
-                    group, placement, batch, places, self.assigned, strategy, plan.proof, recorded=group.id in recorded
-                )
-                self.add_record("placed", group, strategy, placement, len(left[group.id].tasks))
+                name = placement.group
+                left[name] = self.assign_oldest(groups[name], placement, left[name], strategy, plan.proof, recorded)
+
+    def assign_oldest(
+        self,
+        group: Group,
+        placement: Placement,
+        batch: TaskBatch,
+        strategy: Strategy,
+        proof: Proof | None = None,
+        recorded: Collection[str] = (),
+    ) -> TaskBatch:
+        """Assign as many tasks of the batch as the strategy has placed. Return the others."""
+        total, places = placement.total, placement.nodes
+        placed, left = batch.split(total)
+        if total > len(places):
+            places = places.repeat(placement.counts)
+        if len(batch.tasks) > 1 and self.view.replaced_tasks:
+            places = self._keep_places(group, placed.tasks, places.tolist())
+        self.assign(group, placement, placed, places, self.assigned, strategy, proof, recorded=group.id in recorded)
+        self.add_record("placed", group, strategy, placement, len(left.tasks))
+        return left
 
     def _keep_places(self, group: Group, tasks: Sequence[api.Task], places: Sequence[int]) -> Ints:
         """Return the places in another order: each task gets that of the task which it replaces, or one in its domain.

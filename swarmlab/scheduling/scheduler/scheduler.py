@@ -39,7 +39,7 @@ from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.awaited_tasks import weigh_replicas
 from swarmlab.scheduling.scheduler.backlog import Backlog
-from swarmlab.scheduling.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
+from swarmlab.scheduling.scheduler.columns.demand import has_only_started, is_active, job_of, occupies_node, to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
@@ -390,6 +390,8 @@ class Scheduler:
             if new.status.state == _PENDING:
                 self._pending_tasks.add(new)
                 return was is None or was.status.state != _PENDING or not _equal_but_status(was, new)
+            if was is not None and has_only_started(was, new):
+                return False
             if was is None or not occupies_node(was):
                 return self._placement_may_help() and occupies_node(new)
             # A task that is shutting down keeps its resources, but no longer counts for `max_replicas`.
@@ -415,14 +417,14 @@ class Scheduler:
         ]
 
     def _schedule_round(self, now: api.Instant) -> Sequence[Effect]:
-        """Set the timer of the next round, if one is needed."""
-        if not self._dirty or self._proposals.is_busy or not (self._pending_tasks.tasks or self._has_elastic_jobs()):
+        """Set the timer of the next round, after a change that may have helped."""
+        if self._proposals.is_busy or not (self._pending_tasks.tasks or self._has_elastic_jobs()):
             return ()
         if self._debounce <= 0:
             return self._round(now)
         if self._deadline is None:
-            self._deadline = api.after(now, self._latency)
-        return [SetTimer(TICK, min(api.after(now, self._debounce), self._deadline))]
+            self._deadline = api.Instant(now + self._latency)
+        return [SetTimer(TICK, min(api.Instant(now + self._debounce), self._deadline))]
 
     def _round(self, now: api.Instant) -> Sequence[Effect]:
         if self._view is None or self._proposals.is_busy or not self._dirty:
@@ -513,8 +515,7 @@ class Scheduler:
 
     def _on_proposal_end(self, event: Proposed, now: api.Instant) -> Sequence[Effect]:
         """Handle the result of a round's proposal."""
-        self._proposals.on_proposal_result(event, now)
-        self._proposals.resume()  # The timer of the next round is the back-off.
+        self._proposals.reset()  # The timer of the next round is the back-off.
         decisions, self._decisions = self._decisions, []
         effects: list[Effect] = []
         if event.error is not None:
@@ -528,7 +529,7 @@ class Scheduler:
                 self._host.observe(_without_refused(decision, self._view) if event.refused else decision)
             effects += fault_records(self._host)
         if event.error is None and not event.refused:
-            return [*effects, *self._schedule_round(now)]
+            return [*effects, *self._schedule_round(now)] if self._dirty else effects
         # The conflicting commit has not arrived yet, or nothing can be committed now. Do not spin.
         self._dirty = True
         self._deadline = api.after(now, self._latency)

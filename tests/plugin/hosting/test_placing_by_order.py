@@ -6,7 +6,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.plugin import Strategy, rank_nodes
-from swarmlab.plugin.hosting import shortcuts, stepwise
+from swarmlab.plugin.hosting import shortcuts
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
 from swarmlab.scheduling.scheduler import decision_history
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
@@ -41,7 +41,7 @@ def test_each_built_in_strategy_follows_its_order(seed, monkeypatch):
     names = [cls.name for cls in classes if shortcuts.follows_order(cls)]
     assert {"spread", "binpack", "rebalance", "least-allocated"} <= set(names)
     fast = {name: play(name, seed) for name in names}
-    monkeypatch.setattr(stepwise, "follows_order", lambda _: False)
+    monkeypatch.setattr(shortcuts, "follows_order", lambda _: False)
     monkeypatch.setattr(decision_history, "_rank_few", lambda keys, _: rank_nodes(keys))
     monkeypatch.setattr(decision_history, "_find_untied", lambda *_: None)
     assert [name for name in names if fast[name] != play(name, seed)] == []

@@ -86,6 +86,9 @@ class TracePlayer:
         #: Number of the queue's timers in a row while no end was in sight, after the planned end of the run.
         self._idle_turns = 0
         self._specs = specs
+        #: {kind: a task without an id and a job}. Tasks that share their parts are grouped faster.
+        self._models: dict[int, api.Task] = {}
+        self._is_service = [*map(is_service, trace.kinds)]
         #: Number of tasks with `is_work` in jobs that have not ended.
         self._open_job_tasks = int((self.progress.times.is_work & (trace.job != NO_JOB)).sum())
         #: Time at which the latest task got its node or began its lifetime. Moves do not count.
@@ -168,7 +171,7 @@ class TracePlayer:
     def run_until_all_end(self) -> api.Duration:
         """Run until each task with a finite lifetime has ended, or never can. Return the time of the last end."""
         trace = self._trace
-        is_replica = np.array([is_service(kind) for kind in trace.kinds])[trace.kind] & (trace.job == NO_JOB)
+        is_replica = np.array(self._is_service)[trace.kind] & (trace.job == NO_JOB)
         replicas = int((is_replica & (trace.lifetime != ENDLESS) & ~self._rejected).sum())
         self._run_while(
             lambda: bool(self._end_of or self.progress.unstarted) or self._replicas.ended < replicas, _NEVER
@@ -196,19 +199,20 @@ class TracePlayer:
         events = self._control_plane.events
         due = events.next_due()
         limit = until if due is None else min(due, until)
-        if self._ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
+        has_ends = self._ends and self._ends[0][0] <= limit
+        if has_ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
             self._end(report_time)
             return True
         if due is None or due > until:
             return False
         if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == due:
             events.now = due  # Arrivals come before the timer of a queue.
-            self._control_plane.commit(self._pop_arrivals())
+            self._arrive()
             return True
         return events.step()
 
     def _report_time(self, end: api.Instant, limit: api.Instant) -> api.Instant:
-        """Return when an end is reported. `limit`: time of the next event.
+        """Return when an end is reported. `limit`: time of the next event, which is not earlier.
 
         With jobs, each end is reported at its time; also if run times or node hours are counted and no task is pending.
         Otherwise, without pending tasks and rebalancing, no decision depends on it, and all ends are reported just
@@ -217,8 +221,8 @@ class TracePlayer:
         host = self._control_plane.host
         if self._trace.jobs or ((host.reads_run_times or self._control_plane.is_metered) and not self._pending):
             return end
-        if end > limit or not (self._pending or self._control_plane.rebalancer is not None):
-            return max(end, limit)
+        if not (self._pending or self._control_plane.rebalancer is not None):
+            return limit
         start = self._control_plane.events.start
         period = min(self._period, REPORT_PERIOD) if self._pending else self._period
         return api.after(start, api.Duration(-(-(end - start) // period) * period))
@@ -229,7 +233,7 @@ class TracePlayer:
 
     def _schedule(self, elapsed: int, action: Callable[[], None]) -> ScheduledEvent:
         events = self._control_plane.events
-        return events.schedule_at(api.after(events.start, api.Duration(elapsed)), action)
+        return events.schedule_at(api.Instant(events.start + elapsed), action)
 
     # --- arrivals
 
@@ -261,32 +265,35 @@ class TracePlayer:
     def _schedule_arrival(self) -> None:
         """Schedule the next arrival, or an earlier time at which a job may become eligible or be cancelled."""
         first = self._batch_starts[self._next_batch]
-        at = int(self._trace.at[first]) if first < len(self._trace) else None
+        at = self._trace.at.item(first) if first < self._batch_starts[-1] else None
         if self._submitter is not None and (due := self._submitter.gate.next_time) is not None:
             at = due if at is None else min(at, due)
         if self._next_arrival is not None:
             self._next_arrival.cancel()
         self._next_arrival = None
         if at is not None:
-            self._next_arrival = self._schedule(at, lambda: self._control_plane.commit(self._pop_arrivals()))
+            self._next_arrival = self._schedule(at, self._arrive)
             self._last_change = max(self._last_change, self._next_arrival.at)
+
+    def _arrive(self) -> None:
+        self._control_plane.commit(self._pop_arrivals())
 
     def _pop_arrivals(self) -> api.Changes:
         """Return the changes that create the next tasks, which arrive at the same time."""
         trace = self._trace
         first = end = self._batch_starts[self._next_batch]
-        if first < len(trace) and trace.at.item(first) <= self._elapsed:
+        if first < self._batch_starts[-1] and trace.at.item(first) <= self._elapsed:
             self._next_batch += 1
             end = self._batch_starts[self._next_batch]
         actions = self._submit(self._submitter, trace.job[first:end].tolist()) if self._submitter else []
         self._schedule_arrival()
         names: list[api.TaskId] = []
         replicas: dict[int, list[int]] = {}
-        columns = trace.kind[first:end].tolist(), trace.job[first:end].tolist()
-        for number, (kind, job) in enumerate(zip(*columns, strict=True), first):
+        for number in range(first, end):
+            kind, job = trace.kind.item(number), trace.job.item(number)
             if number in self._started:
                 continue
-            if job == NO_JOB and is_service(trace.kinds[kind]):
+            if job == NO_JOB and self._is_service[kind]:
                 replicas.setdefault(kind, []).append(number)
             elif job == NO_JOB or not (self._submitter or self._rejected[number]):
                 names.append(api.TaskId(f"t{number:09}"))
@@ -307,18 +314,20 @@ class TracePlayer:
 
     def _create(self, names: Sequence[api.TaskId]) -> list[api.Action]:
         """Return the actions that create these tasks without a service."""
-        numbers = list(map(task_number, names))
-        columns = self._trace.kind[numbers].tolist(), self._trace.job[numbers].tolist()
-        #: {(kind, job): a task without an id}. Tasks that share their parts are grouped faster.
-        models: dict[tuple[int, int], api.Task] = {}
+        trace = self._trace
+        #: {job: as `_models`}. What a job requests changes with its progress.
+        by_job = {NO_JOB: self._models}
         actions: list[api.Action] = []
-        for name, kind, job in zip(names, *columns, strict=True):
-            if (kind, job) not in models:
-                own = None if job == NO_JOB else replace(self._trace.jobs[job], requested=self.progress.requested(job))
-                models[kind, job] = pending_task(self._trace.kinds[kind], self._specs[kind], own)
+        for name in names:
+            number = task_number(name)
+            kind, job = trace.kind.item(number), trace.job.item(number)
+            models = by_job.setdefault(job, {})
+            if kind not in models:
+                own = None if job == NO_JOB else replace(trace.jobs[job], requested=self.progress.requested(job))
+                models[kind] = pending_task(trace.kinds[kind], self._specs[kind], own)
             if job != NO_JOB:
                 self._job_tasks.setdefault(job, {})[name] = None
-            actions.append(api.Create(replace(models[kind, job], id=name)))
+            actions.append(api.Create(replace(models[kind], id=name)))
         return actions
 
     # --- starts, ends and losses
@@ -329,9 +338,11 @@ class TracePlayer:
         for change in event.changes:
             task, old = change.object, change.old
             if type(task) is api.Task:
-                self._pending += -self._is_pending(task) if change.kind is _REMOVED else self._is_pending(task)
-                self._pending -= type(old) is api.Task and self._is_pending(old)
                 state = task.status.state
+                if state < _ASSIGNED and self._may_start(task):
+                    self._pending += -1 if change.kind is _REMOVED else 1
+                if type(old) is api.Task and old.status.state < _ASSIGNED and self._may_start(old):
+                    self._pending -= 1
                 if change.kind is _UPDATED and type(old) is api.Task and state is not old.status.state:
                     if state is _RUNNING:
                         self._on_running(task)
@@ -341,7 +352,7 @@ class TracePlayer:
                         lost.append(task)
                 elif task.status.message == PREEMPTED and change.kind is _UPDATED:
                     preempted.append(task)
-                elif is_excluded(task):
+                elif task.service_id and is_excluded(task):
                     self._replicas.on_excluded(task)
             elif type(task) is api.Node and task.status.state is api.NodeState.DOWN and change.kind is _UPDATED:
                 lost += [each for each in event.view.tasks_on(task.id) if not each.service_id]
@@ -351,10 +362,9 @@ class TracePlayer:
         if preempted:
             events.schedule_at(events.now, lambda: self._requeue(preempted))
 
-    def _is_pending(self, task: api.Task) -> bool:
-        if task.status.state >= _ASSIGNED or is_excluded(task):
-            return False
-        return bool(task.service_id) or not self._rejected[task_number(task.id)]
+    def _may_start(self, task: api.Task) -> bool:
+        """Return whether a task without a node counts in `_pending`."""
+        return not (is_excluded(task) if task.service_id else self._rejected.item(task_number(task.id)))
 
     def _job_of(self, name: api.TaskId) -> int:
         return int(self._trace.job[task_number(name)]) if self._trace.jobs else NO_JOB
@@ -393,7 +403,7 @@ class TracePlayer:
         now = self._last_start = self._elapsed
         lifetime = self.progress.start(task_number(name), now, speed)
         if lifetime != ENDLESS:
-            end = self._end_of[name] = api.after(self._control_plane.events.now, api.Duration(lifetime))
+            end = self._end_of[name] = api.Instant(self._control_plane.events.now + lifetime)
             heapq.heappush(self._ends, (end, name))
 
     def _set_times(self, number: int, lifetime: int) -> None:

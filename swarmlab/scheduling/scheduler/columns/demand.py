@@ -48,6 +48,19 @@ def is_active(task: api.Task) -> bool:
     return task.desired_state <= _COMPLETE
 
 
+def has_only_started(old: api.Task, new: api.Task) -> bool:
+    """Return whether an assigned task now runs, and is known to use the same as before."""
+    return (
+        new.status.state is _RUNNING
+        and old.status.state is _ASSIGNED
+        and old.desired_state is new.desired_state
+        and old.node_id == new.node_id
+        and old.spec is new.spec
+        and old.endpoint is new.endpoint
+        and old.assigned_generic_resources is new.assigned_generic_resources
+    )
+
+
 #: Key of the units that are counted and have no names.
 COUNTED = ""
 
@@ -198,7 +211,7 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
         preferences=_preferences(placement) if placement.preferences else (),
         platforms=tuple(map(_PLATFORM_PAIR, placement.platforms)),
         max_replicas=placement.max_replicas,
-        host_ports=host_ports(first.endpoint),
+        host_ports=host_ports(first.endpoint) if first.endpoint else (),
         drivers=required_drivers(first.spec, first.networks),
         arrived=first.meta.created_at or api.Instant(0),
     )

@@ -24,6 +24,7 @@ from swarmlab.scheduling.scheduler.columns.demand import (
     NodeRoom,
     find_common_room,
     generic_supplies,
+    has_only_started,
     held_units,
     is_active,
     merge_holdings,
@@ -296,6 +297,8 @@ class NodeColumns:
             elif type(new) is api.Task:
                 if change.kind is _REMOVED:
                     old, stays = new, False
+                elif type(old) is api.Task and has_only_started(old, new):
+                    continue
                 else:
                     stays = occupies_node(new)
                 if old is None:
@@ -633,7 +636,7 @@ def _has_same_load(old: api.Task, new: api.Task) -> bool:
     """Return whether both versions of a task use the same on the same node."""
     return (
         old.node_id == new.node_id
-        and (old.desired_state is new.desired_state or is_active(old) == is_active(new))
+        and is_active(old) == is_active(new)
         and (old.spec is new.spec or old.spec == new.spec)
         and old.endpoint == new.endpoint
         and old.assigned_generic_resources == new.assigned_generic_resources
