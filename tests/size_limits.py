@@ -17,7 +17,8 @@ _HOSTING = "swarmlab.plugin.hosting"
 
 #: {module: {constant: tiny values}}. These select a faster algorithm or bound a cache, and change no decision.
 SHORTCUTS = {
-    "swarmlab.plugin.filling": {"FEW": (1, 3), "DEPTH": (1, 2)},
+    "swarmlab.plugin.filling": {"FEW": (1, 3), "DEPTH": (1, 2), "MOST_SORTED": (0, 3)},
+    "swarmlab.framework.store.journal": {"MOST_CHANGES": (1, 7)},
     f"{_HOSTING}.formulas.cache": {"MOST_FORMULAS": (1, 2)},
     f"{_HOSTING}.formulas.symbols": {"LONGEST_RUN": (5, 20)},
     f"{_HOSTING}.formulas.tracing": {"MOST_RUNS": (1, 3)},
@@ -30,7 +31,7 @@ SHORTCUTS = {
     f"{_SCHEDULER}.backlog": {"LEAST_BACKLOG": (1, 2), "FEW_ENTRIES": (0, 1)},
     f"{_SCHEDULER}.branches": {"LIMIT": (1, 5)},
     f"{_SCHEDULER}.columns.devices": {"FEW": (0, 1)},
-    f"{_SCHEDULER}.columns.node_columns": {"MAX_CACHED": (1, 2)},
+    f"{_SCHEDULER}.columns.node_columns": {"MAX_CACHED": (1, 2), "FEW_TASKS": (0, 1)},
     f"{_SCHEDULER}.columns.node_table": {"FEW": (1, 2)},
     f"{_SCHEDULER}.columns.node_traits": {"MAX_VALUES": (1, 2), "MAX_TAINTS": (1,)},
     f"{_SCHEDULER}.columns.task_counts": {"MOST_COLUMNS": (1, 2), "MOST_TOUCHED": (1, 3)},

@@ -91,6 +91,10 @@ def first_nodes(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...], count:
     return _first(keys, None if with_room == len(capacity) else capacity.nonzero()[0], count)
 
 
+#: Up to so many nodes, it is faster to sort all than to search for the first.
+MOST_SORTED = 40
+
+
 def has_room(capacity: Ints) -> bool:
     """Return `capacity.any()`, in a third of the time."""
     return len(capacity) > 0 and capacity.item(capacity.argmax()) > 0
@@ -102,6 +106,11 @@ def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int 
     `keys` has at least one column. Later columns break ties.
     """
     if not len(capacity):
+        return None
+    if len(capacity) <= MOST_SORTED:
+        for node in np.lexsort(keys[::-1]).tolist():
+            if capacity.item(node) > 0:
+                return int(node)
         return None
     # Often the earlier keys are equal on all nodes, and the node with the lowest last key has room.
     first = int(keys[-1].argmin())

@@ -31,6 +31,10 @@ def share(amount: Ints | int, total: Ints) -> Floats:
     if len(total) and total.item(total.argmin()) > 0:
         # The same, in half the time.
         whole: Floats = amount / total
-        return whole.clip(0.0, 1.0, out=whole)
+        if whole.item(whole.argmin()) < 0.0:
+            np.maximum(whole, 0.0, out=whole)
+        if whole.item(whole.argmax()) > 1.0:
+            np.minimum(whole, 1.0, out=whole)
+        return whole
     found: Floats = np.where(total > 0, np.clip(amount / np.maximum(total, 1), 0.0, 1.0), 0.0)
     return found

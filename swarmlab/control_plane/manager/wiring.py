@@ -66,7 +66,7 @@ class ManagerWiring:
         self._post(component, TimerFired(timer))
 
     def _on_commit(self, event: Committed) -> None:
-        self.runner.broadcast(event, is_routine=event.is_routine)
+        self.runner.broadcast(event)
 
     def _propose(self, source: str, effect: Propose) -> None:
         def done(result: ProposalResult) -> None:

@@ -500,7 +500,7 @@ class VirtualCluster(VirtualManager):
                 # The machine may be back: it now handles what has changed in the meantime.
                 for task in event.view.tasks_on(new.id):
                     self._check_task(task)
-        super()._on_commit(event)
+        self.runner.broadcast(event, is_routine=event.is_routine)
 
 
 def found_virtual_cluster(

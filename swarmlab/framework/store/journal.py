@@ -10,12 +10,13 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store.snapshot import ObjectTable, Snapshot
+from swarmlab.framework.store.store import Committed
 from swarmlab.framework.store.transaction import apply_changes, to_change
 
 T = TypeVar("T", bound=api.StoreObject)
 
 #: After so many changes, a snapshot is built even without a reader. That frees the earlier states of the tasks.
-MOST_ENTRIES = 20_000
+MOST_CHANGES = 20_000
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _CREATED, _UPDATED, _REMOVED = api.ChangeKind.CREATED, api.ChangeKind.UPDATED, api.ChangeKind.REMOVED
 _PENDING, _ASSIGNED, _RUNNING = api.TaskState.PENDING, api.TaskState.ASSIGNED, api.TaskState.RUNNING
@@ -30,18 +31,19 @@ class TaskJournal:
         self.version = base.version
         #: Whether a new journal should follow, because this one is long or has a reader.
         self.is_spent = False
+        self._size = 0
         self._find_stored = self.tables[api.Task].objects.get
         self._find_node = self.tables[api.Node].objects.get
-        #: (id, new state) of each change, in order, and the last state of each id. None: deleted.
-        self._entries: list[tuple[str, api.Task | None]] = []
+        #: {id: new state of the task} of each commit, and of all of them. None: deleted.
+        self._commits: list[dict[str, api.Task | None]] = []
         self._latest: dict[str, api.Task | None] = {}
 
     def find(self, name: str) -> api.Task | None:
         """Return the task after the last commit."""
         return self._latest[name] if name in self._latest else self._find_stored(name)
 
-    def apply(self, proposed: api.Changes, now: api.Instant) -> tuple["LazySnapshot", tuple[api.Change, ...]] | None:
-        """Return what `transaction.apply` would. None, without any effect: it may be rejected, or is not routine."""
+    def apply(self, proposed: api.Changes, now: api.Instant) -> Committed | None:
+        """Commit as `transaction.apply` would. None, without any effect: it may be rejected, or is not routine."""
         stamp = api.Version(self.version + 1)
         changes: list[api.Change] = []
         if proposed.groups and not self._add_actions(proposed, stamp, now, changes):
@@ -54,10 +56,12 @@ class TaskJournal:
         if not written or len(written) < len(changes):
             return None
         self.version += 1  # First, so that the last snapshot stays right if Ctrl-C interrupts this.
-        self._entries += written.items()
+        self._commits.append(written)
         self._latest |= written
-        self.is_spent |= len(self._entries) > MOST_ENTRIES
-        return LazySnapshot(self, len(self._entries)), tuple(changes)
+        self._size += len(written)
+        if self._size > MOST_CHANGES:
+            self.is_spent = True
+        return Committed(LazySnapshot(self), tuple(changes), is_routine=True)
 
     def _add_actions(
         self, proposed: api.Changes, stamp: api.Version, now: api.Instant, changes: list[api.Change]
@@ -113,10 +117,13 @@ class TaskJournal:
         node = self._find_node(new.node_id)
         return node is not None and node.meta.version.index <= old.meta.version.index
 
-    def build(self, length: int, version: int) -> Snapshot:
-        """Return the snapshot after the first entries."""
+    def build(self, version: int) -> Snapshot:
+        """Return the snapshot after one of its commits."""
         self.is_spent = True
-        changes = [to_change(self._find_stored(name), new) for name, new in dict(self._entries[:length]).items()]
+        tasks: dict[str, api.Task | None] = {}
+        for written in self._commits[: version - self.base.version]:
+            tasks |= written
+        changes = [to_change(self._find_stored(name), new) for name, new in tasks.items()]
         built = apply_changes(self.base, [*filter(None, changes)], version)
         self.base.clear_caches(built)
         return built
@@ -134,16 +141,16 @@ class LazySnapshot(Snapshot):
     Its tables and indexes are unset, so any inherited method builds them. Those below can often answer without them.
     """
 
-    __slots__ = ("_built", "_journal", "_length")
+    __slots__ = ("_built", "_journal")
 
-    def __init__(self, journal: TaskJournal, length: int) -> None:
-        self._journal, self._length, self.version = journal, length, journal.version
+    def __init__(self, journal: TaskJournal) -> None:
+        self._journal, self.version = journal, journal.version
         self._built: Snapshot | None = None
 
     def build(self) -> Snapshot:
         """Return the equal ordinary snapshot."""
         if self._built is None:
-            built = self._journal.build(self._length, self.version)
+            built = self._journal.build(self.version)
             super().__init__(self.version, built.tables(), *built.indexes())
             self._built = built
         return self._built

@@ -33,15 +33,26 @@ class VirtualStore(Store):
             self._journal = TaskJournal(before)
         elif self._journal.is_spent:
             self._journal = TaskJournal(before.build())
-        view: Snapshot
+        committed = self._journal.apply(changes, now)
         refused: tuple[api.RejectedGroup, ...] = ()
-        if routine := self._journal.apply(changes, now):
-            view, changed = routine
-        else:
+        if committed is None:
             view, changed, refused = apply(before, changes.groups, now, before.version + 1, changes.assignments)
             before.clear_caches(view)
-        if changed:
-            self.view = self._head = view
-            self._notifications.append(partial(self._on_commit, Committed(view, changed, bool(routine))))
-        self._notifications.append(partial(done, ProposalResult(view.version, refused)))
-        self._notify()
+            committed = Committed(view, changed)
+        self.view = self._head = committed.view
+        result = ProposalResult(committed.view.version, refused)
+        if self._is_notifying:
+            self._notifications.append(partial(self._deliver, committed, done, result))
+            return
+        self._is_notifying = True
+        try:
+            self._deliver(committed, done, result)
+        finally:
+            self._is_notifying = False
+        if self._notifications:
+            self._notify()
+
+    def _deliver(self, committed: Committed, done: Callable[[ProposalResult], None], result: ProposalResult) -> None:
+        if committed.changes:
+            self._on_commit(committed)
+        done(result)

@@ -138,7 +138,8 @@ class HookCalls:
 
     def find_missing_rules(self, group: Group) -> list[str]:
         """Return the plugins whose hard rules the last results for the group lack."""
-        return sorted(self.caller.find_blocked_rules(group.service_name).union(self.lacking_rules))
+        blocked = self.caller.find_blocked_rules(group.service_name)
+        return sorted(blocked.union(self.lacking_rules)) if blocked or self.lacking_rules else []
 
     def explain_distrust(self, group: Group) -> str:
         """Return why the results for the group are no ground for a move; empty if they are."""

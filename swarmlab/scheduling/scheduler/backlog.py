@@ -70,9 +70,12 @@ class Backlog:
     """Cache of the pending tasks that may go to any node."""
 
     def __init__(self) -> None:
-        self._reset()
+        self.clear()
 
-    def _reset(self) -> None:
+    def clear(self) -> None:
+        """Forget all tasks, for a round that does without them."""
+        #: Whether a round has added tasks since `clear`. Only then does it need the commits.
+        self.is_in_use = False
         self._tasks: dict[api.TaskId, api.Task] = {}
         #: The tasks that have changed since the last round, and the pending ones that it does not have.
         self._unknown: set[api.TaskId] = set()
@@ -96,11 +99,6 @@ class Backlog:
         if self._tasks:
             self._unknown.update([change.object.id for change in changes if type(change.object) is api.Task])
 
-    def clear(self) -> None:
-        """Forget all tasks, for a round that does without them."""
-        if self._members:
-            self._reset()
-
     def keep(self, pending: Mapping[api.TaskId, api.Task]) -> set[api.TaskId] | None:
         """Drop the tasks that have changed. Return all tasks that a round has to read; None: all pending ones."""
         if not self._tasks:
@@ -117,6 +115,7 @@ class Backlog:
 
     def add(self, batches: Iterable[TaskBatch], snapshot: Snapshot) -> None:
         """Add tasks, and update the entries."""
+        self.is_in_use = True
         for batch in batches:
             key = job_of(batch.tasks[0]) or group_key(batch.tasks[0])
             tasks, names = self._members.setdefault(key, ([], []))

@@ -25,7 +25,6 @@ from swarmlab.plugin import (
     room_of,
     split_device_request,
 )
-from swarmlab.plugin.filling import has_room
 from swarmlab.scheduling.allocator.networks import OVERLAY, find_network
 from swarmlab.scheduling.facts.constraint import (
     DRIVERS,
@@ -97,7 +96,10 @@ def lacks_only_resources(group: Group, table: BranchNodeTable) -> bool:
     common = _common_refusals(group, table)
     if common.unready or common.unsuitable or _task_refusals(group, table) or not table.base.n:
         return False
-    return not has_room(fits_one(group, table))
+    suits = common.suitable
+    for need, have, _ in _needs(group, table):
+        suits = suits & (have >= need)
+    return not suits.item(suits.argmax())
 
 
 def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) -> Ints:

@@ -120,8 +120,9 @@ class PendingTasks:
 
     def for_round(self, only: Collection[api.TaskId] | None = None, snapshot: Snapshot | None = None) -> "RoundTasks":
         """Return the tasks of a round, or `only` these. Drop those whose service `snapshot` lacks."""
-        for task_id in [*filterfalse(self.tasks.__contains__, self._codes if only is None else only)]:
-            self._codes.pop(task_id, None)
+        if self._codes:
+            for task_id in [*filterfalse(self.tasks.__contains__, self._codes if only is None else only)]:
+                self._codes.pop(task_id, None)
         unassigned: list[api.Task] = []
         preassigned: list[api.Task] = []
         moving: list[api.Task] = []

@@ -116,7 +116,7 @@ class SchedulingRound:
             tasks = pending.for_round(backlog.keep(pending.tasks), snapshot)
             if not tasks.successors:
                 return tasks, backlog
-        if backlog:
+        if backlog and backlog.is_in_use:
             backlog.clear()
         return pending.for_round(snapshot=snapshot), None
 

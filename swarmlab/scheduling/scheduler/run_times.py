@@ -253,15 +253,16 @@ class RunTimeCounter:
         self._moves = 0
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
+        if type(event) is Committed:
+            self._view = event.view
+            if not event.is_routine:
+                self._is_counting = is_counting(event.view)
+            if not (self._host.reads_run_times or self._is_counting):
+                return ()
         effects: list[Effect] = []
         match event:
-            case Committed():
-                self._view = event.view
-                if not event.is_routine:
-                    self._is_counting = is_counting(event.view)
-                if not (self._host.reads_run_times or self._is_counting):
-                    return ()
-                runs, moves = find_runs(event.view, event.changes, now)
+            case Committed(view, changes):
+                runs, moves = find_runs(view, changes, now)
                 self._runs += runs
                 self._moves += moves
             case BecameLeader(view):

@@ -3,7 +3,6 @@
 import random
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from itertools import chain
 
 from msgspec.structs import replace
 
@@ -159,20 +158,21 @@ class Scheduler:
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         """Handle a commit, a timer, the end of a proposal or the start of a leader term."""
+        # The three events of each round come first. A `match` takes several times as long.
+        if type(event) is Committed:
+            return self._on_commit(event.view, event.changes, now)
+        if type(event) is TimerFired and event.name == TICK:
+            self._deadline = None
+            self._dirty |= self._strategy_busy
+            return self._round(now)
+        if type(event) is Proposed and self._proposals.awaits(event):
+            return self._on_proposal_end(event, now)
         match event:
-            case Committed():
-                return self._on_commit(event.view, event.changes, now)
-            case TimerFired(name) if name == TICK:
-                self._deadline = None
-                self._dirty |= self._strategy_busy
-                return self._round(now)
             case TimerFired(name) if name == QUEUE_TICK and (self.last_turn is None or now <= self.last_turn):
                 self._dirty = True
                 return self._round(now)
             case TimerFired(name) if name == EVALUATION_TICK:
                 return self._on_evaluation_tick(now)
-            case Proposed() if self._proposals.awaits(event):
-                return self._on_proposal_end(event, now)
             case BecameLeader(view):
                 return self._become_leader(view, now)
         return ()
@@ -329,7 +329,7 @@ class Scheduler:
             self._on_other_plugins(self._view, now)
         if self._queue is not None:
             self._queue.index.apply_commit(view, changes, now)
-        if self._backlog is not None:
+        if self._backlog is not None and self._backlog.is_in_use:
             self._backlog.on_commit(changes)
         effects: list[Effect] = []
         #: Tasks that were pending and are not any more. A commit may have 100,000, so their old states are not read.
@@ -344,9 +344,9 @@ class Scheduler:
                 continue
             others.append(change)
             self._dirty |= self._update_pending(change)
-            if isinstance(new, api.Cluster):
+            if type(new) is api.Cluster:
                 effects += self._select_strategies(new, change.old)
-            elif isinstance(new, api.Service):
+            elif type(new) is api.Service:
                 if change.kind is _REMOVED:
                     removed.append(new.id)
                 if change.kind is _REMOVED or new.spec != getattr(change.old, "spec", None):
@@ -454,7 +454,9 @@ class Scheduler:
             self._host.caller.record_duration("", "round", started)
         if self._on_round is not None:
             self._on_round(now, scheduling_round.deferred, self._queue.last_turn if self._queue else None)
-        effects: list[Effect] = [*self._usage_records(view), *fault_records(self._host), *timers]
+        effects = self._usage_records(view) if self._host.registry.hooks.usages else []
+        effects += fault_records(self._host)
+        effects += timers
         if self._places:
             effects += scheduling_round.changes.records
         if self._host.evaluator.is_busy:
@@ -480,6 +482,8 @@ class Scheduler:
             queue.decide(scheduling_round, self._pending_tasks)
             self._dirty |= queue.is_due
         self._awaits_placement = scheduling_round.awaits_placement or bool(queue and queue.awaits_placement)
+        if not (queue or had_timer or self._host.retry_at or scheduling_round.retry_at):
+            return ()
         first = min(
             self._host.retry_at or NEVER,
             scheduling_round.retry_at or NEVER,
@@ -490,10 +494,8 @@ class Scheduler:
             return [CancelTimer(QUEUE_TICK)] if queue or had_timer else ()
         return [SetTimer(QUEUE_TICK, max(self.next_turn, api.after(scheduling_round.changes.view.now, self._debounce)))]
 
-    def _usage_records(self, view: SchedulerView) -> Sequence[Effect]:
+    def _usage_records(self, view: SchedulerView) -> list[Effect]:
         """Return records of the nodes whose usage is no longer known, or known again."""
-        if not self._host.registry.hooks.usages:
-            return ()
         was, self._stale = self._stale, view.stale_nodes()
         lost, found = sorted(self._stale - was), sorted(was - self._stale)
         records: list[Effect] = []
@@ -612,10 +614,13 @@ class SchedulerColumns(NodeColumns):
     ) -> tuple[RepeatedFailure, ...]:
         changes = tuple(changes)
         self.affinity_index.apply_commit(changes)
-        for follower in filter(None, map(self._node_cache.get, (NodeTaskLists, TaskCounts))):
-            formerly_pending = tuple(formerly_pending)
-            states = (state for change in changes for state in (change.old, change.object))
-            follower.apply_commit(self.version, view.version, chain(states, formerly_pending))
+        for kind in (NodeTaskLists, TaskCounts):
+            if kind in self._node_cache:
+                formerly_pending = tuple(formerly_pending)
+                states: list[object] = [*formerly_pending]
+                for change in changes:
+                    states += change.old, change.object
+                self._node_cache[kind].apply_commit(self.version, view.version, states)
         return super().apply_commit(view, changes, formerly_pending)
 
     def follow(self, view: Snapshot) -> None:
@@ -631,5 +636,5 @@ class SchedulerColumns(NodeColumns):
         """Return the cluster at `view`, the last applied commit, with the filters and plugins of `host`."""
         result = SchedulerView(SharedViewState(BaseColumns(self, view, now), rng, host, self.affinity_index))
         self.affinity_index.refresh(view, host, result)
-        host.plugin_notes.on_nodes(self.node_cache(), result.nodes)
+        host.plugin_notes.on_nodes(self._node_cache, result.nodes)
         return result

@@ -206,7 +206,7 @@ class TimedComponent:
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         """Call the component's `step`."""
-        if self._debounces and not isinstance(event, TimerFired):
+        if self._debounces and type(event) is not TimerFired:
             return self._inner.step(event, now)
         begin = time.perf_counter_ns()
         effects = self._inner.step(event, now)

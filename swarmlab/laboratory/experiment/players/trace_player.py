@@ -198,7 +198,7 @@ class TracePlayer:
         """Report the next ends, or run the next event. Return False if there is none until then."""
         events = self._control_plane.events
         due = events.next_due()
-        limit = until if due is None else min(due, until)
+        limit = until if due is None or due > until else due
         has_ends = self._ends and self._ends[0][0] <= limit
         if has_ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
             self._end(report_time)

@@ -90,6 +90,8 @@ class CopyOnWriteCounters(Generic[K]):
 FAILURE_MEMORY = api.Duration(5 * api.MINUTE)
 #: Most values that one version of the store takes over from the earlier ones; see `NodeColumns.node_cache`.
 MAX_CACHED = 64
+#: Up to so many tasks of a commit are counted one by one.
+FEW_TASKS = 8
 
 _ASSIGNED, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.COMPLETE
 _FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
@@ -300,7 +302,7 @@ class NodeColumns:
                 elif type(old) is api.Task and has_only_started(old, new):
                     continue
                 else:
-                    stays = occupies_node(new)
+                    stays = bool(new.node_id) and occupies_node(new)
                 if old is None:
                     if new.service_id:
                         created.append(new)
@@ -531,6 +533,10 @@ class NodeColumns:
 
     def _count_tasks(self, tasks: list[api.Task], sign: int) -> None:
         """Add (1) or subtract (-1) the resources that `tasks` use on their nodes."""
+        if len(tasks) <= FEW_TASKS:
+            for task in tasks:
+                self._count_task(task, sign)
+            return
         find = self.rows.get
         rows: list[int] = []
         #: {service, empty for none: the rows of its active tasks}
@@ -559,26 +565,14 @@ class NodeColumns:
                 service_rows.append(row)
                 if not has_memory:
                     unreserved.append(row)
-            elif service:
-                self.stopping.add_each(service, (row,), sign)
-            if task.endpoint is not None:
-                for port in host_ports(task.endpoint):
-                    self.ports.add(port, row, sign)
-            if task.assigned_generic_resources:
-                self._update_claims(row, task, sign)
+            if task.desired_state > _COMPLETE or task.endpoint is not None or task.assigned_generic_resources:
+                self._count_extras(row, task, sign)
         for name, service_rows in services.items():
             if name and service_rows:
                 self.services.add_each(name, service_rows, sign)
-        if len(unreserved) == 1:
-            self.unreserved.writable()[unreserved[0]] += sign
-        elif unreserved:
+        if unreserved:
             np.add.at(self.unreserved.writable(), np.fromiter(unreserved, np.int64), np.int32(sign))
-        if len(rows) == 1:
-            # Most commits of a workload have one task, and plain numbers are faster than arrays.
-            self.cpu_used.writable()[rows[0]] += wanted[0][0]
-            self.memory_used.writable()[rows[0]] += wanted[0][1]
-            self.tasks.writable()[rows[0]] += sign * len(service_rows)
-        elif rows:
+        if rows:
             each = np.array(wanted, np.int64).repeat(list(map(sub, [*begins[1:], len(rows)], begins)), axis=0)
             at = np.fromiter(rows, np.int64, len(rows))  # Much faster than `np.array` or a list as index.
             np.add.at(self.cpu_used.writable(), at, each[:, 0])
@@ -586,6 +580,32 @@ class NodeColumns:
             # With a number of another type than the column, this would take a hundred times as long.
             active = np.fromiter(chain.from_iterable(services.values()), np.int64)
             np.add.at(self.tasks.writable(), active, np.int32(sign))
+
+    def _count_task(self, task: api.Task, sign: int) -> None:
+        """As `_count_tasks`. Most commits have few tasks, and for these, plain numbers are faster than arrays."""
+        row = self.rows.get(task.node_id)
+        if row is None:
+            return
+        needs = reservations(task.spec)
+        self.cpu_used.writable()[row] += needs.nano_cpus * sign
+        self.memory_used.writable()[row] += needs.memory_bytes * sign
+        if task.desired_state <= _COMPLETE:
+            self.tasks.writable()[row] += sign
+            if needs.memory_bytes <= 0:
+                self.unreserved.writable()[row] += sign
+            if task.service_id:
+                self.services.add_each(task.service_id, (row,), sign)
+        self._count_extras(row, task, sign)
+
+    def _count_extras(self, row: int, task: api.Task, sign: int) -> None:
+        """Count what few tasks have: a shutdown, ports, and generic resources."""
+        if task.service_id and task.desired_state > _COMPLETE:
+            self.stopping.add_each(task.service_id, (row,), sign)
+        if task.endpoint is not None:
+            for port in host_ports(task.endpoint):
+                self.ports.add(port, row, sign)
+        if task.assigned_generic_resources:
+            self._update_claims(row, task, sign)
 
     def _update_claims(self, row: int, task: api.Task, sign: int) -> None:
         for kind, units in held_units(task.assigned_generic_resources).items():

@@ -37,7 +37,9 @@ class TaskCounts:
     def apply_commit(self, before: int, version: int, changed: Iterable[object]) -> None:
         """As `NodeTaskLists.apply_commit`."""
         if self._touched is not None and before == self._version:
-            self._touched.update(each.id for each in changed if type(each) is api.Task and not each.service_id)
+            for each in changed:
+                if type(each) is api.Task and not each.service_id:
+                    self._touched.add(each.id)
             self._version = version
             if len(self._touched) > MOST_TOUCHED:  # Nothing may read them again.
                 self._touched = None
