@@ -45,7 +45,7 @@ class NodeLoads:
         }
 
     def _of(self, column: CopyOnWriteArray) -> npt.NDArray[Any]:
-        return column.snapshot()[self._node_rows.rows]
+        return column.snapshot(self._node_rows)
 
     def _occupying(self) -> npt.NDArray[Any]:
         """Return `NodeTable.guests` of the ready nodes."""

@@ -118,8 +118,6 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     by_name = ["swf"] if plain_name(path).endswith((".swf", ".gwf")) else []
     if by_name and path.is_file() and find_reader("swf").file(read_text(path, START)):
         return "swf", path
-    from swarmlab.edges.disk.recording import is_recording
-
     if path.is_dir():
         files = sorted(path.iterdir())
         # PBS names files by their days, and PlanetLab folders.
@@ -131,9 +129,11 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         found = {name: path for name in FORMATS if name != STACK and find_reader(name).folder(whole)}
         found = found or _with_manifests(_with_stacks(_formats_inside(files, path), path), path)
         seen = ", ".join(file.name for file in files[:5]) or "nothing"
-    elif is_recording(path):
-        return RECORDING, path
     else:
+        from swarmlab.edges.disk.recording import is_recording
+
+        if is_recording(path):
+            return RECORDING, path
         start = read_text(path, START)
         found = dict.fromkeys(_formats_of(start) or by_name, path)
         if not found:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Host, Move, with_default_plugins
-from swarmlab.plugin.hosting import stepwise
+from swarmlab.plugin.hosting import shortcuts
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_service, a_task, tasks_of
 from tests.plugin.hosting import test_look_ahead as ladders
@@ -134,7 +134,7 @@ def test_formulas_change_no_result(seed, catalog, tmp_path, monkeypatch):
     path = tmp_path / "mine.py"
     fast = play(seed, catalog, path)
     monkeypatch.setattr(PluginProcess, "evaluate", lambda *_: None)
-    monkeypatch.setattr(stepwise, "follows_order", lambda _: False)
+    monkeypatch.setattr(shortcuts, "follows_order", lambda _: False)
     assert fast == play(seed, catalog, path), path.read_text().removeprefix(MODULE)
 
 
