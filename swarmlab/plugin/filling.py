@@ -7,6 +7,7 @@ import numpy as np
 
 from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 from swarmlab.plugin.nodes import NodeTable
+from swarmlab.plugin.reductions import add_up
 
 #: One number per node, lowest first; or a tuple of such columns, in which later columns break ties.
 Key: TypeAlias = Ints | Counts | Floats | tuple[Ints | Counts | Floats, ...]
@@ -30,8 +31,8 @@ def fill(order: Ints, capacity: Ints, count: int) -> Ints:
     """
     counts = np.zeros(len(capacity), np.int64)
     room = capacity[order]
-    before = np.cumsum(room) - room
-    counts[order] = np.clip(count - before, 0, room)
+    before = room.cumsum() - room
+    counts[order] = np.minimum(np.maximum(count - before, 0), room)
     return counts
 
 
@@ -57,6 +58,8 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
     if count == 1 and (node := first_node(capacity, (height, *columns))) is not None:
         counts[node] = 1
         return counts
+    if len(capacity) <= MOST_SORTED and add_up(capacity) <= count:  # A backlog takes all room.
+        return capacity.astype(np.int64)
     with_room = capacity > 0
     bottom = with_room & (height == height[height.argmin()])
     at_bottom = np.count_nonzero(bottom)
@@ -93,11 +96,6 @@ def first_nodes(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...], count:
 
 #: Up to so many nodes, it is faster to sort all than to search for the first.
 MOST_SORTED = 40
-
-
-def has_room(capacity: Ints) -> bool:
-    """Return `capacity.any()`, in a third of the time."""
-    return len(capacity) > 0 and capacity.item(capacity.argmax()) > 0
 
 
 def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int | None:

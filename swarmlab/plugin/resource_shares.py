@@ -7,6 +7,10 @@ import numpy as np
 from swarmlab.plugin.decisions import Floats, Ints
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, split_device_request
+from swarmlab.plugin.reductions import find_least
+
+#: NumPy would convert plain numbers at each call.
+_NONE, _ALL = np.array(0.0), np.array(1.0)
 
 
 def resource_columns(
@@ -28,13 +32,9 @@ def resource_columns(
 
 def share(amount: Ints | int, total: Ints) -> Floats:
     """Return `amount` / `total` for each node, clipped to [0, 1]; 0 if the total is 0."""
-    if len(total) and total.item(total.argmin()) > 0:
-        # The same, in half the time.
-        whole: Floats = amount / total
-        if whole.item(whole.argmin()) < 0.0:
-            np.maximum(whole, 0.0, out=whole)
-        if whole.item(whole.argmax()) > 1.0:
-            np.minimum(whole, 1.0, out=whole)
-        return whole
-    found: Floats = np.where(total > 0, np.clip(amount / np.maximum(total, 1), 0.0, 1.0), 0.0)
+    has_zeros = find_least(total) <= 0
+    found: Floats = amount / (np.maximum(total, 1) if has_zeros else total)
+    found = np.minimum(np.maximum(found, _NONE), _ALL)
+    if has_zeros:
+        found[total <= 0] = 0.0
     return found

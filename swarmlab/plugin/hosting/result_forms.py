@@ -120,11 +120,8 @@ def _to_term(given: object) -> Term:
 
 def to_plan(given: object) -> Plan:
     """Return the result of `place`: a `Plan`, or one or several placements."""
-    plan = (
-        Plan(tuple(_to_list(given)))
-        if isinstance(given, Placement | list | tuple | Iterator)
-        else check_type(given, Plan)
-    )
+    has_placements = type(given) is not Plan and isinstance(given, Placement | list | tuple | Iterator)
+    plan = Plan(tuple(_to_list(given))) if has_placements else check_type(given, Plan)
     placements = [check_type(each, Placement, "has a placement that is") for each in _to_list(plan.placements)]
     if type(plan.placements) is tuple and all(
         type(each.nodes) is type(each.counts) is np.ndarray for each in placements

@@ -25,6 +25,7 @@ from swarmlab.plugin import (
     room_of,
     split_device_request,
 )
+from swarmlab.plugin.reductions import find_least
 from swarmlab.scheduling.allocator.networks import OVERLAY, find_network
 from swarmlab.scheduling.facts.constraint import (
     DRIVERS,
@@ -84,8 +85,9 @@ def fits_one(group: Group, table: BranchNodeTable) -> Ints:
     """Return 1 for each node that `refusals` would not refuse, else 0. It is faster, as it collects no reasons."""
     common = _common_refusals(group, table)
     suits = common.suitable
+    everywhere = None if common.unready or common.unsuitable else suits
     for need, have, _ in _needs(group, table):
-        suits = suits & (have >= need)
+        suits = have >= need if suits is everywhere else suits & (have >= need)
     for refusal in _task_refusals(group, table):
         suits = suits & ~refusal.mask
     return common.capacity if suits is common.suitable else read_only(suits.astype(np.int64))
@@ -94,12 +96,12 @@ def fits_one(group: Group, table: BranchNodeTable) -> Ints:
 def lacks_only_resources(group: Group, table: BranchNodeTable) -> bool:
     """Return whether `refusals` has each node for a lack of resources, and none for another reason."""
     common = _common_refusals(group, table)
-    if common.unready or common.unsuitable or _task_refusals(group, table) or not table.base.n:
+    if common.unready or common.unsuitable or not needs_only_resources(group) or not table.base.n:
         return False
     suits = common.suitable
     for need, have, _ in _needs(group, table):
         suits = suits & (have >= need)
-    return not suits.item(suits.argmax())
+    return 1 not in suits.tobytes()
 
 
 def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) -> Ints:
@@ -124,6 +126,12 @@ def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) 
         np.minimum(room, 1, out=room)
     # If less than nothing is free, a filter has refused the node.
     return np.multiply(room, unmasked(masks, len(table)), out=room) if refused else room
+
+
+def needs_only_resources(group: Group) -> bool:
+    """Return whether no task on a node matters to the group, except by what it reserves."""
+    has_rules = group.host_ports or group.max_replicas or group.drivers or POD_LABEL in group.labels
+    return not (has_rules or has_cluster_volumes(group.spec))
 
 
 def resource_capacity(group: Group, table: BranchNodeTable) -> Ints:
@@ -261,7 +269,7 @@ def _resources(group: Group, table: BranchNodeTable) -> list[Refusals]:
 
 def _suffices(have: Ints, need: int) -> bool:
     """Return whether every node has enough. One search for the minimum is faster than comparing all nodes."""
-    return not len(have) or (have.item(0) >= need and have.item(have.argmin()) >= need)
+    return not len(have) or (have.item(0) >= need and find_least(have) >= need)
 
 
 def _drivers(group: Group, table: BranchNodeTable) -> list[Refusals]:

@@ -75,6 +75,7 @@ class RoundChanges:
         self._history = history
         #: Whether the reasons of decisions are stored.
         self.records_reasons = history is not None
+        self._first_table = view.table
         self._now, self._node_ids = view.table.base.now, view.table.base.node_rows.names
         #: One group of actions for each task that gets more than a node.
         self.actions: list[tuple[api.Action, ...]] = []
@@ -240,7 +241,7 @@ class RoundChanges:
             self._history.add(record if record is None or proof is None else record.with_proof(proof), names)
         devices: DeviceChoice = self.view.table.choose_devices(group, placement) if group.reservation.devices else {}
         self.view = self.view.after(placement) if strategy is None else self.view.after_checked(placement)
-        nodes = self._node_ids[places].tolist()
+        nodes = [self._node_ids.item(places.item())] if len(places) == 1 else self._node_ids[places].tolist()
         if missing := self._host.find_missing_rules(group):
             tasks = tuple(_with_label(task, UNCHECKED, ",".join(missing)) for task in tasks)
             self.records.append(
@@ -302,7 +303,7 @@ class RoundChanges:
         return tuple(units)
 
     def _device_shares(self, group: Group, devices: Mapping[str, Sequence[int]]) -> Iterator[api.GenericResource]:
-        families = self.view.table.device_families
+        families = self._first_table.device_families
         for family, rows in devices.items():
             depth = split_device_request(group.reservation.devices[family])[1]
             for row in rows:

@@ -16,6 +16,7 @@ from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.meters.measures import DENSITY
 from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, split_device_request
+from swarmlab.plugin.reductions import add_up
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.filters import fits_one
@@ -155,7 +156,7 @@ class _NodeSample(api.Value, frozen=True):
 
 
 def _count_tasks(tasks: Counts, guests: Counts) -> dict[str, float]:
-    return {"tasks": float(np.add.reduce(tasks)), "nodes_used": float(np.count_nonzero(guests))}
+    return {"tasks": float(add_up(tasks)), "nodes_used": float(np.count_nonzero(guests))}
 
 
 #: Returns {series: value} of a sample. The later it is called, the more samples share the work.
@@ -242,7 +243,7 @@ class LoadSeries:
         """Update `fullest`. This cannot wait: the snapshots of a block would need much memory."""
         nodes = sample.nodes
         for name, free in sample.free.items():
-            amount = np.add.reduce(free, None)
+            amount = add_up(free.ravel())
             if amount < nodes.least_free[name]:
                 nodes.least_free[name] = amount
                 allocation = float(quality.allocation(nodes.totals[name], free.ravel()))

@@ -30,6 +30,7 @@ from swarmlab.plugin import (
     split_device_request,
 )
 from swarmlab.plugin.names import ServiceIndex, record_name, to_label_key
+from swarmlab.plugin.reductions import find_least
 from swarmlab.scheduling.facts.constraint import attribute_texts, canonical_key
 from swarmlab.scheduling.facts.node_availability import is_asleep
 from swarmlab.scheduling.facts.task_states import reservations
@@ -293,8 +294,7 @@ class BranchNodeTable(NodeTable):
         table = cls(base, base.cpu_free, base.memory_free, base.tasks, {}, _NO_TASKS, _NO_TASKS)
         table.lineage, table.replaced = (api.ServiceId(""), None), base.replaced_places
         table.last_change, table.unreserved = None, base.unreserved
-        table.least_cpu = base.cpu_free.item(base.cpu_free.argmin()) if base.n else 0
-        table.least_memory = base.memory_free.item(base.memory_free.argmin()) if base.n else 0
+        table.least_cpu, table.least_memory = find_least(base.cpu_free), find_least(base.memory_free)
         return table
 
     def __len__(self) -> int:
