@@ -6,17 +6,20 @@
 set -eu
 project=$1 store=$2 copies=$3
 
-# Before the first experiment, Docker has created the store as root.
+# Docker creates a missing mount as root, with this mode. A read-only clone must not keep the servers from starting.
 mkdir -p "$store/grafana/runs" "$project/runs"
 owner=$(stat -c %u:%g "$project")
-if [ ! -e "$store/docker-compose.monitoring.yml" ]; then
-    chown -h "$owner" "$store" "$store/grafana" "$store/grafana/runs"
-fi
-chown -h "$owner" "$project/runs"
-chmod -R go+rX "$store/grafana/runs" "$project/runs" "$project/dashboards"
+for folder in "$store" "$project/runs"; do
+    if [ "$(stat -c %u:%a "$folder")" = 0:755 ]; then
+        find "$folder" -type d -user 0 -exec chown -h "$owner" {} + || echo "$folder still belongs to root" >&2
+    fi
+done
+chmod 700 "$store" || echo "other users may be able to read the store" >&2
+find "$store/grafana/runs" "$project/runs" -maxdepth 1 \( -name runs -o -name '*.om' \) ! -type l ! -perm -004 \
+    -exec chmod go+rX {} + || echo "Prometheus cannot read all runs" >&2
 
 # These may hold passwords, so only their copies in Docker's volumes become readable.
-for name in prometheus provisioning; do
+for name in dashboards prometheus provisioning; do
     rm -rf "${copies:?}/$name"/*
     cp -R "$project/$name" "$copies/"
     chmod -R go+rX "$copies/$name"

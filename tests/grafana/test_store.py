@@ -14,7 +14,8 @@ from board_reader import COMPOSE_FILE, compose_prometheus, needs_prometheus
 from command_line import run_command
 
 from swarmlab import api
-from swarmlab.cli.laboratory.grafana_folder import RUNS, find_store, prepare_folder, store_run
+from swarmlab.cli.laboratory import grafana_folder
+from swarmlab.cli.laboratory.grafana_folder import RUNS, find_store, prepare_folder, store_run, write_compose_command
 from swarmlab.laboratory.reports.run_series import START, RunSeries
 
 
@@ -38,6 +39,10 @@ def names_in(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
+def printed_folder() -> Path:
+    return Path(shlex.split(write_compose_command())[-2]).parent
+
+
 def is_public(folder: Path) -> bool:
     return all(path.stat().st_mode & stat.S_IROTH for path in (folder, *folder.rglob("*")))
 
@@ -59,8 +64,7 @@ def test_the_compose_file_needs_no_simulation_and_follows_the_store(tmp_path, mo
     result = run_command(["demo", "examples", "--grafana"])
     printed = Path(shlex.split(result.out.splitlines()[-1])[-2])
     assert printed.is_relative_to(tmp_path / "my data")
-    name = yaml.safe_load(printed.read_text())["name"]
-    assert yaml.safe_load(Path(COMPOSE_FILE).read_text()) == {"name": name, "include": [str(printed)]}
+    assert printed.read_text() == Path(COMPOSE_FILE).read_text()
 
 
 def test_the_examples_alone_create_no_store():
@@ -68,16 +72,39 @@ def test_the_examples_alone_create_no_store():
     assert not find_store().exists()
 
 
-def test_only_the_scrape_configuration_keeps_its_edits(tmp_path):
+def test_a_new_directory_gets_the_run_and_all_that_compose_mounts(tmp_path, capsys):
     store_in(tmp_path / "project", "run")
-    assert names_in(Path()) == [COMPOSE_FILE]
-    folder = find_store() / "grafana"
-    assert is_public(folder)
-    paths = folder / "prometheus/prometheus.yml", folder / "dashboards/compare.json"
-    for path in paths:
-        path.write_text("mine")
+    assert capsys.readouterr().err == f"Note: {COMPOSE_FILE} and the directory grafana are new in this directory\n"
+    for folder in (Path(), find_store()):
+        assert names_in(folder / RUNS) == ["run.om"]
+        assert is_public(folder / "grafana")
+        for name in ("dashboards", "prometheus", "provisioning"):
+            assert names_in(folder / "grafana" / name) == names_in(GRAFANA / name)
     prepare_folder()
-    assert [path.read_text() == "mine" for path in paths] == [True, False]
+    assert (capsys.readouterr().err, printed_folder()) == ("", find_store())
+
+
+@pytest.mark.parametrize("name", [COMPOSE_FILE, "grafana/prometheus/prometheus.yml", "grafana/dashboards/compare.json"])
+def test_an_upgrade_replaces_only_the_unedited_files_of_the_store(name, tmp_path, monkeypatch, capsys):
+    prepare_folder()
+    edited = Path(name).read_text() + "# mine"
+    for folder in (tmp_path, find_store()):
+        (folder / name).write_text(edited)
+    assert printed_folder() == tmp_path
+    script = Path("grafana/prometheus/start.sh")
+    monkeypatch.setattr(grafana_folder, "read_shipped_files", lambda *_: [(Path(name), b"new"), (script, b"new")])
+    prepare_folder()
+    assert Path(name).read_text() == (find_store() / name).read_text() == edited
+    assert script.read_text() != (find_store() / script).read_text() == "new"
+    assert (f"the files {name} differ" in capsys.readouterr().err) != name.endswith("prometheus.yml")
+
+
+def test_a_deleted_compose_file_returns_beside_edited_files():
+    prepare_folder()
+    Path("grafana/prometheus/prometheus.yml").write_text("mine")
+    Path(COMPOSE_FILE).unlink()
+    prepare_folder()
+    assert Path(COMPOSE_FILE).exists()
 
 
 @pytest.mark.parametrize("is_current", [False, True])
@@ -91,33 +118,101 @@ def test_a_project_keeps_its_compose_file_and_shares_its_runs(tmp_path, capsys, 
     assert names_in(tmp_path / RUNS) == names_in(find_store() / RUNS) == ["new.om", "old.om"]
     assert (names_in(Path()), (tmp_path / COMPOSE_FILE).read_text()) == ([], text)
     assert ("shows no runs of other directories" in capsys.readouterr().err) != is_current
+    assert printed_folder() == find_store()
     (tmp_path / RUNS / "old.om").write_text("is not copied again")
     prepare_folder()
     assert (find_store() / RUNS / "old.om").read_bytes() == b"\xff\n"
 
 
-def test_a_read_only_directory_gets_no_file(tmp_path, monkeypatch):
-    monkeypatch.setattr(os, "access", lambda *_: False)
-    store_in(tmp_path / "project", "run")
-    assert (names_in(Path()), names_in(find_store() / RUNS)) == ([], ["run.om"])
+def test_the_grafana_directory_of_something_else_gets_no_file(tmp_path, capsys):
+    Path("grafana").mkdir()
+    Path("grafana/grafana.ini").touch()
+    store_in(tmp_path, "run")
+    assert (names_in(Path("grafana")), names_in(find_store() / RUNS)) == (["grafana.ini"], ["run.om"])
+    assert "not from swarmlab" in capsys.readouterr().err
+    assert printed_folder() == find_store()
 
 
-def test_a_store_that_cannot_be_written_is_named():
+def test_without_a_writable_home_the_project_has_the_run(tmp_path, capsys):
     find_store().touch()
-    with pytest.raises(api.StateError, match="swarmlab-monitoring: File exists"):
+    store_in(tmp_path, "run")
+    assert (names_in(RUNS), printed_folder()) == (["run.om"], tmp_path)
+    assert "set XDG_DATA_HOME" in capsys.readouterr().err
+
+
+def test_the_store_of_another_user_is_not_used(tmp_path, monkeypatch, capsys):
+    prepare_folder()
+    monkeypatch.setattr(os, "geteuid", lambda: 4321)
+    store_in(tmp_path, "run")
+    assert (names_in(RUNS), names_in(find_store() / RUNS), printed_folder()) == (["run.om"], [], tmp_path)
+    assert f"sudo chown -R 4321 {find_store()}" in capsys.readouterr().err
+
+
+def test_a_run_that_can_be_stored_nowhere_is_an_error():
+    find_store().touch()
+    Path("grafana").touch()
+    with pytest.raises(api.StateError, match=r"runs: Not a directory; .*swarmlab-monitoring: File exists"):
+        prepare_folder()
+    with pytest.raises(api.StateError, match=r"run\.om: Not a directory"):
+        store_run(RunSeries("run", {}))
+
+
+def test_read_only_directories_are_an_error_before_the_run(monkeypatch):
+    monkeypatch.setattr(os, "access", lambda _, mode: mode != os.W_OK)
+    with pytest.raises(api.StateError, match="grafana/runs is not writable"):
         prepare_folder()
 
 
-@pytest.mark.skipif(os.uname().sysname != "Linux", reason="the script runs in a Linux container")
-def test_compose_can_start_first_in_a_private_clone():
+@pytest.fixture
+def private_clone():
+    """A clone that only its owner can read, and a store as Docker creates it."""
+    if os.uname().sysname != "Linux":
+        pytest.skip("the script runs in a Linux container")
     for name in ("dashboards", "prometheus", "provisioning"):
         shutil.copytree(GRAFANA / name, Path("grafana", name))
     subprocess.run(["chmod", "-R", "go=", "grafana"], check=True)
-    owner = os.geteuid() or 1234
-    os.chown("grafana", owner, -1)
-    Path("copies").mkdir()
-    subprocess.run(["sh", "grafana/prometheus/setup.sh", "grafana", "store", "copies"], check=True)
-    assert {path.stat().st_uid for path in (RUNS, Path("store"), *Path("store").rglob("*"))} == {owner}
-    for mount in ("copies/prometheus", "copies/provisioning", "grafana/dashboards", RUNS, "store" / RUNS):
-        assert is_public(Path(mount)), mount
-    assert not is_public(Path("grafana/prometheus/prometheus.yml"))
+    find_store().mkdir()
+    find_store().chmod(0o755)
+
+
+def run_setup() -> list[Path]:
+    """Run the service `setup` on this machine, and return what the servers mount read-only."""
+    text = (GRAFANA.parent / COMPOSE_FILE).read_text().replace("${XDG_DATA_HOME:-~}", ".")
+    services = yaml.safe_load(text)["services"]
+    setup = services.pop("setup")
+    mounts = dict(volume.split(":")[:2] for volume in setup["volumes"])
+    command = shlex.join(setup["entrypoint"]).replace(" /", " ./")
+    for source, target in mounts.items():
+        if source.startswith("."):
+            command = command.replace(f".{target}", source)
+        else:
+            Path(f".{target}").mkdir(parents=True)
+            Path(source).symlink_to(f".{target}")
+    subprocess.run(shlex.split(command), check=True)
+    volumes = [volume for service in services.values() for volume in service["volumes"]]
+    return [Path(volume.partition(":")[0]) for volume in volumes if ":ro" in volume]
+
+
+@pytest.mark.usefixtures("private_clone")
+def test_compose_opens_only_runs_and_copies():
+    RUNS.mkdir()
+    for name in ("old.om", "notes"):
+        (RUNS / name).touch()
+    mounts = run_setup()
+    for path in (RUNS / "notes", *Path("grafana").glob("[dp]*/*.*")):
+        assert not is_public(path), path
+    (RUNS / "notes").unlink()
+    assert [is_public(mount) for mount in mounts] == [True] * 5
+    assert stat.S_IMODE(find_store().stat().st_mode) == 0o700
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+@pytest.mark.usefixtures("private_clone")
+@pytest.mark.parametrize(("before", "mode", "after"), [(0, 0o755, 1234), (0, 0o700, 0), (99, 0o755, 99)])
+def test_only_a_store_that_docker_created_goes_to_the_owner_of_the_clone(before, mode, after):
+    os.chown("grafana", 1234, -1)
+    (find_store() / RUNS).mkdir(parents=True)
+    subprocess.run(["chown", "-R", str(before), find_store()], check=True)
+    find_store().chmod(mode)
+    run_setup()
+    assert {path.stat().st_uid for path in (find_store(), *find_store().rglob("*"))} == {after}

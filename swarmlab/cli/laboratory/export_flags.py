@@ -10,7 +10,9 @@ from swarmlab.formats.notation.key_values import labels
 
 def add_grafana(parser: Parser) -> None:
     """Add `--grafana`."""
-    parser.switch("--grafana", "save the run for the Docker Compose monitoring stack, and print its Grafana link")
+    parser.switch(
+        "--grafana", "save the run in grafana/runs for the Docker Compose monitoring stack, and print its Grafana link"
+    )
 
 
 def export_labels(options: argparse.Namespace, *reserved: str) -> dict[str, str]:

@@ -21,4 +21,4 @@ def rejoin_arguments(parser: Parser) -> None:
 def examples_arguments(parser: Parser) -> None:
     """A clone of the repository has this directory already. A file that exists is never overwritten."""
     parser.argument("folder", "DIR", "directory to write (default examples)", "?", "examples")
-    parser.switch("--grafana", "also write the Docker Compose monitoring stack, and print the command that starts it")
+    parser.switch("--grafana", "also write the Docker Compose monitoring stack, outside DIR, and print its command")

@@ -16,6 +16,7 @@ services:
       - ./grafana:/project:z
       - ${XDG_DATA_HOME:-~}/.swarmlab-monitoring:/store:z
       - configuration:/copies/prometheus
+      - dashboards:/copies/dashboards
       - provisioning:/copies/provisioning
 
   prometheus:
@@ -55,7 +56,7 @@ services:
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/cluster.json
     volumes:
       - provisioning:/etc/grafana/provisioning:ro
-      - ./grafana/dashboards:/var/lib/grafana/dashboards:ro,z
+      - dashboards:/var/lib/grafana/dashboards:ro
     ports:
       - 127.0.0.1:3000:3000
     depends_on:
@@ -64,5 +65,6 @@ services:
 
 volumes:
   configuration:
+  dashboards:
   prometheus:
   provisioning:
