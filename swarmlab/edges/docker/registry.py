@@ -207,8 +207,9 @@ class _ImageRepository:
     def _to_certificate_error(self, error: requests.ConnectionError) -> api.ExecutorError:
         assert error.request is not None
         host = urlsplit(str(error.request.url)).hostname  # It may be the target of a redirect.
+        reason = str(error).partition("certificate verify failed: ")[2].partition(" (_ssl")[0]
         remedy = f"if it is self-signed, save it as {_CERTIFICATES / self._registry / 'ca.crt'}"
-        return api.ExecutorError(f"the TLS certificate of {host} is not trusted; {remedy}", temporary=True)
+        return api.ExecutorError(f"the TLS certificate of {host} is not trusted ({reason}); {remedy}", temporary=True)
 
     def _is_own(self, response: requests.Response) -> bool:
         """Return whether the response is from the registry, and not from the target of a redirect."""

@@ -362,7 +362,9 @@ async def test_a_self_signed_registry_names_the_file_that_helps(registries, self
     async with server:
         own.host = f"127.0.0.1:{server.port}"
         image, authority = own.push("1", "/data"), tmp_path / own.host / "ca.crt"
-        with pytest.raises(api.ExecutorError, match=f"certificate of 127.0.0.1 is not trusted; .* {authority}$"):
+        with pytest.raises(
+            api.ExecutorError, match=f"127.0.0.1 is not trusted .self.signed certificate.; .* {authority}$"
+        ):
             await read_volumes(image)
         authority.parent.mkdir()
         shutil.copy(tmp_path / "ca.crt", authority)
