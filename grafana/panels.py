@@ -80,10 +80,10 @@ SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
 Steps = Sequence[tuple[float | None, str]]
 PLAIN: Steps = ((None, "text"),)
 GOOD_AT_ZERO: Steps = ((None, "green"), (1, "red"))
-#: Width of a colour in a picture of nodes, as a share of a full node.
-BAND = 0.2
-#: Ends of that scale: a band for idle nodes, and one for overload. The shift keeps 0 and 100 % in the lower bands.
-_LOWEST, _HIGHEST = -BAND + 1e-6, 1 + BAND + 1e-6
+#: End of the scale of utilization, and the number of colours in a picture of nodes: one for each 5 %.
+MOST_USED, _COLOUR_STEPS = 1.2, 24
+#: It is added to the end of a scale, so that 100 % has the colour below those of overload.
+_SHIFT = 1e-6
 
 #: Most steps of a picture of arms. A stored run has more samples, so that each step has one.
 _COLUMNS = 100
@@ -237,39 +237,34 @@ def bars(
     )
 
 
-def node_picture(title: str, about: str, expr: str, full: str = "") -> heatmap.Panel:
+def node_picture(title: str, about: str, expr: str, top: str | float = 1) -> heatmap.Panel:
     """Return a heat map of series with the label `hostname`: nodes from top to bottom, time from left to right.
 
-    The values are shares of a node, unless the query `full` has the value of a full node. Grafana takes no limits of
-    colours from a query, so a further row then has both ends of the scale, in its first two steps.
+    The colours run from 0 to `top`: a share of a node, or a query. Grafana takes no limit of colours from a query,
+    so a further row then has that value in its first step.
     """
     # Grafana reverses the scheme in the light theme. Both of its ends differ from both backgrounds, and so from a gap.
-    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("Plasma").steps(round(1 / BAND) + 2)
+    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("Plasma").steps(_COLOUR_STEPS).min(0)
     queries = [(expr, "{{hostname}}")]
-    about += " The first color is idle, and the last is overload. A node that is down has a gap."
-    if full:
+    about += " A node that is down has a gap."
+    if isinstance(top, str):
         step = "max_over_time(vector(time())[$__interval:$__interval]{})".format
-        highest = f"vector({_HIGHEST}) and {step('')} == {step(' @ start()')}"
-        lowest = f"vector({_LOWEST}) and {step('')} == {step(' @ start() offset -$__interval')}"
-        queries.append((f"({highest} or {lowest}) * clamp_min({full}, 1)", "(scale)"))
+        queries.append((f"clamp_min({top}, 1) + {_SHIFT} and {step('')} == {step(' @ start()')}", "(scale)"))
         about += " The row (scale) is no node: it fixes the colors."
+    else:
+        colours = colours.max(top + _SHIFT)
     return (
         _panel(heatmap.Panel(), title, about, "short", queries, 12, 9)
         .calculate(False)
-        .color(colours if full else colours.min(_LOWEST).max(_HIGHEST))
+        .color(colours)
         .cell_gap(0)  # With 200 nodes, a row is hardly higher than the default gap.
         .filter_values(heatmap.FilterValueRange().le(-1e9))  # By default, Grafana hides 0 and less.
         .rows_frame(heatmap.RowsHeatmapOptions().layout(HeatmapCellLayout.UNKNOWN))
         .y_axis(heatmap.YAxisConfig().reverse(True))
-        .cell_values(heatmap.CellValues().unit("short" if full else "percentunit").decimals(0))
+        .cell_values(heatmap.CellValues().unit("short" if isinstance(top, str) else "percentunit").decimals(0))
         .max_data_points(_COLUMNS)
         .interval(_STEP)
     )
-
-
-def without_overload(reserved: str) -> str:
-    """Return reserved shares for `node_picture`. Reservations are no overload, even above 100 %."""
-    return f"clamp_max({reserved}, 1)"
 
 
 def collapsed(title: str, *panels: Builder[Panel]) -> Row:

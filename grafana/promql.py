@@ -1,5 +1,6 @@
 """Parts of queries. A sentence on a dashboard is a series: its label `text` is shown, and its value is the colour."""
 
+from collections.abc import Mapping
 from typing import Literal
 
 #: In a query, `@` stands for these matchers: `swarmlab_nodes{@,state="ready"}`.
@@ -29,6 +30,13 @@ COLOURS: tuple[Colour, ...] = ("green", "blue", "yellow", "red", "text")
 def with_label(expr: str, name: str, value: str, source: str = "") -> str:
     """Return the series with a further label. In its `value`, `$1` stands for that of the label `source`."""
     return f'label_replace({expr}, "{name}", "{value}", "{source}", "(.*)")'
+
+
+def by_label(expr: str, name: str, source: str, texts: Mapping[str, str]) -> str:
+    """Return the series with a further label. `texts` is {value of the label `source`: its value}."""
+    for value, text in texts.items():
+        expr = f'label_replace({expr}, "{name}", "{text}", "{source}", "{value}")'
+    return expr
 
 
 def sentence(expr: str, colour: Colour, text: str, label: str = "") -> str:

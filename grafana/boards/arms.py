@@ -2,8 +2,11 @@
 
 from grafana_foundation_sdk.builders import heatmap, stat
 from grafana_foundation_sdk.builders.dashboard import QueryVariable
-from panels import BAND, named_variable, node_picture, ordered_variable, repeated, sentences, with_all, without_overload
-from promql import ALWAYS, any_of, final, first_of, number_sentence, peak, sampled, sentence, with_label
+from grafana_foundation_sdk.models.dashboard import VariableHide
+from panels import MOST_USED, named_variable, node_picture, ordered_variable, repeated, sentences, with_all
+from promql import ALWAYS, any_of, by_label, final, first_of, number_sentence, peak, sampled, sentence, with_label
+
+from swarmlab.laboratory.reports.placement_charts import FAINT_SHARE, MOST_FAINT, VISIBLE_SHARE
 
 #: Matchers of the selected arms, and of the arm of a repeated panel.
 CHOSEN, THIS = 'title=~"$arm"', "title=${arm:doublequote}"
@@ -20,16 +23,27 @@ def arm_variable(scope: str) -> QueryVariable:
     return with_all(ordered_variable("arm", "Arm", f"sort(max by (title) ({present}))", "title"))
 
 
-def load_variable(scope: str) -> QueryVariable:
-    """Return the variable `load`: usage, reservation and tasks. A load that hardly varies comes last."""
-    choices = [with_label(with_label(ALWAYS, "load", "Tasks"), "name", "tasks")]
-    for rank, (load, name, limit) in enumerate([("Usage", "% used", "Inf"), ("Reservation", "% reserved", 1)], start=1):
-        samples = f'{_LOADS}{{{scope},load="{load.lower()}"}}[$__range]'
-        highest = f"clamp_max(max(max_over_time({samples})), {limit})"
-        differs = f"({highest} - min(min_over_time({samples})) >= bool {BAND}) + ({highest} > bool 1)"
-        ranked = f"{rank} - 3 * sgn({differs})"
-        choices.append(with_label(with_label(ranked, "load", load), "name", name))
-    return named_variable("load", "Load", any_of(*choices))
+def load_variables(scope: str) -> tuple[QueryVariable, QueryVariable]:
+    """Return `step`, a hundredth of the time range, and `load`. Its order follows `distinguishes_nodes`."""
+    seconds = 'count_values("step", count_over_time(vector(1)[$__range:100s]) or vector(1))'
+    step = ordered_variable("step", "Step", with_label(seconds, "step", "${1}s", "step"), "step")
+    names = {"usage": "% used", "reservation": "% reserved", "tasks": "tasks"}
+    usage, reservation, counts = (with_label(ALWAYS, "load", load) for load in names)
+    loads, tasks = (
+        sampled(name, scope).replace("$__interval", "$step") for name in (_LOADS, "swarmlab_arm_node_tasks")
+    )
+    shares = f"(clamp_max({loads}, 1) and ignoring (load) {tasks} >= 0)"
+    differs = f"max_over_time((max by (load) {shares} - min by (load) {shares})[$__range:$step]) >= {VISIBLE_SHARE}"
+    faint = f"avg by (load) ({loads} < bool {FAINT_SHARE} and ignoring (load) {tasks} > 0)"
+    differs += f" unless (avg_over_time({faint}[$__range:$step]) > {MOST_FAINT} and {reservation})"
+    overloaded = f'max_over_time({_LOADS}{{{scope},load="usage"}}[$__range]) > 1'
+    present = f"group by (load) (last_over_time({_LOADS}{{{scope}}}[$__range]))"
+    signs = any_of(f"-group by (load) ({differs} or {overloaded})", present)
+    # On each side of the tasks, usage comes before reservation.
+    choices = any_of(f"{signs} + ({usage} - 0.5 or {reservation})", counts)
+    choices = by_label(choices, "name", "load", names)
+    choices = by_label(choices, "load", "load", {load: load.title() for load in names})
+    return step.hide(VariableHide.HIDE_VARIABLE), named_variable("load", "Load", choices)
 
 
 def node_tasks(matchers: str, offset: str = "") -> str:
@@ -86,11 +100,13 @@ def placements(scope: str) -> heatmap.Panel:
     if_tasks = f"and on () ({with_label(ALWAYS, 'load', '$load')} and {with_label(ALWAYS, 'load', 'Tasks')})"
     if_reserved = if_tasks.replace("Tasks", "Reservation")
     # A higher value would stretch the scale of its arm.
-    loads = any_of(f"clamp_max({shares('usage')}, {1 + BAND})", without_overload(shares("reservation")))
+    loads = any_of(f"clamp_max({shares('usage')}, {MOST_USED})", f"clamp_max({shares('reservation')}, 1)")
     # While no task reserves anything, there is no such series.
     expr = any_of(f"100 * {loads} and {tasks}", f"0 * {tasks} {if_reserved}", f"{tasks} {if_tasks}")
-    full = any_of(peak(f"swarmlab_arm_node_tasks{{{scope}}}") + f" {if_tasks}", "vector(100)")
+    most_tasks = peak(f"swarmlab_arm_node_tasks{{{scope}}}")
+    top = any_of(f"{most_tasks} {if_tasks}", f"vector(100) {if_reserved}", f"vector({100 * MOST_USED})")
     exists = peak(f"swarmlab_arm_node_tasks{{{scope},{THIS}}}")
-    about = "A row for each of at most 200 nodes. Percentages are of CPU or memory, whichever is fuller, up to 120."
-    panel = node_picture("$arm: ${load:text} per node", about, expr, f"{full} and {exists}")
+    about = "A row for each of at most 200 nodes. Percentages are of CPU or memory, whichever is fuller."
+    about += " One above the scale is shown as its end."
+    panel = node_picture("$arm: ${load:text} per node", about, expr, f"{top} and {exists}")
     return repeated(panel.height(10), "arm")

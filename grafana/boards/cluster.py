@@ -6,13 +6,13 @@ from grafana_foundation_sdk.builders import heatmap, timeseries
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
 from panels import (
     GOOD_AT_ZERO,
+    MOST_USED,
     lines,
     node_picture,
     number,
     rows,
     sentences,
     with_colours,
-    without_overload,
 )
 from promql import ALWAYS, IS_SCRAPED, Colour, any_of, first_of, fresh, or_zero, sentence
 
@@ -51,13 +51,13 @@ def _network_troubles(causes: str, colour: Colour) -> str:
 def _used(resource: str) -> heatmap.Panel:
     shares = present("swarmlab_node_used_ratio", f'@,resource="{resource.lower()}"')
     about = "Utilization of each node by its tasks. Above 100 %, it is overloaded."
-    return node_picture(f"Node {resource} utilization", about, shares).no_value(_NOT_MEASURED)
+    return node_picture(f"Node {resource} utilization", about, shares, MOST_USED).no_value(_NOT_MEASURED)
 
 
 def _reserved(resource: str) -> heatmap.Panel:
     shares = present("swarmlab_node_allocated_ratio", f'@,resource="{resource.lower()}"')
-    about = "The share of each node that its tasks reserve, on the same color scale as utilization."
-    return node_picture(f"Reserved {resource} of each node", about, without_overload(shares))
+    about = "The share of each node that its tasks reserve."
+    return node_picture(f"Reserved {resource} of each node", about, shares)
 
 
 def _used_by_service(resource: str, name: str, unit: str) -> timeseries.Panel:

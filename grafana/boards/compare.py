@@ -25,6 +25,7 @@ from promql import (
     COLOURS,
     Colour,
     any_of,
+    by_label,
     final,
     first_of,
     fresh,
@@ -42,7 +43,7 @@ from boards.arms import (
     arm_variable,
     empty_nodes,
     final_node_tasks,
-    load_variable,
+    load_variables,
     node_tasks,
     placements,
 )
@@ -94,7 +95,7 @@ _MEASURES = {
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [run_variable("swarmlab_arm_position"), arm_variable(RUN), _judged_variable(), load_variable(RUN)]
+    variables = [run_variable("swarmlab_arm_position"), arm_variable(RUN), _judged_variable(), *load_variables(RUN)]
     about = "Which strategy places better, and where are the tasks? It shows A/B tests, simulations and live clusters."
     graphs = (
         over_time("imbalance_tasks", "Coefficient of variation of the nodes' tasks.", "Imbalance").unit("percentunit"),
@@ -133,8 +134,8 @@ def _judged_variable() -> QueryVariable:
     headline = first_of(f"0 * swarmlab_arm_objective{{{RUN}}}", with_label(ALWAYS, "measure", "imbalance_tasks"))
     unjudged = any_of(headline, unless_any(f"group by (measure) ({others})", stored(_INFO, RUN)))
     named = with_label(first_of(f"({judged})", f"bottomk(1, {same})", unjudged), "name", "$1", "measure")
-    named = _by_label(named, "name", "measure", {measure: metric_info(measure).text for measure in _SHARES})
-    named = _by_label(named, "name", "description", {".*, the (.*)": "$1"})
+    named = by_label(named, "name", "measure", {measure: metric_info(measure).text for measure in _SHARES})
+    named = by_label(named, "name", "description", {".*, the (.*)": "$1"})
     found = first_of(stored("swarmlab_experiment_chart_position", RUN), named)
     return with_all(named_variable("measure", "Metric", found))
 
@@ -207,7 +208,7 @@ def results() -> table.Panel:
     percents = "100 * " + final("swarmlab_arm_measure", f'{RUN},measure=~"{shares}"')
     ends = any_of(f"round({percents}, 0.1)", f"round({final('swarmlab_arm_measure', RUN)}, 0.001)")
     texts = f'count_values by (measure, title) ("number", {ends} >= -Inf)'
-    units = _by_label(texts, "unit", "measure", {shares: " %"})
+    units = by_label(texts, "unit", "measure", {shares: " %"})
     cells = f'label_join({units}, "cell", "", "number", "unit")'
     # The arms have the order of their pictures, and their objectives come first.
     cells = f"2 * {cells} * on (title) group_left () max by (title) {_POSITIONS}"
@@ -292,7 +293,7 @@ def _judged_cells() -> list[str]:
         return with_label(expr, "column", name)
 
     def bounds(expr: str, *names: str) -> str:
-        return _by_label(expr, "column", "bound", dict(zip(("mean", "low", "high"), names, strict=True)))
+        return by_label(expr, "column", "bound", dict(zip(("mean", "low", "high"), names, strict=True)))
 
     def figures(of: str) -> str:
         return stored("swarmlab_experiment_gate_figure", f'{RUN},of="{of}"')
@@ -337,7 +338,7 @@ def _judged_cells() -> list[str]:
 def _unjudged_cells() -> list[str]:
     """Return the queries for the cells of a run without a verdict: a column for each arm."""
     rows = {name: f"{name} at the end ({meaning})" for name, meaning in _MEASURES.items()}
-    ends = _by_label(
+    ends = by_label(
         with_label(final("swarmlab_arm_measure", ARMS), "row", "$1 at the end", "measure"), "row", "measure", rows
     )
     # The columns have the order of their first cells.
@@ -346,13 +347,6 @@ def _unjudged_cells() -> list[str]:
     whole = f"{stored('swarmlab_experiment_outcome', RUN)} + on (arm) group_left (title) 0 * {_POSITIONS}"
     cells = (first, ends, with_label(whole, "row", "$1 of the whole run", "measure"))
     return [with_label(one, "column", "$1", "title") for one in cells]
-
-
-def _by_label(expr: str, name: str, source: str, texts: Mapping[str, str]) -> str:
-    """Return the series with a further label. `texts` is {value of the label `source`: its value}."""
-    for value, text in texts.items():
-        expr = f'label_replace({expr}, "{name}", "{text}", "{source}", "{value}")'
-    return expr
 
 
 def scorecard(*unjudged: str) -> table.Panel:
@@ -423,10 +417,9 @@ def runs(uid: str) -> table.Panel:
     """Return the table of the runs that the dashboard "compare" or "queues" is for."""
     with_jobs = stored(JOB_SHARES, 'run!=""')
     live = 'group by (run) (swarmlab_arm_position{run="live"}) * time()'
-    ends = {
-        "From": any_of(stored("swarmlab_experiment_start_timestamp_seconds", 'run!=""'), f"{live} - 1800"),
-        "To": any_of(stored("swarmlab_experiment_end_timestamp_seconds", 'run!=""'), live),
-    }
+    start, end = (stored(f"swarmlab_experiment_{side}_timestamp_seconds", 'run!=""') for side in ("start", "end"))
+    # Before 0.10.0, the range of tasks that arrive together ended with their placement.
+    ends = {"From": any_of(start, f"{live} - 1800"), "To": any_of(f"{start} + 120 > {end}", end, live)}
     cells = any_of(*(with_label(f"1000 * max by (run) ({expr})", "column", name) for name, expr in ends.items()))
     cells += f" {'and' if uid == 'queues' else 'unless'} on (run) {with_jobs}"
     # It opens in a new tab, so that the arms and the load of this run do not stay selected.

@@ -6,7 +6,6 @@ from panels import (
     node_picture,
     number,
     sentences,
-    without_overload,
 )
 from promql import or_zero, sentence
 
@@ -141,7 +140,7 @@ def create_board() -> Dashboard:
             node_picture(
                 "Reserved on each node",
                 "The larger of the shares of CPU and memory that tasks have reserved.",
-                without_overload(present("swarmlab_node_allocated_ratio")),
+                present("swarmlab_node_allocated_ratio"),
             )
         )
         .with_panel(

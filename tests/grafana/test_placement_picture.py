@@ -32,6 +32,9 @@ class Case(NamedTuple):
     nodes: int
     #: What a task adds to the value of its node. One CPU is 12.5 %.
     weight: float
+    #: End of the legend. For tasks, it is their highest count.
+    top: int | None = 100
+    candidate: str = "binpack"
 
     @property
     def flags(self) -> tuple[str, ...]:
@@ -42,10 +45,15 @@ CASES = {
     "batch": Case(SERVICES, 6, 12.5),
     "arrivals": Case("poisson:rate=0.02/s,tasks=20,cpu=1,lifetime=10h", 6, 12.5),
     "failures": Case(f"{SERVICES} | failures:mtbf=20m,mttr=2m,span=20m", 5, 12.5),
-    "stack": Case("stack.yml", 4, 1),
-    "manifests": Case("manifest.yml", 4, 1),
-    "usage": Case(f"{SERVICES} | usage:cpu=1.02,daily=0,bursts=0,span=1h", 4, 12.75),
+    "stack": Case("stack.yml", 4, 1, None),
+    "manifests": Case("manifest.yml", 4, 1, None),
+    "usage": Case(f"{SERVICES} | usage:cpu=1.02,daily=0,bursts=0,span=1h", 4, 12.75, 120),
     "hundred": Case("services:count=4,replicas=30,cpu=1", 100, 12.5),
+    # The reservations grow, but hardly differ at any time.
+    "ramp": Case("poisson:rate=0.2/s,tasks=40,cpu=0.22,memory=1MiB,lifetime=10h", 4, 1, None, "random"),
+    # Spread out, these reservations would look idle.
+    "light": Case("services:count=1,replicas=12,cpu=0.2,memory=1MiB", 14, 1, None),
+    "crowded": Case("services:count=1,replicas=400,cpu=0.01,memory=1MiB", 4, 1, None, "random"),
 }
 
 
@@ -65,7 +73,7 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stored]:
         patch.chdir(folder)
         patch.setenv("XDG_DATA_HOME", str(folder))
         for name, case in CASES.items():
-            arms = "--baseline=spread", "--candidate=binpack", "--seeds=2", "--jobs=1"
+            arms = "--baseline=spread", f"--candidate={case.candidate}", "--seeds=2", "--jobs=1", f"--html={name}.html"
             result = run_command(["ab", *arms, *case.flags, "--report-only", "--grafana", f"--export-label=run={name}"])
             assert result.code == 0, result.err
             [links[name]] = re.findall(r"http://\S+", result.out)
@@ -79,10 +87,12 @@ def test_the_last_column_is_the_final_placement(stored: Stored, name: str, monke
     case = CASES[name]
     # The default step of a data source.
     board = OpenBoard.of_link(stored.server._replace(interval=15), stored.links[name])
+    most_tasks = 0
     for arm in board.options["arm"]:
         words = ["sim", "run", *case.flags, "--strategy", arm.split()[0], "--seed=1", "--placement", "-o", "json"]
         services = json.loads(run_command(words).out)["tasks"]
         tasks = sum(map(Counter, services.values()), Counter())
+        most_tasks = max(most_tasks, *tasks.values())
         title = board.picture(arm)
         column = board.last_column(title)
         busy = {node: value for node, value in column.items() if value}
@@ -91,7 +101,12 @@ def test_the_last_column_is_the_final_placement(stored: Stored, name: str, monke
         assert len(board.series(title)) == case.nodes
         bands = board.bands(title)
         assert bands.count(0) == len(column) - len(busy)
-        assert bands.count(6) == sum(value > 100 for value in busy.values())
-    spread, binpack = map(board.picture, board.options["arm"])
-    assert board.scale(spread) == board.scale(binpack)
-    assert board.bands(spread) != board.bands(binpack)
+        if name == "usage":
+            assert sum(band >= 20 for band in bands) == sum(value > 100 for value in busy.values())
+    baseline, candidate = map(board.picture, board.options["arm"])
+    assert board.scale(baseline) == board.scale(candidate) == pytest.approx((0, case.top or most_tasks))
+    assert board.bands(baseline) != board.bands(candidate)
+    heading = {"Usage": "Utilization of", "Reservation": "Reserved share of", "Tasks": "Tasks on"}[
+        board.options["load"][0]
+    ]
+    assert re.findall("<h2>([^<]*) each node", Path(f"{name}.html").read_text())[0] == heading

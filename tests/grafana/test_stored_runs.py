@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.reports.chart import ARMS
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
-RUNS = Path(".swarmlab-monitoring/grafana/runs")
+RUNS = Path("grafana/runs")
 REJOIN = str(SCENARIOS / "rejoin.yml")
 AB = ("ab", "--seeds", "6", "--jobs", "1", "-q", "--report-only")
 #: Tasks wait at times, so a further event in the simulation would change its decisions.
@@ -29,7 +29,7 @@ PACKING = (*AB, "--candidate", "binpack", "--metric", "packing", "--workload", T
 @pytest.fixture(autouse=True)
 def outside_of_a_clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "not mounted"))
 
 
 def store(*words: str) -> str:
@@ -353,7 +353,7 @@ def test_the_board_draws_usage_and_the_metrics_of_plugins(tmp_path: Path) -> Non
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
         assert board.options["load"] == ["Usage", "Reservation", "Tasks"]
-        assert board.bands("binpack: % used per node") == [0, 6]
+        assert board.bands("binpack: % used per node") == [0, 23]
         assert board.options["measure"] == ["cold"], "a total has no graph"
         assert board.last("cold")["binpack"] == -2
         assert [one.labels["cell"][0] for one in board.series("Results") if "whole" in one.labels["row"]] == ["7", "7"]
@@ -376,8 +376,9 @@ def test_own_measures_keep_their_names_and_the_cluster_shows_its_use(tmp_path: P
         server.wait_for("swarmlab_node_used_ratio", time=end)
         home = OpenBoard(server, "cluster", end - 600, end)
         assert (home.number("Node CPU utilization"), home.number("Service CPU usage")) == (1.25, 5)
-        assert home.bands("Node CPU utilization") == [6]
-        assert home.bands("Reserved CPU of each node") == [5], "a full node is not overloaded"
+        assert home.bands("Node CPU utilization") == [23]
+        assert home.scale("Reserved CPU of each node") == pytest.approx((0, 1), abs=1e-3)
+        assert home.scale("Node CPU utilization") == pytest.approx((0, 1.2), abs=1e-3)
 
 
 @needs_prometheus
@@ -392,6 +393,7 @@ def test_the_stored_run_of_a_release_is_shown_beside_a_new_one(tmp_path: Path, r
     with compose_prometheus(tmp_path) as server:
         server.wait_for(f'{{run="{run}"}}', time=end)
         board = OpenBoard(server, "compare", start, end, run=run)
+        assert board.cells("Runs")[run] == {"From": 1000 * start, "To": 1000 * max(end, start + 120)}
         assert board.colours("Verdict").keys() == set(re.findall(r'part="headline",text="([^"]*)"', stored))
         assert {one.labels["cell"] for one in board.series("Results")} == set(re.findall(r'cell="([^"]*)"', stored))
         assert board.empty_panels() == set()

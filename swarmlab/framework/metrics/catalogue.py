@@ -437,7 +437,8 @@ _DEFINITIONS = {
             "Current value of the metrics that `ab` judges, of custom metrics, and of `broken_affinity`, "
             "`imbalance_tasks`, `packing`, `nodes_used`, "
             "`nodes_empty`, `waiting` and `moves`. A run with jobs adds `jobs_waiting`, `jobs_running`, "
-            "`wait_seconds_mean`, `wait_seconds_oldest` and `allocation_*`",
+            "`wait_seconds_mean`, `wait_seconds_oldest` and `allocation_*`. In an empty cluster, `packing` is "
+            "absent or NaN",
             RUN,
             ARM,
             TITLE,

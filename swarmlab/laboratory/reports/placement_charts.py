@@ -25,7 +25,13 @@ _UNAVAILABLE, _NO_SAMPLE = -1.0, -2.0
 #: Maximum number of named nodes, and the number of columns: more than a run has samples.
 _NAMED_NODES, _COLUMNS = 12, 600
 #: Least difference between shares that tells nodes apart, as on the dashboards.
-_VISIBLE_SHARE = 0.2
+VISIBLE_SHARE = 0.2
+#: A smaller reservation looks idle on the dashboards. At most this part of the nodes with tasks may have one.
+FAINT_SHARE, MOST_FAINT = 0.05, 0.1
+#: Position of the least load among the colours, so that it differs from idle.
+_LEAST_BLUE = 0.15
+#: With fewer samples, a run that ends empty is drawn from the finer task counts of its result.
+_FEW_SAMPLES = 12
 
 
 class _NodeHistory(NamedTuple):
@@ -38,20 +44,38 @@ class _NodeHistory(NamedTuple):
     #: The last second to draw.
     end: float
 
+    def read_columns(self, seconds: ArrayLike) -> NDArray[np.float64]:
+        """Return a column for each of these times."""
+        return self.cells[:, np.searchsorted(self.seconds[1:], seconds, side="right")]
+
 
 def distinguishes_nodes(arms: Mapping[str, RunResult], load: ShownLoad) -> bool:
-    """Return whether the load is fit for the first picture. Task counts always are."""
+    """Return whether a node is overloaded, or two nodes of any arms differ at one time. Task counts always qualify."""
     if load == "tasks":
         return True
-    shares: list[float] = []
-    for run in arms.values():
-        ended: dict[str, float] = {}  # As in the exported series, a load that ends becomes 0.
-        for _, sample in run.samples:
-            present = sample.loads.get(load, {})
-            shares += {**ended, **present}.values()
-            ended = dict.fromkeys(present, 0.0)
-    highest = _cap_share(max(shares, default=0), load)
-    return highest > 1 or highest - min(shares, default=0) >= _VISIBLE_SHARE
+    histories = {arm: history for arm, run in arms.items() if (history := _read_samples(run, load))}
+    if not histories:
+        return False
+    if any(history.cells.max() > 1 for history in histories.values()):
+        return True
+    end = to_shown_seconds(max(history.seconds[-1] for history in histories.values()))
+    times = np.arange(0, end, end // 100)  # The dashboards compare as often.
+    cells = np.concatenate([history.read_columns(times) for history in histories.values()])
+    if load == "reservation":
+        counts = filter(None, (_read_samples(arms[arm], "tasks") for arm in histories))
+        has_tasks = np.concatenate([history.read_columns(times) for history in counts]) > 0
+        if _are_many_faint(cells, has_tasks):
+            return False
+    lowest = cells.min(axis=0, where=cells >= 0, initial=1)
+    return bool((cells - lowest).max() >= VISIBLE_SHARE)
+
+
+def _are_many_faint(cells: NDArray[np.float64], has_tasks: NDArray[np.bool_]) -> bool:
+    """Return whether too many nodes with tasks look idle, on average over the times with tasks."""
+    busy = has_tasks.sum(axis=0)
+    faint = (has_tasks & (cells < FAINT_SHARE)).sum(axis=0)
+    parts = faint[busy > 0] / busy[busy > 0]
+    return bool(parts.sum() > MOST_FAINT * len(parts))
 
 
 def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGrid:
@@ -69,8 +93,7 @@ def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGri
         rows = sorted(enumerate(history.names), key=lambda row: natural_sort_key(row[1]))
         named = range(0, len(rows), math.ceil(len(rows) / _NAMED_NODES))
         nodes = ChartAxis(len(rows) - 0.5, -0.5, {row: shorten_label(rows[row][1], 16) for row in named})
-        columns = np.searchsorted(history.seconds[1:], np.linspace(0, end, _COLUMNS), side="right")
-        cells = history.cells[[place for place, _ in rows]][:, columns]
+        cells = history.read_columns(np.linspace(0, end, _COLUMNS))[[place for place, _ in rows]]
         image = _to_blues(cells / full)
         for where, colour, _ in _list_special_cells(cells, full):
             image[where] = tuple(bytes.fromhex(colour[1:]))
@@ -80,18 +103,27 @@ def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGri
 
 
 def _read_history(run: RunResult, load: ShownLoad) -> _NodeHistory | None:
+    history = _read_samples(run, load)
+    # A result from a folder, or of an earlier version, has no samples.
+    is_coarse = history is None or (len(history.seconds) < _FEW_SAMPLES and not history.cells[:, -1].any())
+    if is_coarse and load == "tasks" and run.heat:
+        numbers = [str(row) for row in range(len(run.heat))]
+        return _NodeHistory(run.heat_nodes or numbers, run.at, np.array(run.heat), run.at[-1])
+    return history
+
+
+def _read_samples(run: RunResult, load: ShownLoad) -> _NodeHistory | None:
     # The nodes of a scenario join after its first sample, which is no outage.
     timed = dict(dropwhile(lambda pair: not pair[1].nodes, run.samples))
     samples = timed.values()
-    if any(sample.nodes if load == "tasks" else sample.loads.get(load) for sample in samples):
-        names = sorted({name for sample in samples for name in sample.nodes})
-        seconds = [at - START for at in timed]
-        cells = np.array([[_read_cell(sample, name, load) for sample in samples] for name in names])
-        return _NodeHistory(names, seconds, cells, to_shown_seconds(seconds[-1]))
-    if load == "tasks" and run.heat:  # A result from a folder, or of an earlier version.
-        numbers = [str(row) for row in range(len(run.heat))]
-        return _NodeHistory(run.heat_nodes or numbers, run.at, np.array(run.heat), run.at[-1])
-    return None
+    if not any(sample.nodes if load == "tasks" else sample.loads.get(load) for sample in samples):
+        return None
+    names = sorted({name for sample in samples for name in sample.nodes})
+    seconds = [at - START for at in timed]
+    cells = np.array([[_read_cell(sample, name, load) for sample in samples] for name in names])
+    # An idle cluster at the end needs no room.
+    end = to_shown_seconds(seconds[-1]) if cells[:, -1].any() else max(seconds[-1], 1)
+    return _NodeHistory(names, seconds, cells, end)
 
 
 def _read_cell(sample: ArmSample, node: str, load: ShownLoad) -> float:
@@ -132,4 +164,5 @@ def _list_special_cells(cells: NDArray[np.float64], full: int) -> list[tuple[NDA
 
 def _to_blues(shares: ArrayLike) -> NDArray[np.uint8]:
     levels = np.linspace(0, 1, len(_BLUES))
-    return np.stack([np.interp(np.asarray(shares), levels, channel) for channel in _BLUES.T], -1).astype(np.uint8)
+    positions = np.where(np.greater(shares, 0), np.interp(np.asarray(shares), (0, 1), (_LEAST_BLUE, 1)), 0)
+    return np.stack([np.interp(positions, levels, channel) for channel in _BLUES.T], -1).astype(np.uint8)

@@ -98,6 +98,15 @@ def over_time_charts(arms: Mapping[str, Sequence[RunResult]], panels: Sequence[P
     return ChartGrid(charts, 2.0)
 
 
+def _read_series(run: RunResult, name: str) -> Sequence[float]:
+    """Return the values to draw. An empty cluster has no packing density."""
+    values = run.series[name]
+    if name != "packing":
+        return values
+    nodes_used = run.series.get("nodes_used", [1] * len(values))
+    return [value if nodes else math.nan for value, nodes in zip(values, nodes_used, strict=True)]
+
+
 def _mean_and_band(
     line: ChartMark, runs: Sequence[RunResult], name: str, unit: float, factor: int
 ) -> Iterator[ChartMark]:
@@ -105,12 +114,15 @@ def _mean_and_band(
     if not runs:
         return
     instants = np.linspace(0, max(run.at[-1] for run in runs), 200)
-    values = factor * np.array([np.interp(instants, run.at, run.series[name]) for run in runs])
+    values = factor * np.array([np.interp(instants, run.at, _read_series(run, name)) for run in runs])
     if name not in _CUMULATIVE:
         # There is no value after the end of a run. Its last sample is at a random time shortly before that.
         ends = np.array([run.at[-1] * (1 + 2 / len(run.at)) for run in runs])
         values[instants > ends[:, None]] = np.nan
-    times = (instants / unit).tolist()
+    is_known = ~np.isnan(values).all(axis=0)
+    if not is_known.any():
+        return
+    times, values = (instants[is_known] / unit).tolist(), values[:, is_known]
     if len(runs) > 1:
         outline = np.append(np.nanmin(values, axis=0), np.nanmax(values, axis=0)[::-1])
         yield ChartMark(times + times[::-1], outline.tolist(), line.colour, "area")

@@ -32,6 +32,14 @@ def test_the_deciding_curves_and_the_usage_follow_the_verdict(tmp_path):
     assert "Overloaded nodes" not in page, "no curve is drawn twice"
 
 
+@pytest.mark.parametrize(("empty", "drawn"), [(10, {50}), (100, set())])
+def test_an_empty_cluster_has_no_packing_density(empty, drawn):
+    series = {"packing": (1,) * empty + (0.5,) * (100 - empty), "nodes_used": (0,) * empty + (1,) * (100 - empty)}
+    run = a_result(series=series)
+    grid = run_charts.over_time_charts({"arm": [run]}, run_charts.deciding_panels(["packing"], run))
+    assert {value for chart in grid.charts for mark in chart.marks for value in mark.y} == drawn
+
+
 def test_the_moves_do_not_fall_when_a_run_ends():
     runs = [a_result(end, series={"moves": (moves,) * 100}) for end, moves in ((5.0, 9), (10.0, 1))]
     [chart] = run_charts.over_time_charts({"arm": runs}).charts
@@ -84,7 +92,26 @@ def test_the_start_of_a_cluster_is_no_outage_but_the_loss_of_all_nodes_is():
     arms = {"arm": a_sampled_result({0: a_sample({}), 5: a_sample({"w": 1}, usage={"w": 1}), 60: a_sample({})})}
     [chart] = placement_charts(arms, "usage").charts
     assert to_colours(chart.image[0, [0, -1]]) == [FULL, OUTAGE_COLOUR]
-    assert _placements(arms, 1)[0].startswith("<h2>Utilization")
+
+
+def test_a_load_that_grows_on_all_available_nodes_alike_is_not_the_first_picture():
+    samples = {0: a_sample({"a": 1, "b": 1}, usage={"a": 0.1, "b": 0.1}), 60: a_sample({"a": 2}, usage={"a": 1})}
+    assert _placements({"arm": a_sampled_result(samples)}, 1)[0].startswith("<h2>Tasks")
+
+
+def test_the_least_load_differs_from_idle():
+    sample = a_sample({"a": 0, "b": 1}, usage={"a": 0, "b": 0.001})
+    [chart] = placement_charts({"arm": a_sampled_result({0: sample})}, "usage").charts
+    idle, busy = chart.image[:, -1, 0].tolist()
+    assert idle - busy > 30
+
+
+@pytest.mark.parametrize(("samples", "tasks", "colour"), [(11, 0, FULL), (12, 0, IDLE), (11, 1, IDLE)])
+def test_a_short_run_that_ends_empty_shows_the_tasks_between_its_samples(samples, tasks, colour):
+    timed = tuple((START + at, a_sample({"a": 0, "b": tasks})) for at in range(samples))
+    [chart] = placement_charts({"arm": a_result(samples=timed, heat=((1,) * 99 + (0,),))}, "tasks").charts
+    assert to_colours(chart.image[0, [300]]) == [colour]
+    assert chart.x.last == (120 if tasks else samples - 1)
 
 
 def test_arms_of_different_lengths_share_the_time_axis():
@@ -109,7 +136,8 @@ def test_a_result_without_samples_has_only_task_counts(names, shown):
     [
         ((0, 0.2), (0, 1), "Utilization"),
         ((1.1, 1.1), (0, 1), "Utilization"),
-        ((0, 0.0003), (0, 1), "Reserved"),
+        ((0, 0.0003), (0.05, 1), "Reserved"),
+        ((0, 0.0003), (0.04, 1), "Tasks"),
         ((0.5, 0.5), (1, 2), "Tasks"),
         ((), (), "Tasks"),
     ],
