@@ -5,7 +5,7 @@ is served nothing. The new task of a move loads its node, but has no demand of i
 of a node, which load it while it is up.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple
 
@@ -30,6 +30,7 @@ from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Curves with longer steps are not the samples of a collector, and are sampled each minute.
 _LONGEST_STEP = 5 * api.MINUTE
@@ -51,6 +52,20 @@ class _TaskLoad(NamedTuple):
     #: As in the history; empty for the second task of a slot.
     slot: str
     is_demand: bool = True
+
+
+class _Reading(NamedTuple):
+    """What holds until a curve, a load or a node changes."""
+
+    #: Nano-CPUs and bytes of each column, and of each node.
+    amounts: Floats
+    load: Floats
+    #: Numerators and denominators of the metrics.
+    rates: Floats
+    #: Served CPUs of each node.
+    served: Floats
+    #: {unusable nodes: the result of `sample`}
+    series: dict[frozenset[api.NodeId], dict[str, float]]
 
 
 class UsageMeter(Meter):
@@ -85,6 +100,8 @@ class UsageMeter(Meter):
         self.listeners: list[Callable[[], None]] = []
         self._places = {node.id: place for place, node in enumerate(cluster.view.nodes(), _NOWHERE + 1)}
         self._capacity = np.zeros((2, len(self._places) + 1))
+        #: Each change of `_values`, `_loads` or a node resets it.
+        self._reading: _Reading | None = None
         #: A version of the store, and its `find_unusable_nodes`.
         self._unusable = -1, frozenset[api.NodeId]()
         self._accepts_tasks = np.zeros(len(self._places) + 1, np.bool_)
@@ -131,37 +148,43 @@ class UsageMeter(Meter):
         reasons = result.reasons and replace(result.reasons, overload=overload)
         return replace(result, reasons=reasons).with_metrics(metrics)
 
-    def sample(self, _: object) -> dict[str, float]:
+    def sample(self, view: SchedulerView | None) -> Mapping[str, float]:
         self._advance()
-        amounts = self._compute_amounts()
-        series = to_metrics(self._compute_rates(amounts)[0])
-        if series["overloaded_time"] and self._elapsed >= self._warmup:
-            self._record_overload(amounts)
-        usable = self._accepts_tasks.copy()
         if self._unusable[0] != self._cluster.view.version:
-            self._unusable = self._cluster.view.version, find_unusable_nodes(self._cluster.current_view())
-        usable[[self._places[node] for node in self._unusable[1]]] = False
-        return series | measure_balance(self._compute_shares(amounts)[:, usable])
+            self._unusable = self._cluster.view.version, find_unusable_nodes(view or self._cluster.current_view())
+        reading, unusable = self._read(), self._unusable[1]
+        if unusable not in reading.series:
+            usable = self._accepts_tasks.copy()
+            usable[[self._places[node] for node in unusable]] = False
+            balance = measure_balance(self._compute_shares(reading.load)[:, usable])
+            reading.series[unusable] = to_metrics(reading.rates) | balance
+        series = reading.series[unusable]
+        if series["overloaded_time"] and self._elapsed >= self._warmup:
+            self._record_overload(reading)
+        return series
 
     def read_node_shares(self, at: api.Instant) -> dict[str, tuple[float, float]]:
         """Return {node: the used shares of its CPU and memory} at an instant since the last commit and call."""
         after = int(self._usage.at.searchsorted(at - self._cluster.events.start, "right"))
         self._write_rows(self._shown_values, slice(self._shown_rows, after))
         self._shown_rows = after
-        cpu, memory = self._compute_shares(self._compute_amounts(self._shown_values)).tolist()
+        cpu, memory = self._compute_shares(self._sum_by_node(self._compute_amounts(self._shown_values))).tolist()
         return {node: (cpu[place], memory[place]) for node, place in self._places.items()}
 
-    def _compute_shares(self, amounts: Floats) -> Floats:
-        load = np.array([np.bincount(self._loads[1], row, len(self._places) + 1) for row in amounts])
+    def _sum_by_node(self, amounts: Floats) -> Floats:
+        places, size = self._loads[1], len(self._places) + 1
+        return np.array([np.bincount(places, amounts[0], size), np.bincount(places, amounts[1], size)], np.float64)
+
+    def _compute_shares(self, load: Floats) -> Floats:
         return np.asarray(load / np.where(self._capacity > 0, self._capacity, np.inf), np.float64)
 
-    def _record_overload(self, amounts: Floats) -> None:
-        shares = self._compute_shares(amounts)
+    def _record_overload(self, reading: _Reading) -> None:
+        shares = self._compute_shares(reading.load)
         resource, place = divmod(int(shares.argmax()), shares.shape[1])
         if shares.max() <= (self.overload.share if self.overload else 1):
             return
         if node := self._cluster.view.node(list(self._places)[place - 1]):
-            used = np.bincount(self._kinds[self._loads[0]], amounts[resource] * (self._loads[1] == place))
+            used = np.bincount(self._kinds[self._loads[0]], reading.amounts[resource] * (self._loads[1] == place))
             largest = np.argsort(-used, kind="stable")[:_NAMED_USERS].tolist()
             names = [*(kind.name for kind in self._trace.kinds), _OTHERS]
             users = tuple(names[kind] for kind in largest if used[kind] >= used.max() / 10)
@@ -191,7 +214,7 @@ class UsageMeter(Meter):
 
     def _apply_rows(self, after: int) -> None:
         self._write_rows(self._values, slice(self._next_row, after))
-        self._next_row = after
+        self._next_row, self._reading = after, None
 
     def _write_rows(self, curves: NDArray[np.int64], rows: slice) -> None:
         for values, amounts in zip(curves, self._usage.amounts[:, rows], strict=True):
@@ -230,14 +253,13 @@ class UsageMeter(Meter):
     def _integrate(self, until: int) -> None:
         if until == self._elapsed:
             return
-        amounts, seconds = self._compute_amounts(), (until - self._elapsed) / api.SECOND
-        self._sums[:2] += amounts * seconds
+        reading, seconds = self._read(), (until - self._elapsed) / api.SECOND
+        self._sums[:2] += reading.amounts * seconds
         self._sums[2] += seconds
         if until > self._warmup:
-            rates, served = self._compute_rates(amounts)
             seconds = min(seconds, (until - self._warmup) / api.SECOND)
-            self._totals += rates * seconds
-            self._cpu_seconds += served / 1e9 * seconds
+            self._totals += reading.rates * seconds
+            self._cpu_seconds += reading.served * seconds
         self._elapsed = until
 
     def _compute_amounts(self, curves: NDArray[np.int64] | None = None) -> Floats:
@@ -247,15 +269,16 @@ class UsageMeter(Meter):
         reserved = self._reserved.take(self._kinds[numbers], axis=1)
         return np.asarray(np.where(values == UNCHANGED, reserved, values), np.float64)
 
-    def _compute_rates(self, amounts: Floats) -> tuple[Floats, Floats]:
-        """Return the present numerators and denominators of the metrics, and the served nano-CPUs of each node."""
-        (_, places, is_demand), nodes = self._loads, len(self._places)
-        load = np.array([np.bincount(places, row, nodes + 1) for row in amounts])
-        demand = np.array([np.bincount(places, row, nodes + 1) for row in amounts * is_demand], np.float64)
+    def _read(self) -> _Reading:
+        if self._reading is not None:
+            return self._reading
+        amounts, nodes = self._compute_amounts(), len(self._places)
+        load, demand = self._sum_by_node(amounts), self._sum_by_node(amounts * self._loads[2])
         excess = np.maximum(load - self._capacity, 0)
         overloaded = int(np.count_nonzero(excess[:, _NOWHERE + 1 :].any(axis=0)))
         rates = to_fractions(overloaded, nodes, demand, excess / np.maximum(load, 1), demand[:, _NOWHERE])
-        return rates, load[0] - excess[0]
+        self._reading = _Reading(amounts, load, rates, (load[0] - excess[0]) / 1e9, {})
+        return self._reading
 
     def _sample(self) -> None:
         """Add the means since the last sample to the history, which so has only the past."""
@@ -312,6 +335,7 @@ class UsageMeter(Meter):
             self._update_loads(owner, view)
 
     def _set_capacity(self, node: api.Node) -> None:
+        self._reading = None
         is_active = node.spec.availability is api.Availability.ACTIVE
         self._accepts_tasks[self._places[node.id]] = is_active and node.status.state is api.NodeState.READY
         if node.description is not None and (resources := node.description.resources) is not None:
@@ -327,6 +351,7 @@ class UsageMeter(Meter):
         for column in before.values():
             self._loads[:, column] = 0
             self._free.append(column)
+            self._reading = None
 
     def _add_load(self, load: _TaskLoad) -> int:
         if not self._free:
@@ -336,6 +361,7 @@ class UsageMeter(Meter):
             self._free += range(size, self._loads.shape[1])
         column = self._free.pop()
         self._loads[:, column], self._sums[:, column] = (load.number, load.place, load.is_demand), 0
+        self._reading = None
         return column
 
     def _find_loads(self, owner: str, view: Snapshot) -> Iterator[_TaskLoad]:
@@ -388,9 +414,10 @@ def _is_starting(task: api.Task) -> bool:
 
 def to_fractions(overloaded: float, nodes: float, demand: Floats, unserved_share: Floats, waiting: Floats) -> Floats:
     """Return the numerators and the denominators of the metrics. The arrays have CPU first, and then memory."""
-    unserved, whole = (demand * unserved_share).sum(axis=1), demand.sum(axis=1)
+    unserved, whole = (demand * unserved_share).sum(axis=1).tolist(), demand.sum(axis=1).tolist()
     main = 0 if whole[0] else 1
-    excess = np.where(unserved - waiting > 1e-9 * whole, unserved - waiting, 0.0)  # The rest is rounding.
+    beyond = (unserved - waiting).tolist()
+    excess = [beyond[row] if beyond[row] > 1e-9 * whole[row] else 0.0 for row in (0, 1)]  # The rest is rounding.
     return np.array([(overloaded, *unserved, waiting[main], *excess), (nodes, *whole, whole[main], *whole)])
 
 
