@@ -1,5 +1,6 @@
 """Applies proposed changes to a snapshot, or rejects them; the difference of two snapshots."""
 
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
@@ -31,11 +32,9 @@ def name_key(obj: api.StoreObject) -> str:
 
 def apply_changes(snapshot: Snapshot, changes: Sequence[api.Change], version: int) -> Snapshot:
     """Return the snapshot after changes that were checked against it. Does not check them again."""
-    kinds = dict.fromkeys([type(change.object) for change in changes])
-    by_kind: dict[type[api.StoreObject], Sequence[api.Change]] = {
-        kind: changes if len(kinds) == 1 else [change for change in changes if type(change.object) is kind]
-        for kind in kinds
-    }
+    by_kind: dict[type[api.StoreObject], list[api.Change]] = defaultdict(list)
+    for change in changes:
+        by_kind[type(change.object)].append(change)
     tables = snapshot.tables()
     for kind, of_kind in by_kind.items():
         tables[kind] = _update_table(tables[kind], of_kind, unique=has_unique_names(kind))
@@ -396,9 +395,8 @@ class _Transaction:
         """Return the change of each object. Objects that were created and deleted have none."""
         changes: list[api.Change] = []
         for kind in api.KINDS:
-            draft = self._drafts.get(kind)
-            if draft is not None:
-                changes += filter(None, draft.touched.values())
+            if kind in self._drafts:
+                changes += filter(None, self._drafts[kind].touched.values())
         return tuple(changes)
 
 

@@ -94,14 +94,14 @@ class Allocator:
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         match event:
-            case BecameLeader(view):
-                self._restore(view)
-            case Committed(view, changes):
-                self._view = view
-                for change in changes:
+            case Committed():
+                self._view = event.view
+                for change in event.changes:
                     self._apply_change(change)
                 if self._held:
                     self._release_networks()
+            case BecameLeader(view):
+                self._restore(view)
             case Proposed():
                 settled = self._proposals.on_proposal_result(event, now)
                 self._requeue(settled.again)

@@ -77,9 +77,9 @@ class TaskReaper:
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:
-            case Committed(view=view, changes=changes):
-                self._view = view
-                self._on_change(changes)
+            case Committed():
+                self._view = event.view
+                self._on_change(event.changes)
             case BecameLeader(view=view):
                 self._reset(view)
                 self._note_everything()
@@ -316,9 +316,9 @@ class ConstraintEnforcer:
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:
-            case Committed(view=view, changes=changes):
-                self._view = view
-                self._on_change(changes)
+            case Committed():
+                self._view = event.view
+                self._on_change(event.changes)
             case BecameLeader(view=view):
                 self._view = view
                 self._proposals.reset()

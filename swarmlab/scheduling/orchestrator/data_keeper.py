@@ -54,9 +54,9 @@ class DataKeeper:
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:
-            case Committed(view=view, changes=changes):
-                self._view = view
-                self._on_change(changes)
+            case Committed():
+                self._view = event.view
+                self._on_change(event.changes)
             case BecameLeader(view=view):
                 self._reset(view)
             case Proposed():

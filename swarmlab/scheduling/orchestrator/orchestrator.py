@@ -96,9 +96,9 @@ class Orchestrator(ABC):
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:
-            case Committed(view=view, changes=changes):
-                self._view = view
-                self._on_change(changes, now)
+            case Committed():
+                self._view = event.view
+                self._on_change(event.changes, now)
                 if not (self._own or self._records or self._is_marked()):
                     return self._delayed.timer()  # Most clusters have no service of most modes.
             case BecameLeader(view=view):
@@ -118,7 +118,8 @@ class Orchestrator(ABC):
                 pass
             case _:
                 return ()
-        self._mark(self._delayed.pop_due(now))
+        if due := self._delayed.pop_due(now):
+            self._mark(due)
         if not self._proposals.is_busy:
             effects += self._reconcile_marked(now)
         effects += self._records
@@ -254,7 +255,7 @@ class Orchestrator(ABC):
                     action.object.id
                     for item in items
                     for action in item.actions
-                    if isinstance(action, api.Create | api.Update) and isinstance(action.object, api.Task)
+                    if not isinstance(action, api.Delete) and isinstance(action.object, api.Task)
                 }
                 return self._proposals.propose(items)
         return []
@@ -288,16 +289,17 @@ class Orchestrator(ABC):
                     touched.add(key)
                     items.append(item)
         rolling |= self._rolling
-        self._rolling = rolling & changed
-        for context in contexts.of(rolling - changed):
-            items += self._advance(context, touched)
-        return self._with_created_records(items)
+        if rolling:
+            self._rolling = rolling & changed
+            for context in contexts.of(rolling - changed):
+                items += self._advance(context, touched)
+        return self._with_created_records(items) if self._fresh else items
 
     def _with_created_records(self, items: list[ProposalItem[SlotKey]]) -> list[ProposalItem[SlotKey]]:
         """Add one `created` record for each service with fresh tasks, to the item of the first one."""
         fresh, self._fresh = self._fresh, {}
         firsts = {tasks[0].id: service_id for service_id, tasks in fresh.items()}
-        for place, item in enumerate(items if firsts else ()):
+        for place, item in enumerate(items):
             action = item.actions[-1]
             made = action.object if isinstance(action, api.Create) else None
             service_id = firsts.get(made.id) if isinstance(made, api.Task) else None

@@ -221,7 +221,9 @@ class ReplicatedOrchestrator(Orchestrator):
     def _pass(self, now: api.Instant) -> list[ProposalItem[SlotKey]]:
         # Moves begin only when nothing else is to be done, since other changes can make them impossible.
         items = super()._pass(now)
-        return items or self._begin_returns(now) or self._begin_moves(now)
+        if items or not (self._requested_moves or self._returns):
+            return items
+        return self._begin_returns(now) or self._begin_moves(now)
 
     def _begin_returns(self, now: api.Instant) -> list[ProposalItem[SlotKey]]:
         """Replace the restart of a failed move's task, which would go to the same empty node, by one on the source."""
