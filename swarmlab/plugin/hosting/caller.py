@@ -268,6 +268,11 @@ class PluginCaller:
         self._tracebacks.add(key)
         return text
 
+    @property
+    def has_news(self) -> bool:
+        """Whether `pop_faults` or `pop_breaker_changes` has anything to do."""
+        return bool(self._faults or self._blocked or self._changes)
+
     def pop_faults(self) -> tuple[api.PluginError, ...]:
         """Return the faults since the last call, and clear them. Hooks blocked by these faults are called again."""
         faults, self._faults = tuple(self._faults), []

@@ -82,6 +82,8 @@ class HookCalls:
     recall: Callable[[HookFunction, Group, ClusterView, Callable[[], Any]], Any] | None = None
     #: The time limit of the running live round, while its groups are placed.
     pause: RoundPause | None = None
+    #: Whether it places the tasks of a simulated workload.
+    is_of_workload = False
     #: Those of the strategy that has placed last.
     _traits: StrategyTraits | None = None
 
@@ -110,6 +112,11 @@ class HookCalls:
     def hooks(self) -> HookImplementations:
         """Hook implementations of the plugins in use, and their options."""
         return self.registry.hooks
+
+    @property
+    def trusts_shipped_code(self) -> bool:
+        """Whether results of shipped strategies may go unvalidated: never live, in a trace of calls, or in a check."""
+        return self.is_of_workload and self.caller.strict and self.caller.on_call is None
 
     def traits_of(self, strategy: Strategy) -> StrategyTraits:
         """Return the traits of a strategy with the plugins in use."""
@@ -192,17 +199,21 @@ class HookCalls:
     def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of the group's strategy, then those of each plugin."""
         strategy, scorers = self.registry.select(group).strategy, self.registry.hooks.scorers
+        parts = () if type(strategy).score is Strategy.score else self._call_own_score(strategy, group, view)
+        if not scorers:
+            return parts
+        results = self._call_hooks(scorers, "swarmlab_score", partial(_check_scores, group, view), group, view)
+        return (*parts, *_join_scores(results))
+
+    def _call_own_score(self, strategy: Strategy, group: Group, view: ClusterView) -> tuple[Scores, ...]:
+        """Return the scores of a strategy. They never decide: they break the ties of the plugins."""
+        if self.trusts_shipped_code and self.recall is None and self.traits_of(strategy).follows_order:
+            given = strategy.score(group, view.nodes, view)
+            return () if given is None else (Scores(read_only(given.values), given.weight, strategy.name),)
         own = find_own_score(strategy)
-        if own is None and not scorers:
-            return ()
-        parts: list[Scores] = []
-        check = partial(_check_scores, group, view)
-        if own is not None:
-            for _, scores in self._call_hooks((own,), "score", check, group, view):
-                parts.append(replace(scores, decides=False) if scores.decides else scores)  # It breaks the ties.
-        if scorers:
-            parts += _join_scores(self._call_hooks(scorers, "swarmlab_score", check, group, view))
-        return tuple(parts)
+        assert own is not None, "the caller has checked that"
+        results = self._call_hooks([own], "score", partial(_check_scores, group, view), group, view)
+        return tuple([replace(scores, decides=False) for _, scores in results])
 
     def cost(self, contents: NodeContents, view: ClusterView) -> Floats:
         """Return the sum of the plugins' costs for each candidate."""

@@ -99,8 +99,6 @@ class Host(HookCalls):
 
     #: Whether time passes during calls; see `ClusterView.real_time`.
     real_time: bool = False
-    #: Whether it places the tasks of a simulated workload.
-    is_of_workload: bool = False
     #: See `ClusterView.is_estimate`.
     is_estimate: bool = False
     #: Whether a strategy or plugin has read `ClusterView.run_times`. Then the cluster counts them.
@@ -348,11 +346,8 @@ class Host(HookCalls):
         return self.traits_of(self.strategy).shortcuts
 
     def find_plain_traits(self) -> StrategyTraits | None:
-        """Return the traits for all groups without labels, if a round may do without their plans.
-
-        None: it makes and validates each plan, as on live clusters, in traces of calls, and in checks of plugins.
-        """
-        if not (self.is_of_workload and self.caller.strict) or self.caller.on_call or self.registry.pools:
+        """Return the traits for all groups without labels, if a round may do without their plans; else None."""
+        if not self.trusts_shipped_code or self.registry.pools:
             return None
         traits = self.traits_of(self.registry.strategy)
         return traits if traits.is_separable and self.evaluator is NO_EVALUATION else None
@@ -410,9 +405,8 @@ class Host(HookCalls):
                 return plan, strategy
         return Plan(), chosen
 
-    def place_alone(self, group: Group, view: StepwiseView) -> Sequence[Placement]:
+    def place_alone(self, strategy: Strategy, group: Group, view: StepwiseView) -> Sequence[Placement]:
         """Return what `place` would for one task, if the strategy `follows_order` and no term relates to the task."""
-        strategy = self.registry.strategy
         work = partial(StepwisePlanner(self, strategy, is_trial=False).place_alone, group, view)
         placement = self.caller.call(work, strategy.name, "place", None)
         return () if placement is None else (placement,)

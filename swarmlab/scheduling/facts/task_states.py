@@ -141,7 +141,9 @@ def is_excluded(task: api.Task) -> bool:
 
 def is_pending(task: api.Task) -> bool:
     """Return whether the task should run, and is not assigned yet."""
-    return task.status.state < _ASSIGNED and is_live(task) and not is_excluded(task)
+    if task.status.state >= _ASSIGNED or task.desired_state > _COMPLETE:
+        return False
+    return task.status.cause is None or not is_excluded(task)
 
 
 def reservations(spec: api.TaskSpec) -> api.Resources:

@@ -36,7 +36,7 @@ def place_plain_tasks(
         if has_waited and _still_waits(group, left, pending, changes.view):
             continue
         if group.count == 1 and traits.follows_order:
-            placements = host.place_alone(group, changes.view)
+            placements = host.place_alone(strategy, group, changes.view)
         else:
             placements = host.place([changes.view.register_group(group)], changes.view)[0].placements
         for placement in placements:

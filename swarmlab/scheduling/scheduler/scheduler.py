@@ -455,7 +455,8 @@ class Scheduler:
         if self._on_round is not None:
             self._on_round(now, scheduling_round.deferred, self._queue.last_turn if self._queue else None)
         effects = self._usage_records(view) if self._host.registry.hooks.usages else []
-        effects += fault_records(self._host)
+        if self._host.caller.has_news:
+            effects += fault_records(self._host)
         effects += timers
         if self._places:
             effects += scheduling_round.changes.records

@@ -14,6 +14,7 @@ from swarmlab.framework.store.journal import TaskJournal
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Interrupted, Run
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.plugin import Host
 from swarmlab.plugin.hosting import stepwise
 from swarmlab.scheduling.orchestrator.cleanup import TaskReaper
 
@@ -102,6 +103,7 @@ def test_a_run_is_equal_without_the_shortcuts(seed, tmp_path, monkeypatch):
     run = draw_run(seed)
     fast = play(run)
     monkeypatch.setattr(TaskJournal, "apply", lambda *_: None)
+    monkeypatch.setattr(Host, "trusts_shipped_code", False)
     monkeypatch.setattr("swarmlab.scheduling.scheduler.round.are_all_new", lambda *_: False)
     assert [one == other for one, other in zip(fast, play(run), strict=True)] == [True] * 4, run
 

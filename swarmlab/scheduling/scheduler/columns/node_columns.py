@@ -123,6 +123,11 @@ class CopyOnWriteArray:
             self.array, self._shared = self.array.copy(), None
         return self.array
 
+    def add(self, row: int, amount: int) -> None:
+        """Add to one number."""
+        array = self.array if self._shared is None else self.writable()
+        array[row] = array.item(row) + amount
+
     def grow(self, capacity: int) -> None:
         """Extend the array to `capacity` rows."""
         grown = np.zeros(capacity, self.array.dtype)
@@ -587,12 +592,12 @@ class NodeColumns:
         if row is None:
             return
         needs = reservations(task.spec)
-        self.cpu_used.writable()[row] += needs.nano_cpus * sign
-        self.memory_used.writable()[row] += needs.memory_bytes * sign
+        self.cpu_used.add(row, needs.nano_cpus * sign)
+        self.memory_used.add(row, needs.memory_bytes * sign)
         if task.desired_state <= _COMPLETE:
-            self.tasks.writable()[row] += sign
+            self.tasks.add(row, sign)
             if needs.memory_bytes <= 0:
-                self.unreserved.writable()[row] += sign
+                self.unreserved.add(row, sign)
             if task.service_id:
                 self.services.add_each(task.service_id, (row,), sign)
         self._count_extras(row, task, sign)
