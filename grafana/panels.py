@@ -196,9 +196,8 @@ def sentences(
     title: str, about: str, *exprs: str, height: int = 3, size: int = 15, side_by_side: bool = False
 ) -> stat.Panel:
     """Return a panel with the sentences of `promql.sentence`, each in its colour, with letters of `size` pixels."""
-    steps = [
-        (value or None, "transparent" if colour == "text" else f"dark-{colour}") for value, colour in enumerate(COLOURS)
-    ]
+    shades = {"text": "transparent", "yellow": "yellow"}  # On dark yellow, Grafana would write in white.
+    steps = [(value or None, shades.get(colour, f"dark-{colour}")) for value, colour in enumerate(COLOURS)]
     return (
         _stat(title, about, "none", exprs, "{{text}}", 24, height, steps)
         .text_mode(BigValueTextMode.NAME)

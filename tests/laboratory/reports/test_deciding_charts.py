@@ -99,6 +99,12 @@ def test_a_load_that_grows_on_all_available_nodes_alike_is_not_the_first_picture
     assert _placements({"arm": a_sampled_result(samples)}, 1)[0].startswith("<h2>Tasks")
 
 
+def test_a_difference_after_the_end_of_the_shorter_arm_counts():
+    low, high = (a_sample({"w": 1}, usage={"w": share}) for share in (0.1, 0.9))
+    arms = {"short": a_sampled_result({0: low}), "long": a_sampled_result({0: low, 1000: high})}
+    assert _placements(arms, 1)[0].startswith("<h2>Utilization")
+
+
 def test_the_least_load_differs_from_idle():
     sample = a_sample({"a": 0, "b": 1}, usage={"a": 0, "b": 0.001})
     [chart] = placement_charts({"arm": a_sampled_result({0: sample})}, "usage").charts
