@@ -330,7 +330,7 @@ class Changes(Value, frozen=True):
     @classmethod
     def each(cls, actions: Iterable[Action]) -> "Changes":
         """Return changes with one group per action."""
-        return cls(tuple(zip(actions)))
+        return cls(tuple([(action,) for action in actions]))
 
     def __add__(self, other: "Changes") -> "Changes":
         return Changes(self.groups + other.groups, self.assignments + other.assignments)

@@ -4,13 +4,13 @@ import math
 
 import numpy as np
 
-from swarmlab.plugin.decisions import Counts, Floats, Ints
+from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 
 #: Up to so many values are read as a list.
 MOST_LISTED = 40
 
 
-def has_room(capacity: Ints) -> bool:
+def has_room(capacity: Ints | Flags) -> bool:
     """Return `capacity.any()`."""
     return capacity.tobytes() != bytes(capacity.nbytes)
 

@@ -32,9 +32,7 @@ def resource_columns(
 
 def share(amount: Ints | int, total: Ints) -> Floats:
     """Return `amount` / `total` for each node, clipped to [0, 1]; 0 if the total is 0."""
-    has_zeros = find_least(total) <= 0
+    has_zeros = find_least(total.ravel()) <= 0
     ratio = amount / (np.maximum(total, 1) if has_zeros else total)
     found: Floats = np.minimum(np.maximum(ratio, _NONE), _ALL)
-    if has_zeros:
-        found[total <= 0] = 0.0
-    return found
+    return np.where(total > 0, found, 0.0) if has_zeros else found

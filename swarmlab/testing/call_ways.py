@@ -6,9 +6,8 @@ import numpy as np
 
 from swarmlab.plugin import ClusterView, Group, Host
 from swarmlab.plugin.hosting.hook_calls import find_own_score
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hook_implementations import HookFunction, is_shipped
 from swarmlab.plugin.hosting.ladders import compute_ladder
-from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.plugin.hosting.shortcuts import find_changing
 from swarmlab.testing.formula_checks import describe_formulas
 

@@ -30,9 +30,10 @@ from swarmlab.plugin.hosting.circuit_breaker import InvalidResult, LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     HookImplementations,
+    is_shipped,
 )
 from swarmlab.plugin.hosting.measure_names import MeasureNames
-from swarmlab.plugin.hosting.plugin_notes import PluginNotes, is_shipped
+from swarmlab.plugin.hosting.plugin_notes import PluginNotes
 from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, TurnUpdate
 from swarmlab.plugin.hosting.registry import (
@@ -115,7 +116,7 @@ class HookCalls:
 
     @property
     def trusts_shipped_code(self) -> bool:
-        """Whether results of shipped strategies may go unvalidated: never live, in a trace of calls, or in a check."""
+        """Whether results of shipped strategies may go unvalidated: never live, or while calls are watched."""
         return self.is_of_workload and self.caller.strict and self.caller.on_call is None
 
     def traits_of(self, strategy: Strategy) -> StrategyTraits:

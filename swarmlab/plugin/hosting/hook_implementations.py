@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
 from itertools import chain
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 
 import pluggy
@@ -163,6 +163,16 @@ def _marked_functions(plugin: Any) -> list[tuple[str, Any]]:
     ]
 
 
+def is_shipped(code: object) -> bool:
+    """Return whether a function, class or module ships with swarmlab."""
+    module = code.__name__ if isinstance(code, ModuleType) else getattr(code, "__module__", "")
+    return (module or "").startswith(("swarmlab_strategies.", "swarmlab_plugins."))
+
+
+def _needs_labels(plugin: object) -> bool:
+    return is_shipped(plugin) and getattr(plugin, "needs_labels", False) is True
+
+
 class HookImplementations:
     """Implementations by hook, in the order of their calls.
 
@@ -196,8 +206,8 @@ class HookImplementations:
         self.metrics = by_hook["swarmlab_metrics"]
         self.measures = by_hook["swarmlab_measure"]
         self.powers = by_hook["swarmlab_power"]
-        #: Whether each plugin with affinity terms declares that it has none for a group without labels.
-        self.terms_need_labels = all(getattr(plugins[one.plugin], "_needs_labels", False) for one in self.affinities)
+        #: Whether a group without labels is known to have no terms of its own.
+        self.terms_need_labels = all(_needs_labels(plugins[each.plugin]) for each in self.affinities)
 
     def without(self, hook: str) -> "HookImplementations":
         """Return a copy without the implementations of one hook."""

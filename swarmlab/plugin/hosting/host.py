@@ -28,6 +28,7 @@ from swarmlab.plugin.hosting.hook_implementations import (
     check_simulation_plugins,
     collect_hook_implementations,
     hooks_of,
+    is_shipped,
 )
 from swarmlab.plugin.hosting.listing import list_plugins, list_strategies
 from swarmlab.plugin.hosting.loading import (
@@ -41,7 +42,7 @@ from swarmlab.plugin.hosting.loading import (
     split_spec,
 )
 from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
-from swarmlab.plugin.hosting.plugin_notes import PluginNote, is_shipped
+from swarmlab.plugin.hosting.plugin_notes import PluginNote
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 from swarmlab.plugin.hosting.queues.queue_runner import MOST_QUICK_TURNS
 from swarmlab.plugin.hosting.registry import (

@@ -8,10 +8,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from swarmlab.plugin.hosting.file_import import find_import
-from swarmlab.plugin.hosting.hook_implementations import HOOK_SPECS
+from swarmlab.plugin.hosting.hook_implementations import HOOK_SPECS, is_shipped
 from swarmlab.plugin.hosting.loading import split_spec
 from swarmlab.plugin.hosting.named_values import list_real_inputs
-from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.plugin.strategy import Strategy
 
 _PREFIX = "swarmlab_"

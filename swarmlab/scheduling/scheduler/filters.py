@@ -25,7 +25,7 @@ from swarmlab.plugin import (
     room_of,
     split_device_request,
 )
-from swarmlab.plugin.reductions import find_least
+from swarmlab.plugin.reductions import find_least, has_room
 from swarmlab.scheduling.allocator.networks import OVERLAY, find_network
 from swarmlab.scheduling.facts.constraint import (
     DRIVERS,
@@ -85,9 +85,10 @@ def fits_one(group: Group, table: BranchNodeTable) -> Ints:
     """Return 1 for each node that `refusals` would not refuse, else 0. It is faster, as it collects no reasons."""
     common = _common_refusals(group, table)
     suits = common.suitable
-    everywhere = None if common.unready or common.unsuitable else suits
+    all_suit = not (common.unready or common.unsuitable)
     for need, have, _ in _needs(group, table):
-        suits = have >= need if suits is everywhere else suits & (have >= need)
+        suits = have >= need if all_suit else suits & (have >= need)
+        all_suit = False
     for refusal in _task_refusals(group, table):
         suits = suits & ~refusal.mask
     return common.capacity if suits is common.suitable else read_only(suits.astype(np.int64))
@@ -101,7 +102,7 @@ def lacks_only_resources(group: Group, table: BranchNodeTable) -> bool:
     suits = common.suitable
     for need, have, _ in _needs(group, table):
         suits = suits & (have >= need)
-    return 1 not in suits.tobytes()
+    return not has_room(suits)
 
 
 def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) -> Ints:

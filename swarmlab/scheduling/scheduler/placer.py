@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache, partial
-from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -28,7 +27,6 @@ from swarmlab.scheduling.scheduler.steps import RoundStep, Stage
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 _AFTER, _APART = " after ", "/apart"
-_PRIORITY = attrgetter("priority")
 
 
 class UnplacedTasks(NamedTuple):
@@ -53,12 +51,8 @@ class StepPlacer:
         deadlines = host.caller.deadlines
         self.pause = RoundPause(deadlines.now) if deadlines is not None and host.real_time else None
         self._changes, self._host, self._snapshot = changes, host, changes.view.snapshot
-        self._put_off: dict[str, int] = {}
-        for each in put_off:
-            name, _, count = each.partition(_AFTER)
-            self._put_off[name] = int(count or 0)
-        self._searching: set[Strategy] = set()
-        self._holds_later_steps = False
+        self._put_off = {name: int(count or 0) for name, _, count in (each.partition(_AFTER) for each in put_off)}
+        self._searching, self._holds_later_steps = set[Strategy](), False
 
     def admit(self, step: RoundStep) -> bool:
         """Return whether this round decides the step. It waits for an earlier one's search or retry."""
@@ -102,8 +96,7 @@ class StepPlacer:
 
     def plan(self, step: RoundStep) -> list[UnplacedTasks]:
         """Have the strategies place the tasks. Replicas with a common volume get a node each, while there are any."""
-        batches: list[TaskBatch] = []
-        closed: dict[str, list[Refusals]] = {}
+        batches, closed = list[TaskBatch](), dict[str, list[Refusals]]()
         for batch in step.batches:
             if bound := step.returns.get(batch.names[0]):
                 others = ~self._changes.view.table.base.to_flags([bound.home.node])
@@ -189,61 +182,17 @@ class StepPlacer:
 
     def _call_strategies(self, stage: Stage, batches: Sequence[TaskBatch]) -> list[UnplacedTasks]:
         changes, host = self._changes, self._host
-        left: dict[str, TaskBatch] = {}
-        groups: dict[str, Group] = {}
-        for batch in batches:
-            if batch.id in self._put_off:
-                batch = batch.split(self._put_off[batch.id])[0]
-            if batch.tasks:
-                left[batch.id], groups[batch.id] = batch, changes.view.register_group(batch.to_group(self._snapshot))
-        requested = sorted(groups.values(), key=_PRIORITY, reverse=True)
-        if host.real_time and stage in (Stage.EVICTED, Stage.NEW):
+        if self._put_off:
+            batches = [batch.split(self._put_off.get(batch.id, len(batch.tasks)))[0] for batch in batches]
+        left = {batch.id: batch for batch in batches if batch.tasks}
+        groups = {name: changes.view.register_group(batch.to_group(self._snapshot)) for name, batch in left.items()}
+        requested = sorted(groups.values(), key=lambda group: -group.priority)
+        if changes.view.real_time and stage in (Stage.EVICTED, Stage.NEW):
             requested = self._search(requested)
         if not requested:
             return []
-        if self.pause is None or stage in (Stage.VACATED, Stage.SMALLER_RIVALS):  # Others would take their nodes.
-            parts, held, is_cut = self._assign(requested, groups, left, None)
-        else:
-            parts, held, is_cut = self._assign_until_pause(stage, requested, groups, left, self.pause)
-        self._holds_later_steps |= is_cut
-        return [
-            UnplacedTasks(group, left[group.id], part.strategy, held.get(group.id))
-            for part in parts
-            for group in part.groups
-            if left[group.id].tasks
-        ]
-
-    def _assign_until_pause(
-        self,
-        stage: Stage,
-        requested: list[Group],
-        groups: dict[str, Group],
-        left: dict[str, TaskBatch],
-        pause: RoundPause,
-    ) -> GangPlan:
-        """As `_assign`. The tasks that the pause has stopped are deferred, and taken out of `left`."""
-        ends = ((name, task) for name, batch in left.items() for task in (batch.tasks[0], batch.tasks[-1]))
-        pause.failover.update(
-            name for name, task in ends if stage is not Stage.IN_PLACE and is_failover(task, self._snapshot)
-        )
-        planned = self._assign(requested, groups, left, pause)
-        if stage is Stage.IN_PLACE and not left[requested[0].id].tasks:
-            pause.on_placement()
-        for name in sorted(pause.stopped.intersection(groups)):
-            placed, left[name] = groups[name].count - len(left[name].tasks), left[name].split(0)[0]
-            self.deferred.append(f"{name}{_AFTER}{placed}" if placed else name)
-        return planned
-
-    def _assign(
-        self, requested: list[Group], groups: dict[str, Group], left: dict[str, TaskBatch], pause: RoundPause | None
-    ) -> GangPlan:
-        """Plan and assign the requested groups. Afterwards `left` holds the tasks without a node."""
-        changes, host = self._changes, self._host
-        # `observing` also keeps the last branch, so that a refusal calls no rule of a plugin again.
-        if not (changes.records_reasons or host.hooks.filters or host.hooks.limits):
-            return self._place(requested, pause, partial(changes.assign_plans, groups=groups, left=left, recorded=()))
         # Only the last MAX_RECORDS groups: the history would drop earlier records.
-        recorded = {group.id for group in requested[-MAX_RECORDS:] if changes.records_reasons}
+        recorded = {group.id for group in requested[-MAX_RECORDS:]} if changes.records_reasons else set[str]()
 
         def note(view: SchedulerView, placement: Placement) -> LazyDecisionRecord | None:
             if placement.group not in recorded:
@@ -252,18 +201,26 @@ class StepPlacer:
             strategy = host.registry.select(group).strategy
             return host.caller.run_untimed(lambda: record_placement(view, group, placement, host, strategy))
 
+        pause = None if stage in (Stage.VACATED, Stage.SMALLER_RIVALS) else self.pause  # Others would take their nodes.
+        if pause is not None:
+            ends = ((name, task) for name, batch in left.items() for task in (batch.tasks[0], batch.tasks[-1]))
+            pause.failover.update(
+                name for name, task in ends if stage is not Stage.IN_PLACE and is_failover(task, self._snapshot)
+            )
         with changes.view.observing(note):
             assign = partial(changes.assign_plans, groups=groups, left=left, recorded=recorded)
-            return self._place(requested, pause, assign)
-
-    def _place(
-        self, groups: Sequence[Group], pause: RoundPause | None, assign: Callable[[Sequence[StrategyPlan]], None]
-    ) -> GangPlan:
-        has_rollouts = self._changes.view.table.base.pod_services.successors
-        if not (has_rollouts and (planned := self._place_in_rollout(groups, pause, assign))):
-            planned = plan_with_gangs(groups, self._changes.view, self._host, pause)
-            assign(planned.parts)
-        return planned
+            if (planned := self._place_in_rollout(requested, pause, assign)) is None:
+                planned = plan_with_gangs(requested, changes.view, host, pause)
+                assign(planned.parts)
+        parts, held, is_cut = planned
+        self._holds_later_steps |= is_cut
+        if pause is not None and stage is Stage.IN_PLACE and not left[requested[0].id].tasks:
+            pause.on_placement()
+        for name in sorted(pause.stopped.intersection(groups)) if pause else ():
+            placed, left[name] = groups[name].count - len(left[name].tasks), left[name].split(0)[0]
+            self.deferred.append(f"{name}{_AFTER}{placed}" if placed else name)
+        unplaced = ((group, part.strategy) for part in parts for group in part.groups if left[group.id].tasks)
+        return [UnplacedTasks(group, left[group.id], strategy, held.get(group.id)) for group, strategy in unplaced]
 
     def _place_in_rollout(
         self, groups: Sequence[Group], pause: RoundPause | None, assign: Callable[[Sequence[StrategyPlan]], None]

@@ -1,8 +1,9 @@
 """Scheduling round: turns pending tasks into updates of tasks.
 
 The store changes only after the round. So each placement continues on the branch of the view that has its tasks, and no
-room is handed out twice. Every task takes the same path: `steps` orders it, `claims` frees the capacity that is
+room is handed out twice. This is the path of a task: `steps` orders it, `claims` frees the capacity that is
 reserved for it, `placer` assigns it, and `refusals` says what follows if that fails. `RoundChanges` has the results.
+A round with only new tasks has one step and no claims. In a simulation, `plain_tasks` may stand in for the placer.
 """
 
 from collections.abc import Collection, Iterator, Sequence

@@ -93,7 +93,7 @@ class SchedulerView(PlacementRules):
         return self._after_placement(placement, is_checked=True)
 
     def after_checked(self, placement: Placement) -> "SchedulerView":
-        """Return the branch after a placement of a validated plan."""
+        """Return the branch after a placement that is known to fit."""
         return self._after_placement(placement, is_checked=True)
 
     def is_stepwise(self, placement: Placement) -> bool:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
+from swarmlab_plugins import affinity
 
 from swarmlab import api
 from swarmlab.framework.store.journal import TaskJournal
@@ -40,6 +41,7 @@ METHODS = (
 SHIPPED = (
     *("spread", "binpack", "rebalance", "make-room", "balanced", "best-fit", "dotproduct", "first-fit"),
     *("gpu-clustering", "gpu-packing", "least-allocated", "nilas", "usage-aware", "random", "lasting"),
+    *("fgd", "kube"),
 )
 SMALL = Run(
     workload="poisson:tasks=40,rate=1/s,lifetime=exponential:9s,cpu=choice:1:2",
@@ -137,6 +139,21 @@ def test_a_component_that_declares_nothing_gets_each_commit(calls, monkeypatch):
 def test_a_traced_or_lenient_host_validates_each_plan(calls, name, value):
     simulate(replace(SMALL, cluster="9x4cpu/8GiB"), watch=lambda cluster, _: setattr(cluster.host.caller, name, value))
     assert calls["validate_plan"] > 30
+
+
+def test_each_view_has_its_own_totals():
+    """`first-fit`, `lasting` and copies of them keep their caches while that object is the same."""
+    views = []
+    simulate(SMALL, watch=lambda cluster, _: views.extend(cluster.current_view() for _ in range(2)))
+    assert views[0].nodes.cpu_total is not views[1].nodes.cpu_total
+    assert views[0].nodes.memory_total is not views[1].nodes.memory_total
+
+
+def test_a_copy_of_the_affinity_plugin_gets_tasks_without_labels(tmp_path):
+    source = Path(affinity.__file__).read_text().replace("    terms = []", "    raise ValueError('called')")
+    (tmp_path / "mine.py").write_text(source)
+    with pytest.raises(api.PluginError, match="called"):
+        simulate(replace(SMALL, plugins=(str(tmp_path / "mine.py"),), limits=CandidateLimits(in_process=True)))
 
 
 @pytest.mark.search(60, quick=3)

@@ -22,9 +22,8 @@ from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.frozen_code import read_code
 from swarmlab.plugin.hosting.hook_calls import HookCalls
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hook_implementations import HookFunction, is_shipped
 from swarmlab.plugin.hosting.loading import is_file
-from swarmlab.plugin.hosting.plugin_notes import is_shipped
 from swarmlab.plugin.names import to_short_name
 from swarmlab.scheduling.scheduler.view import SchedulerView
 

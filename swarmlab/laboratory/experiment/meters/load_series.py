@@ -11,7 +11,6 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
-from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.framework.metrics import quality
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.meters.measures import DENSITY
@@ -19,7 +18,7 @@ from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, split
 from swarmlab.plugin.reductions import add_up
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
-from swarmlab.scheduling.scheduler.filters import fits_one
+from swarmlab.scheduling.scheduler.filters import fits_one, needs_only_resources
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -78,9 +77,7 @@ class TypicalTasks:
         self._sizeless, self._sizeless_rows = [sizeless[place] for place in first], rows
         self._requests: dict[str, Ints] = {}
         #: Whether `find_suitable` may depend on the tasks on the nodes, apart from their generic resources.
-        self.depends_on_tasks = any(
-            one.host_ports or one.max_replicas or one.drivers or POD_LABEL in one.labels for one in self._sizeless
-        )
+        self.depends_on_tasks = not all(map(needs_only_resources, self._sizeless))
 
     def requests(self, resource: str) -> Ints:
         """Return what each of `groups` requests of a resource."""

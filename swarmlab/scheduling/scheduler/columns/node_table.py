@@ -75,8 +75,9 @@ class BaseColumns:
         self.node_rows = nodes = columns.node_rows()
         self.n, self.zeros = len(nodes.ids), nodes.zeros
         self._columns, self.facts = columns, columns.facts
-        self.cpu_total: Ints = columns.cpu_total.snapshot(nodes)
-        self.memory_total: Ints = columns.memory_total.snapshot(nodes)
+        # Strategies recognize the branches of one view by the identity of the totals, so each view gets new objects.
+        self.cpu_total: Ints = columns.cpu_total.snapshot(nodes)[:]
+        self.memory_total: Ints = columns.memory_total.snapshot(nodes)[:]
         self.cpu_free: Ints = read_only(self.cpu_total - columns.cpu_used.array[nodes.selector])
         self.memory_free: Ints = read_only(self.memory_total - columns.memory_used.array[nodes.selector])
         self.tasks: Counts = columns.tasks.snapshot(nodes)
