@@ -5,9 +5,9 @@ from typing import TypeAlias, cast
 
 import numpy as np
 
+from swarmlab.framework.metrics.reductions import add_up
 from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 from swarmlab.plugin.nodes import NodeTable
-from swarmlab.plugin.reductions import add_up
 
 #: One number per node, lowest first; or a tuple of such columns, in which later columns break ties.
 Key: TypeAlias = Ints | Counts | Floats | tuple[Ints | Counts | Floats, ...]

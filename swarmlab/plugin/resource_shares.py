@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from swarmlab.framework.metrics.reductions import find_least
 from swarmlab.plugin.decisions import Floats, Ints
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, split_device_request
-from swarmlab.plugin.reductions import find_least
 
 #: NumPy would convert plain numbers at each call.
 _NONE, _ALL = np.array(0.0), np.array(1.0)

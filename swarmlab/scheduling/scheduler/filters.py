@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.formats.kubernetes.store_labels import WORKLOAD
+from swarmlab.framework.metrics.reductions import find_least, has_room
 from swarmlab.plugin import (
     WHOLE,
     Flags,
@@ -25,7 +26,6 @@ from swarmlab.plugin import (
     room_of,
     split_device_request,
 )
-from swarmlab.plugin.reductions import find_least, has_room
 from swarmlab.scheduling.allocator.networks import OVERLAY, find_network
 from swarmlab.scheduling.facts.constraint import (
     DRIVERS,

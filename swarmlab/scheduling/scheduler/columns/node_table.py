@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api import node_takes_tasks
+from swarmlab.framework.metrics.reductions import find_least
 from swarmlab.framework.store import Snapshot
 from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.plugin import (
@@ -30,7 +31,6 @@ from swarmlab.plugin import (
     split_device_request,
 )
 from swarmlab.plugin.names import ServiceIndex, record_name, to_label_key
-from swarmlab.plugin.reductions import find_least
 from swarmlab.scheduling.facts.constraint import attribute_texts, canonical_key
 from swarmlab.scheduling.facts.node_availability import is_asleep
 from swarmlab.scheduling.facts.task_states import reservations

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
+from swarmlab.framework.metrics.reductions import MOST_LISTED, add_up, find_least, find_range, has_room
 from swarmlab.plugin import share
-from swarmlab.plugin.reductions import MOST_LISTED, add_up, find_least, find_range, has_room
 
 
 @pytest.mark.parametrize("size", [3, MOST_LISTED + 1])

@@ -3,31 +3,30 @@
 import math
 
 import numpy as np
-
-from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
+from numpy.typing import NDArray
 
 #: Up to so many values are read as a list.
 MOST_LISTED = 40
 
 
-def has_room(capacity: Ints | Flags) -> bool:
+def has_room(capacity: NDArray[np.int64 | np.bool_]) -> bool:
     """Return `capacity.any()`."""
     return capacity.tobytes() != bytes(capacity.nbytes)
 
 
-def add_up(column: Ints | Counts) -> int:
+def add_up(column: NDArray[np.int64 | np.int32]) -> int:
     """Return the sum."""
     total: int = sum(column.tolist()) if len(column) <= MOST_LISTED else int(np.add.reduce(column))
     return total
 
 
-def find_least(column: Ints) -> int:
+def find_least(column: NDArray[np.int64]) -> int:
     """Return the minimum; 0 without nodes."""
     least: int = min(column.tolist() or [0]) if len(column) <= MOST_LISTED else column.item(column.argmin())
     return least
 
 
-def find_range(column: Floats) -> tuple[float, float]:
+def find_range(column: NDArray[np.float64]) -> tuple[float, float]:
     """Return the minimum and the maximum: both NaN if any value is, and 0 without nodes."""
     if len(column) <= MOST_LISTED:
         values = column.tolist() or [0.0]
