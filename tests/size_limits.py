@@ -18,7 +18,7 @@ _HOSTING = "swarmlab.plugin.hosting"
 #: {module: {constant: tiny values}}. These select a faster algorithm or bound a cache, and change no decision.
 SHORTCUTS = {
     "swarmlab.plugin.filling": {"FEW": (1, 3), "DEPTH": (1, 2), "MOST_SORTED": (0, 3)},
-    "swarmlab.framework.metrics.reductions": {"MOST_LISTED": (0, 3)},
+    "swarmlab.framework.reductions": {"MOST_LISTED": (0, 3)},
     "swarmlab.framework.store.journal": {"MOST_CHANGES": (1, 7)},
     f"{_HOSTING}.formulas.cache": {"MOST_FORMULAS": (1, 2)},
     f"{_HOSTING}.formulas.symbols": {"LONGEST_RUN": (5, 20)},

@@ -36,7 +36,7 @@ ROWS = {
         "*",
     ),
     "swarmlab/formats": ("docker_json kubernetes notation", "compose"),
-    "swarmlab/framework": ("component process", "store metrics"),
+    "swarmlab/framework": ("reductions component process", "store metrics"),
     "swarmlab/scheduling": ("moves", "facts", "allocator orchestrator", "scheduler", "rebalancer"),
     "swarmlab/scheduling/scheduler": ("columns", "pods", "*", "explain", "queue", "scheduler"),
     "swarmlab/control_plane": ("raft", "manager agent ca", "virtual", "forecast", "recording", "node"),

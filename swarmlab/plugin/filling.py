@@ -5,7 +5,7 @@ from typing import TypeAlias, cast
 
 import numpy as np
 
-from swarmlab.framework.metrics.reductions import add_up
+from swarmlab.framework.reductions import add_up
 from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 from swarmlab.plugin.nodes import NodeTable
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from swarmlab.framework.metrics.reductions import find_least
+from swarmlab.framework.reductions import find_least
 from swarmlab.plugin.decisions import Floats, Ints
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, split_device_request

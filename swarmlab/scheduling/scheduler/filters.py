@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.formats.kubernetes.store_labels import WORKLOAD
-from swarmlab.framework.metrics.reductions import find_least, has_room
+from swarmlab.framework.reductions import find_least, has_room
 from swarmlab.plugin import (
     WHOLE,
     Flags,

@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.framework.metrics import quality
-from swarmlab.framework.metrics.reductions import add_up
+from swarmlab.framework.reductions import add_up
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.meters.measures import DENSITY
 from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, split_device_request

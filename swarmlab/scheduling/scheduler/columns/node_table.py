@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api import node_takes_tasks
-from swarmlab.framework.metrics.reductions import find_least
+from swarmlab.framework.reductions import find_least
 from swarmlab.framework.store import Snapshot
 from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.plugin import (

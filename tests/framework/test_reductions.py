@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from swarmlab.framework.metrics.reductions import MOST_LISTED, add_up, find_least, find_range, has_room
+from swarmlab.framework.reductions import MOST_LISTED, add_up, find_least, find_range, has_room
 from swarmlab.plugin import share
 
 
