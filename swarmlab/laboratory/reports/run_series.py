@@ -24,7 +24,7 @@ _FORMAT = 2
 #: The time range continues after the run, for this share of it and at least these seconds. Grafana rounds the end of
 #: a range down to its step, and draws a value from its time onwards, so the final state needs two steps.
 _MARGIN_SHARE, _LEAST_MARGIN = 0.05, 30
-#: Least seconds of a time range. The result of tasks that arrive together fills it.
+#: Least seconds of a time range that ends with tasks. The result of tasks that arrive together fills it.
 _SHORTEST_RANGE = 120
 #: Seconds for which a sample is sure to be shown: Prometheus looks back five minutes.
 _LOOKBACK = 240
@@ -38,10 +38,10 @@ def unique_run_name(words: str, *content: object) -> str:
     return "-".join([*re.findall(r"\w+", words[:_NAME]), digest])
 
 
-def to_shown_seconds(length: float) -> int:
+def to_shown_seconds(length: float, *, ends_empty: bool = False) -> int:
     """Return the length of a time range that shows a run of so many seconds, and its final state."""
     margin = max(_MARGIN_SHARE * length, _LEAST_MARGIN)
-    return max(math.ceil(length + margin), _SHORTEST_RANGE)
+    return max(math.ceil(length + margin), 0 if ends_empty else _SHORTEST_RANGE)
 
 
 def with_series(
@@ -75,6 +75,8 @@ class RunSeries:
         #: Seconds that are added to all times.
         self.shift = 0.0
         self.has_jobs = False
+        #: For each arm, whether its last sample has tasks.
+        self._ends_busy: list[bool] = []
 
     def add_writer(self, writer: OpenMetricsWriter | None = None, **labels: str) -> OpenMetricsWriter:
         """Add the series of a writer, or of a new one, with these labels and those of the run. Return the writer."""
@@ -88,6 +90,8 @@ class RunSeries:
     ) -> None:
         """Add the series of an arm. `samples` is {seconds since 1970: sample}; only the last has its services."""
         writer, last = self.add_writer(arm=labels.arm), max(samples, default=None)
+        if last is not None:
+            self._ends_busy.append(any(samples[last].nodes.values()))
         if result is not None and result.jobs and last is not None:
             self.has_jobs = True
             used = [one for one, own in result.series.items() if result.describe(one).kind == "allocation" and any(own)]
@@ -104,7 +108,8 @@ class RunSeries:
 
     @property
     def _shown_seconds(self) -> int:
-        return to_shown_seconds(self.last_time - START)
+        ends_empty = bool(self._ends_busy) and not any(self._ends_busy)
+        return to_shown_seconds(self.last_time - START, ends_empty=ends_empty)
 
     @property
     def time_range(self) -> tuple[int, int]:

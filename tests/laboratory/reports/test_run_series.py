@@ -69,3 +69,9 @@ def test_the_density_of_an_empty_cluster_does_not_reach_a_later_sample() -> None
     result = RunResult(run=Run(workload="", strategy="spread"), metrics={}, log_sha256="", at=(0.0, 8.0), series=series)
     samples = with_series({START + 5: a_sample(node=1), START + 10: a_sample(node=1)}, result, ["packing"])
     assert [sample.measures["packing"] for sample in samples.values()] == [0.5, 0.25]
+
+
+@pytest.mark.parametrize(("left", "seconds"), [(0, 42), (1, 120)])
+def test_a_short_run_gets_only_the_margin_if_all_arms_end_empty(left: int, seconds: int) -> None:
+    run = a_run(one={5: a_sample(node=2), 12: a_sample(node=left)}, other={5: a_sample(node=2), 9: a_sample(node=0)})
+    assert run.time_range == (START, START + seconds)
