@@ -12,6 +12,8 @@ from swarmlab.laboratory.reports.placement_charts import FAINT_SHARE, MOST_FAINT
 CHOSEN, THIS = 'title=~"$arm"', "title=${arm:doublequote}"
 #: Most empty nodes that are named.
 _NAMED = 5
+#: A smaller share is drawn as this one, two colours above idle.
+_LEAST_DRAWN = 0.12
 _LOADS = "swarmlab_arm_node_load_ratio"
 ENDED = "This arm has ended"
 
@@ -93,20 +95,21 @@ def empty_nodes(scope: str) -> stat.Panel:
 def placements(scope: str) -> heatmap.Panel:
     """Return a picture of the variable `load` for each arm, all on one scale."""
 
-    def shares(load: str) -> str:
-        return "max by (hostname) (" + sampled(_LOADS, f'{scope},{THIS},load=~"(?i)$load",load="{load}"') + " >= 0)"
+    def shares(matcher: str = "") -> str:
+        return "max by (hostname) (" + sampled(_LOADS, f'{scope},{THIS},load=~"(?i)$load"{matcher}') + " >= 0)"
 
     tasks = node_tasks(f"{scope},{THIS}")
     if_tasks = f"and on () ({with_label(ALWAYS, 'load', '$load')} and {with_label(ALWAYS, 'load', 'Tasks')})"
     if_reserved = if_tasks.replace("Tasks", "Reservation")
-    # A higher value would stretch the scale of its arm.
-    loads = any_of(f"clamp_max({shares('usage')}, {MOST_USED})", f"clamp_max({shares('reservation')}, 1)")
+    exact, usage = shares(), shares(',load="usage"')
+    overloaded = f"{MOST_USED} * sgn({usage} > 1.000001)"  # A rounding error is no overload.
+    loads = any_of(overloaded, f"clamp({exact} > 0, {_LEAST_DRAWN}, 1)", exact)
     # While no task reserves anything, there is no such series.
     expr = any_of(f"100 * {loads} and {tasks}", f"0 * {tasks} {if_reserved}", f"{tasks} {if_tasks}")
     most_tasks = peak(f"swarmlab_arm_node_tasks{{{scope}}}")
     top = any_of(f"{most_tasks} {if_tasks}", f"vector(100) {if_reserved}", f"vector({100 * MOST_USED})")
     exists = peak(f"swarmlab_arm_node_tasks{{{scope},{THIS}}}")
     about = "A row for each of at most 200 nodes. Percentages are of CPU or memory, whichever is fuller."
-    about += " One above the scale is shown as its end."
+    about += f" To stand out, loads below {_LEAST_DRAWN:.0%} are raised to that, and any overload is {MOST_USED:.0%}."
     panel = node_picture("$arm: ${load:text} per node", about, expr, f"{top} and {exists}")
     return repeated(panel.height(10), "arm")

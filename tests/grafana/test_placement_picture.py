@@ -40,6 +40,12 @@ class Case(NamedTuple):
     def flags(self) -> tuple[str, ...]:
         return "-q", "--workload", self.workload, "--cluster", f"{self.nodes}x8cpu/512GiB"
 
+    def to_drawn(self, tasks: int) -> float:
+        load = tasks * self.weight
+        if self.top is None:
+            return load
+        return self.top if load > 100 else max(load, 12)
+
 
 CASES = {
     "batch": Case(SERVICES, 6, 12.5),
@@ -48,6 +54,7 @@ CASES = {
     "stack": Case("stack.yml", 4, 1, None),
     "manifests": Case("manifest.yml", 4, 1, None),
     "usage": Case(f"{SERVICES} | usage:cpu=1.02,daily=0,bursts=0,span=1h", 4, 12.75, 120),
+    "faint": Case(f"{SERVICES} | usage:cpu=0.3,daily=0,bursts=0,span=1h", 4, 3.75, 120),
     "hundred": Case("services:count=4,replicas=30,cpu=1", 100, 12.5),
     # The reservations grow, but hardly differ at any time.
     "ramp": Case("poisson:rate=0.2/s,tasks=40,cpu=0.22,memory=1MiB,lifetime=10h", 4, 1, None, "random"),
@@ -97,12 +104,12 @@ def test_the_last_column_is_the_final_placement(stored: Stored, name: str, monke
         column = board.last_column(title)
         busy = {node: value for node, value in column.items() if value}
         assert busy
-        assert busy == pytest.approx({node: count * case.weight for node, count in tasks.items()})
+        assert busy == pytest.approx({node: case.to_drawn(count) for node, count in tasks.items()})
         assert len(board.series(title)) == case.nodes
         bands = board.bands(title)
         assert bands.count(0) == len(column) - len(busy)
         if name == "usage":
-            assert sum(band >= 20 for band in bands) == sum(value > 100 for value in busy.values())
+            assert sum(band == 23 for band in bands) == sum(value > 100 for value in busy.values())
     baseline, candidate = map(board.picture, board.options["arm"])
     assert board.scale(baseline) == board.scale(candidate) == pytest.approx((0, case.top or most_tasks))
     assert board.bands(baseline) != board.bands(candidate)

@@ -26,7 +26,7 @@ _UNAVAILABLE, _NO_SAMPLE = -1.0, -2.0
 _NAMED_NODES, _COLUMNS = 12, 600
 #: Least difference between shares that tells nodes apart, as on the dashboards.
 VISIBLE_SHARE = 0.2
-#: A smaller reservation looks idle on the dashboards. At most this part of the nodes with tasks may have one.
+#: A smaller reservation says little about a node. At most this part of the nodes with tasks may have one.
 FAINT_SHARE, MOST_FAINT = 0.05, 0.1
 #: Position of the least load among the colours, so that it differs from idle.
 _LEAST_BLUE = 0.15
