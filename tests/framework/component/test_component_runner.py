@@ -227,3 +227,15 @@ def test_an_interruption_is_not_repeated() -> None:
         runner.broadcast(TimerFired("x"))
     with pytest.raises(RuntimeError, match="an earlier event was interrupted"):
         runner.broadcast(TimerFired("y"))
+
+
+def test_a_flush_within_an_event_does_not_overtake_it() -> None:
+    def flush(*_: object) -> None:
+        runner.post_deferred(TimerFired("y"))
+        runner.flush_deferred()
+
+    calls: list[str] = []
+    components = [FakeComponent("a", calls, {"x": [Record("flush", {})]}), FakeComponent("b", calls)]
+    runner = ComponentRunner(components, {Record: flush}, lambda: NOW)
+    runner.broadcast(TimerFired("x"))
+    assert calls == ["a received x", "b received x"]

@@ -115,3 +115,11 @@ def test_the_enforcer_and_the_reaper_get_a_doubtful_assignment(node, status):
     commits.is_routine(api.Create(NEW))
     commits.is_routine(api.Create(api.Node(id="later")))
     assert not commits.is_routine(assign(commits.task(), node, status))
+
+
+def test_a_closed_store_makes_no_routine_commit():
+    store, results = Commits().store, []
+    store.close()
+    store.propose(api.Changes.atomic(api.Create(NEW)), results.append)
+    assert results[0].error is not None
+    assert store.view.task("t") is None

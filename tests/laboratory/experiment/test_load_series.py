@@ -18,6 +18,7 @@ from swarmlab.testing import (
     SchedulerHarness,
     ServiceCase,
     a_node,
+    a_service,
     a_spec,
     a_task,
     random_case,
@@ -164,3 +165,20 @@ def test_a_full_block_is_computed_before_the_next_sample(limit, stored, monkeypa
         harness.create(a_task(name))
         series.sample(harness.seen())
     assert len(series._block) == stored
+
+
+def test_a_node_counts_for_balance_once_a_service_may_use_it():
+    service = a_service("web", constraints=["node.id==n0"])
+    harness = SchedulerHarness(a_node("n0"), a_node("n1"), service, a_task("t", service))
+    series = load_series.LoadSeries(load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64)), all_series=True)
+    alone = series.sample(harness.seen())
+    harness.create(a_service("anywhere"))
+    assert series.sample(harness.seen())()["imbalance_tasks"] > alone()["imbalance_tasks"]
+
+
+@pytest.mark.parametrize(("most", "needs_view"), [(0, False), (1, True)])
+def test_a_typical_task_with_a_limit_for_each_node_needs_views(most, needs_view):
+    typical = load_series.TypicalTasks([a_spec(cpus=1, max_replicas=most)], np.ones(1, np.int64))
+    series = load_series.LoadSeries(typical, all_series=False)
+    series.sample(SchedulerHarness(a_node("n0")).seen())
+    assert series.needs_view == needs_view

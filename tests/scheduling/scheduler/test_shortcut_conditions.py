@@ -1,0 +1,104 @@
+"""What rules out each shortcut of a simulation."""
+
+import random
+
+import pytest
+from msgspec.structs import replace
+from swarmlab_plugins import affinity
+
+from swarmlab import api
+from swarmlab.formats.kubernetes.rules import POD_LABEL
+from swarmlab.framework.store import BecameLeader, Committed
+from swarmlab.plugin import Group, Host, Move
+from swarmlab.scheduling.allocator import Allocator
+from swarmlab.scheduling.moves import MovesRequested
+from swarmlab.scheduling.orchestrator.data_keeper import DataKeeper
+from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator
+from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.filters import lacks_only_resources, needs_only_resources
+from swarmlab.testing import START, SchedulerHarness, a_node, a_service, a_spec, a_task
+
+
+def load_host(*plugins, **options):
+    host = Host.load("spread", plugins, strict=True, **options)
+    host.is_of_workload = True
+    return host
+
+
+def test_a_yardstick_needs_plans():
+    assert load_host().find_plain_traits() is not None
+    assert load_host(yardstick="binpack").find_plain_traits() is None
+
+
+def test_a_cost_needs_plans_until_its_hook_is_removed(tmp_path):
+    path = tmp_path / "costly.py"
+    path.write_text("from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_cost(node): return 1.0\n")
+    host = load_host(str(path))
+    assert host.find_plain_traits() is None
+    host.registry.hooks = host.hooks.without("swarmlab_cost")
+    assert host.find_plain_traits() is not None
+
+
+def test_shipped_terms_need_plans_unless_they_need_labels(monkeypatch):
+    assert load_host("affinity").find_plain_traits() is not None
+    monkeypatch.delattr(affinity, "needs_labels")
+    assert load_host("affinity").find_plain_traits() is None
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"max_replicas": 1},
+        {"drivers": (("Volume", "nfs"),)},
+        {"labels": {POD_LABEL: "{}"}},
+        {"spec": a_spec(mounts=[api.Mount(type=api.MountType.CLUSTER)])},
+    ],
+    ids=lambda fields: next(iter(fields)),
+)
+def test_a_group_with_rules_needs_more_than_resources(fields):
+    plain = Group(id="g", count=1, spec=a_spec())
+    assert needs_only_resources(plain)
+    assert not needs_only_resources(replace(plain, **fields))
+
+
+def test_a_cluster_without_nodes_lacks_more_than_resources():
+    group = to_group("g", a_task("t", cpus=9), None, 1)
+    assert lacks_only_resources(group, SchedulerHarness(a_node("n")).seen().table)
+    assert not lacks_only_resources(group, SchedulerHarness().seen().table)
+
+
+def begin_proposal(component, *objects):
+    """Have an idle component make a proposal that gets no result. Return a harness with the objects."""
+    harness = SchedulerHarness(*objects, lead=False)
+    assert component.ignores_routine
+    assert component.step(BecameLeader(harness.view), START)
+    return harness
+
+
+def pass_last_commit(harness, component):
+    component.step(Committed(harness.view, harness.commits[-1]), START)
+
+
+def test_an_allocator_with_a_queued_task_gets_routine_commits():
+    allocator = Allocator()
+    harness = begin_proposal(allocator, a_task("a", state=api.TaskState.NEW))
+    harness.create(a_task("b", state=api.TaskState.NEW))
+    pass_last_commit(harness, allocator)
+    assert not allocator.ignores_routine
+
+
+def test_a_data_keeper_with_a_due_sweep_gets_routine_commits():
+    keeper = DataKeeper()
+    service = a_service("db", mounts=[api.Mount(type=api.MountType.VOLUME, source="db", target="/data")])
+    begin_proposal(keeper, a_node("n"), service, a_task("t", service, node="n", state=api.TaskState.RUNNING))
+    assert not keeper.ignores_routine
+
+
+def test_an_orchestrator_with_a_move_to_refuse_gets_routine_commits():
+    orchestrator = ReplicatedOrchestrator(random.Random(1))
+    harness = begin_proposal(orchestrator, a_service("web"))
+    harness.remove(api.Service, "web")
+    pass_last_commit(harness, orchestrator)
+    assert orchestrator.ignores_routine
+    orchestrator.step(MovesRequested((Move(task="t", to="n", reason=""),)), START)
+    assert not orchestrator.ignores_routine
