@@ -65,5 +65,6 @@ def test_the_end_of_a_task_is_predicted_once_at_its_start(cluster, monkeypatch):
     monkeypatch.setattr(cluster, "_predict_end", lambda task: states.append(task.status.state))
     cluster.commit(api.Changes.atomic(api.Create(a_task("t"))))
     assert cluster.run_until_idle()
+    assert states == [api.TaskState.RUNNING]
     cluster.commit(api.Changes.atomic(api.Update(replace(cluster.view.task("t"), annotations=api.Annotations("new")))))
     assert states == [api.TaskState.RUNNING]
