@@ -14,7 +14,7 @@ from swarmlab.scheduling.allocator import Allocator
 from swarmlab.scheduling.moves import MovesRequested
 from swarmlab.scheduling.orchestrator.data_keeper import DataKeeper
 from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator
-from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.columns.demand import has_only_started, to_group
 from swarmlab.scheduling.scheduler.filters import lacks_only_resources, needs_only_resources
 from swarmlab.testing import START, SchedulerHarness, a_node, a_service, a_spec, a_task
 
@@ -65,6 +65,23 @@ def test_a_cluster_without_nodes_lacks_more_than_resources():
     group = to_group("g", a_task("t", cpus=9), None, 1)
     assert lacks_only_resources(group, SchedulerHarness(a_node("n")).seen().table)
     assert not lacks_only_resources(group, SchedulerHarness().seen().table)
+
+
+def test_a_task_that_runs_on_another_node_has_not_only_started():
+    assigned = a_task("t", node="n", state=api.TaskState.ASSIGNED)
+    running = replace(assigned, status=api.TaskStatus(state=api.TaskState.RUNNING))
+    assert has_only_started(assigned, running)
+    assert not has_only_started(assigned, replace(running, node_id="other"))
+
+
+def test_a_static_score_decides_before_the_strategy(tmp_path):
+    path = tmp_path / "large.py"
+    hook = "@hookimpl\ndef swarmlab_score(task, node): return node.cpus\n"
+    path.write_text(f"from swarmlab.plugin import hookimpl\nis_static = True\n{hook}")
+    service = a_service("web", replicas=2)
+    tasks = [a_task(f"t{slot}", service, slot=slot) for slot in (1, 2)]
+    harness = SchedulerHarness(a_node("small"), a_node("large", cpus=8), service, tasks, host=load_host(str(path)))
+    assert [task.node_id for task in harness.view.tasks()] == ["large", "large"]
 
 
 def begin_proposal(component, *objects):
