@@ -224,4 +224,4 @@ def swarmlab_rebalance(
 
 @hookspec
 def swarmlab_observe(decision: Decision, options: Mapping[str, Any]) -> None:
-    """Receive a `Decision` after it is committed. An error in this hook is reported, and changes no decision."""
+    """Receive a `Decision` after it is committed. An error here ends a simulation, but changes no live decision."""

@@ -158,7 +158,7 @@ def test_the_plugin_reports_that_it_has_no_effect(table, transform, cluster, is_
     ("rows", "transform", "wanted"),
     [
         (("arrival,cpus", "0,1"), "", "tasks with run times"),
-        (("7",) * 20, "", "write csv:"),
+        (("7", "0") * 10, "", "write csv:"),
         ((HEAD, "0,1,5"), " | services", "the transform"),
         ((f"{HEAD},max_replicas", "0,1,5,1"), "", "the transform"),
     ],
