@@ -67,7 +67,15 @@ def random_jobs(rng):
 @pytest.fixture
 def planned(monkeypatch):
     """Return the list of all groups that strategies have got."""
-    groups, plan_groups = [], Host.plan_groups
+    groups, plan_groups, place_plain_tasks = [], Host.plan_groups, scheduling_round.place_plain_tasks
+
+    def place_plain(batches, *others):
+        unplaced = place_plain_tasks(batches, *others)
+        if unplaced is not None:
+            groups.extend(batches)
+        return unplaced
+
+    monkeypatch.setattr(scheduling_round, "place_plain_tasks", place_plain)
     monkeypatch.setattr(Host, "plan_groups", lambda *given: groups.extend(given[1]) or plan_groups(*given))
     monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", 1)
     return groups
