@@ -59,11 +59,11 @@ def _check_columns(cluster: SimCluster) -> None:
     """Check that used and free resources are never negative. No scenario here makes a node smaller."""
     columns = _columns(cluster)
     for name in ("cpu_used", "memory_used", "tasks"):
-        array = getattr(columns, name).snapshot()
+        array = getattr(columns, name).array
         if (array < 0).any():
             raise InvariantViolation(f"at version {cluster.view.version}: column {name} is {array.tolist()}")
     for what in ("cpu", "memory"):
-        free = getattr(columns, f"{what}_total").snapshot() - getattr(columns, f"{what}_used").snapshot()
+        free = getattr(columns, f"{what}_total").array - getattr(columns, f"{what}_used").array
         if (free < 0).any():
             raise InvariantViolation(f"at version {cluster.view.version}: free {what} is {free.tolist()}")
 
@@ -78,7 +78,7 @@ def _check_count(cluster: SimCluster) -> None:
             f"the scheduler has the nodes {updated.node_rows().ids}, wanted {fresh.node_rows().ids}"
         )
     for name in ("cpu_total", "memory_total", "cpu_used", "memory_used", "tasks", "ready"):
-        seen, wanted = getattr(updated, name).snapshot()[rows], getattr(fresh, name).snapshot()[fresh_rows]
+        seen, wanted = getattr(updated, name).array[rows], getattr(fresh, name).array[fresh_rows]
         if not np.array_equal(seen, wanted):
             raise InvariantViolation(f"at the end: column {name} is {seen.tolist()}, wanted {wanted.tolist()}")
 
