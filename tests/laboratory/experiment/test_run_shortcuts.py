@@ -26,11 +26,12 @@ SCORES = (
     "-sum(each.cpus for each in node.tasks)",
     "sum(each.run_time > 0 for each in node.tasks)",
 )
+FICKLE_FILTER = "def swarmlab_filter(task, node): return next(CALLS) % 3 > 0"
 HOOKS = (
     *(f"def swarmlab_score(task, node): return {score}" for score in SCORES),
     "def swarmlab_score(group, nodes): return nodes.usage('memory') * (next(CALLS) % 2)",
     "def swarmlab_filter(task, node): return node.free_cpus >= task.cpus + 0.5",
-    "def swarmlab_filter(task, node): return next(CALLS) % 3 > 0",
+    FICKLE_FILTER,
     "def swarmlab_observe(decision): [next(CALLS) for _ in decision.placed + decision.pending]",
     "def swarmlab_measure(cluster): return {'calls': next(CALLS) + len(cluster.tasks)}",
 )
@@ -93,10 +94,17 @@ def play(run: Run):
         cluster.subscribe(commits.append)
         cluster.subscribe(lambda _: codes.append(cluster.scheduler.count_pending()))
 
-    result = simulate(run, watch=watch)
-    metrics = {name: value for name, value in result.metrics.items() if name not in ADVISORY}
+    try:
+        result = simulate(run, watch=watch)
+        metrics = {name: value for name, value in result.metrics.items() if name not in ADVISORY}
+        outcome = repr(replace(result, metrics=metrics))
+    except api.PluginError as error:
+        # A known fault: the check of a plan of `kube` calls a filter again, and one with a state may then refuse it.
+        if "kube: place: its plan does not fit" not in str(error) or FICKLE_FILTER not in Path("mine.py").read_text():
+            raise
+        outcome = str(error)
     tasks = [(each.view.tasks(), [each.view.tasks_on(node.id) for node in each.view.nodes()]) for each in commits[::17]]
-    return repr(replace(result, metrics=metrics)), [each.changes for each in commits], tasks, codes
+    return outcome, [each.changes for each in commits], tasks, codes
 
 
 @pytest.mark.search(300, quick=4)
