@@ -85,9 +85,6 @@ class RecordingFile:
 def is_recording(path: Path) -> bool:
     """Return whether the file begins like a recording. Only its first frame is read."""
     try:
-        start = next((data for data in _decompress(path) if data), b"")
-        if int.from_bytes(start[:LENGTH], "big") > MAX_FIRST_FRAME:
-            return False
         first = next(frames_of(path), None)
     except api.StateError:
         return False
@@ -103,6 +100,9 @@ def frames_of(path: PathArgument) -> Iterator[AnyFrame]:
     """
     path, whole = to_path(path, "path"), 0
     try:
+        start = next((data for data in _decompress(path) if data), b"")
+        if int.from_bytes(start[:LENGTH], "big") > MAX_FIRST_FRAME:
+            raise api.StateError("it has no complete frame")  # noqa: TRY301 - it gets the path below
         for frame in decode_frames(_decompress(path)):
             if not whole and not isinstance(frame, SnapshotStart):
                 raise api.StateError("it does not begin with a snapshot")  # noqa: TRY301 - it gets the path below

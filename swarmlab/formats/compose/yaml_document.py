@@ -28,7 +28,7 @@ _NULL_TAG = "tag:yaml.org,2002:null"
 
 
 #: The name of a variable at the begin of a line of `.env`.
-_ASSIGNMENT = re.compile(r"^\s*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*[=:]", re.MULTILINE)
+_ASSIGNMENT = re.compile(r"^[^\S\n]*(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*[=:]", re.MULTILINE)
 
 
 #: "unset": a variable is not set. "dotenv": only `.env` sets it. "documents": a file has several.

@@ -85,6 +85,8 @@ def _refusing_excess(text: str) -> Iterator[None]:
 
 def _describe_excess(text: str) -> str:
     """Return the error for a workload that does not fit into memory, with its largest file."""
+    from swarmlab.laboratory.traces.text_files import advise_first_rows
+
     words = [piece.partition("?")[0] for joint, piece in split_workload(text) if joint == "+" and piece]
     paths = filter(None, (path_of(word) or path_of(word.partition(":")[2] or word) for word in words))
     files = [
@@ -95,7 +97,7 @@ def _describe_excess(text: str) -> str:
     size, largest = sum(file.stat().st_size for file in files), max(files, key=lambda file: file.stat().st_size)
     return (
         f"{text.strip()}, {size / 1e6:,.0f} MB, does not fit into memory; read a part of it, such as "
-        f"{'fewer files or ' if len(files) > 1 else ''}the first million rows: head -n 1000000 {largest} > part.csv"
+        f"{'fewer files or ' if len(files) > 1 else ''}{advise_first_rows(largest)}"
     )
 
 

@@ -43,7 +43,7 @@ Renaming = Callable[[Sequence[str]], Sequence[str]]
 _EXPONENT = re.compile(r"-?[0-9.]+[eE][+-]?[0-9]{1,2}")
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]*)?")
 #: Cell with a decimal comma in a table that is not separated by commas.
-_COMMA = re.compile(r"""(?:^|[;\t|"])\s*-?[0-9]+,[0-9]+ ?[A-Za-z%]*\s*(?=$|[;\t|"])""", re.MULTILINE)
+_COMMA = re.compile(r"""(?:^|[;\t|"])[^\S\n\t]*+-?[0-9]+,[0-9]+ ?[A-Za-z%]*[^\S\n\t]*+(?=$|[;\t|"])""", re.MULTILINE)
 #: A whole list of JSON in the first line, and further lines.
 _LIST_LINES = re.compile(r"\s*\[.*\][ \r]*\n\s*\[|\s*\n\[.*\]\s*$")
 _COMMENTS = (";", "#")

@@ -1,5 +1,6 @@
 """Completes the lists of tasks and machines of scheduling studies, which lack arrivals, sizes or names."""
 
+import math
 import re
 from collections.abc import Sequence
 from itertools import compress
@@ -27,9 +28,8 @@ TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesam
 _TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?", re.IGNORECASE)
 #: Headers, without signs between their words, of columns that number the rows.
 ROW_ID = re.compile(r"(task|job|cloudlet|process|p|node|vm|machine|host)?(id|no|nr|number|index)|task|unnamed0")
-#: Parts of headers that are likely to be those of run times, and that may be.
-_RUN_TIMES = "durat|burst|exec|runt|proc.*time|length|instr|cycle|wcet"
-_WORK = f"{_RUN_TIMES}|cost|work|comput|mips|flop"
+#: Parts of headers that may be those of run times.
+_WORK = "durat|burst|exec|runt|proc.*time|length|instr|cycle|wcet|cost|work|comput|mips|flop"
 #: Parts of headers that are those of neither run times nor speeds.
 _OTHER_MEANING = re.compile(
     "deadline|priorit|period|weight|slack|wait|turnaround|response|price|energy|memory|bandwidth|network|worker"
@@ -76,6 +76,7 @@ def complete_tasks(table: TextTable) -> bool:
     _refuse(table, questions or _ask_time_unit(table))
     _describe_run_times(table, is_list=is_list)
     _describe_time_units(table)
+    _describe_sum(table, "lifetime")
     if "arrival" not in table:
         _fill(table, "arrival", "0", "all tasks arrive at 0")
     if lacks_cpus and is_list:
@@ -101,6 +102,7 @@ def complete_machines(table: TextTable) -> bool:
         questions |= _ask_machine_names(table)
     _refuse(table, questions)
     if "name" not in table:
+        _describe_sum(table, "speed" if "speed" in table else "cpus")
         table.remark("no column name, so the machines are numbered")
     if "cpus" not in table:
         _fill(table, "cpus", "1", "each machine has one CPU")
@@ -121,7 +123,8 @@ def leave_out_count(table: TextTable, column: str) -> None:
 def _is_list(table: TextTable, *, has_sizes: bool) -> bool:
     """Return whether a table needs defaults. With arrivals, and only columns of traces, tasks may have no size."""
     columns = ColumnNames(TASK_NAMES, table.settings.columns)(list(table.headers.values()))
-    if "arrival" not in columns or ("lifetime" in table.headers and "lifetime" not in columns):
+    has_run_times = "lifetime" in table and "lifetime" in table.headers
+    if "arrival" not in columns or (has_run_times and "lifetime" not in columns):
         return True
     known = {*TASK_NAMES, "", "batch", "service", "constraints", "max_replicas", "labels"}
     if "dependencies" in table:
@@ -146,6 +149,18 @@ def _leave_out_totals(table: TextTable) -> None:
     table.leave_out(totals, "totals")
 
 
+def _describe_sum(table: TextTable, column: str) -> None:
+    """Say if the last row has no name, and the sum of the others. It stays, since that may be a coincidence."""
+    if not any(not cells[-1] and all(cells[:-1]) for cells in map(table.peek, table.headers) if len(cells) > 2):
+        return
+    try:
+        *others, last = (float(table.plain(cell)) for cell in table.peek(column))
+    except ValueError:  # Only plain numbers are compared.
+        return
+    if table.good[-1] and math.isclose(sum(others), last):
+        table.remark(f"line {table.lines[-1]} has no name, and the sum of the other rows; delete it if it is a total")
+
+
 def _refuse(table: TextTable, questions: dict[str, str]) -> None:
     """Raise InvalidSpec if there is any {likely setting: why it is needed}."""
     if questions:
@@ -154,7 +169,7 @@ def _refuse(table: TextTable, questions: dict[str, str]) -> None:
         if any(setting.endswith("=COLUMN") for setting in questions):
             seen += ". COLUMN is a header, or a position from 1; map other columns, such as arrival or cpus, likewise"
             step = "Complete this mapping"
-        if all(map(NUMERIC.fullmatch, table.headers.values())) and not table.settings.is_cluster:
+        if all(map(NUMERIC.fullmatch, filter(None, table.headers.values()))) and not table.settings.is_cluster:
             seen += f". If each cell is a task, write csv:{table.path}?lifetime=* in quotes"
         if re.fullmatch("[0-9]+,[0-9]+", ",".join(table.headers.values())):
             seen += ". If each line is one number with a decimal comma, add only ?decimal=comma"
@@ -333,10 +348,8 @@ def _describe_run_times(table: TextTable, *, is_list: bool) -> None:
     if "lifetime" not in table:
         if "end" not in table and (is_list or _find_spare_columns(table)):
             guess, choices = _propose_column(table, _WORK)
-            is_likely = re.search(_RUN_TIMES, guess + choices) and "service" not in table
-            report = table.left_out.doubt if is_likely else table.left_out.note
             step = f"add ?lifetime={guess} or ?lifetime==inf{choices}"
-            report(f"{table.path}: no column has run times, so no task ends; {step}")
+            table.left_out.note(f"{table.path}: no column has run times, so no task ends; {step}")
         return
     if "lifetime" in table.headers and (others := ",".join(_find_series(table, "lifetime"))):
         report = table.left_out.doubt if is_list else table.left_out.note

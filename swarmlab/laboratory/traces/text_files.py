@@ -6,6 +6,7 @@ import gzip
 import io
 import lzma
 import os
+import shlex
 import tarfile
 import zipfile
 import zlib
@@ -23,6 +24,10 @@ _COMPRESSED: dict[bytes, Callable[[Any], Any]] = {
     b"BZh": bz2.open,
     b"\xfd7zXZ\0": lzma.open,
 }
+#: {first bytes: command that prints the content}
+_UNPACKERS = {b"\x1f\x8b": "gzip -dc", b"BZh": "bzip2 -dc", b"\xfd7zXZ\0": "xz -dc", b"PK\x03\x04": "unzip -p"}
+#: A file may expand to this many bytes, or by this factor if that is more.
+MAX_UNPACKED_BYTES, MAX_EXPANSION = 500_000_000, 100
 #: {first bytes: what the file is, and what to do with it}
 _OTHER = {
     b"PAR1": "a Parquet file, wanted: the table as CSV, such as from pandas.read_parquet(FILE).to_csv(...)",
@@ -51,14 +56,14 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
 
     Raises:
         NotFound: The file does not exist.
-        InvalidSpec: The file is empty, truncated or no text.
+        InvalidSpec: The file is empty, truncated or no text, or expands past the limit.
     """
     if not path.is_file():
         raise api.NotFound(f"{path}: {'a directory, wanted a file' if path.is_dir() else 'no such file'}")
     if most < 0:
         report_read(path)
     try:
-        with open_content(path) as file:
+        with open_content(path, is_whole=most < 0) as file:
             data = file.read(most)
     except (EOFError, OSError, zlib.error, lzma.LZMAError, tarfile.TarError, zipfile.BadZipFile) as error:
         kind = "gzip " if path.suffix == ".gz" or isinstance(error, EOFError) else "compressed "
@@ -78,19 +83,19 @@ def open_lines(path: Path) -> Iterator[str]:
     """Yield the lines of a text file with their ends. `read_text` has accepted its beginning.
 
     Raises:
-        InvalidSpec: The file is truncated, or in another encoding than UTF-8 and UTF-16.
+        InvalidSpec: The file is truncated, expands past the limit, or has another encoding than UTF-8 and UTF-16.
     """
     report_read(path)
-    with open_content(path) as file:
-        encoding = _encoding(file.read(200))
-        file.seek(0)
-        lines = io.TextIOWrapper(file, encoding, newline="")
-        try:
+    try:
+        with open_content(path) as file:
+            encoding = _encoding(file.read(200))
+            file.seek(0)
+            lines = io.TextIOWrapper(file, encoding, newline="")
             yield from lines
-        except UnicodeDecodeError as error:
-            raise api.InvalidSpec(f"{path}: invalid {error.encoding}, wanted: a file saved as UTF-8") from error
-        except (EOFError, OSError, zlib.error, lzma.LZMAError) as error:
-            raise api.InvalidSpec(f"{path}: the compressed file is truncated or damaged: {error}") from error
+    except UnicodeDecodeError as error:
+        raise api.InvalidSpec(f"{path}: invalid {error.encoding}, wanted: a file saved as UTF-8") from error
+    except (EOFError, OSError, zlib.error, lzma.LZMAError) as error:
+        raise api.InvalidSpec(f"{path}: the compressed file is truncated or damaged: {error}") from error
 
 
 def plain_name(path: Path) -> str:
@@ -122,27 +127,52 @@ def find_file(folder: Path, *names: str) -> Path | None:
 
 
 @contextmanager
-def open_content(path: Path) -> Iterator[IO[bytes]]:
+def open_content(path: Path, *, is_whole: bool = True) -> Iterator[IO[bytes]]:
     """Open the text of a file: the file, its decompressed stream, or the only file of an archive."""
+    limit = max(MAX_UNPACKED_BYTES, MAX_EXPANSION * path.stat().st_size)
+
+    def check_size(size: int) -> None:
+        if size > limit:
+            raise api.InvalidSpec(
+                f"{path}: expands to more than the limit of {limit / 1e6:,.0f} MB; "
+                f"unpack it to read it all, or read {advise_first_rows(path)}"
+            )
+
     with path.open("rb") as file:
         start = file.read(8)
         file.seek(0)
         if start.startswith(b"PK\x03\x04"):
             with zipfile.ZipFile(file) as archive, archive.open(_only_file(path, archive.namelist())) as found:
+                check_size(archive.getinfo(found.name).file_size)
                 yield found
             return
         opener = next((opener for magic, opener in _COMPRESSED.items() if start.startswith(magic)), None)
         stream: IO[bytes] = opener(file) if opener else file
         offset, mark = _TAR
         is_archive = stream.read(offset + len(mark)).endswith(mark)
+        if opener and is_whole:
+            # Seeking takes no memory, and stops at the end of the content.
+            check_size(stream.seek(limit + 1))
         stream.seek(0)
         if not is_archive:
             yield stream
             return
         with tarfile.open(fileobj=stream) as tar:
+            for item in tar:
+                check_size(item.offset_data + item.size)
             member = tar.extractfile(_only_file(path, [item.name for item in tar if item.isfile()]))
             assert member is not None, "it is a file"
             yield member
+
+
+def advise_first_rows(path: Path) -> str:
+    """Return the advice to cut a file, with a shell command that suits its compression."""
+    with path.open("rb") as file:
+        start = file.read(8)
+    command = next((command for magic, command in _UNPACKERS.items() if start.startswith(magic)), "cat")
+    if tarfile.is_tarfile(path):
+        command = "tar -xOf"
+    return f"the first million rows: {command} {shlex.quote(str(path))} | head -n 1000000 > part.csv"
 
 
 def _only_file(path: Path, names: Sequence[str]) -> str:

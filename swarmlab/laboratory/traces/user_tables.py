@@ -32,7 +32,9 @@ _NAMES = {TASK_FILE: TASK_NAMES, MACHINE_FILE: MACHINE_NAMES, EVENT_FILE: {}}
 _LIST_NAMES = {TASK_FILE: TASK_LIST_NAMES, MACHINE_FILE: MACHINE_LIST_NAMES, EVENT_FILE: {}}
 #: Columns whose equal values keep rows together.
 _KEYS = ("job", "batch")
+_SIZES = ("cpus", "memory", "gpu", "generic")
 _TASK_IDS = {"task": ("taskid", "taskname", "job", "jobid", "cloudlet", "cloudletid")}
+_PROCESS_ID = re.compile("pid|(process|task|job)(id|no|name)?")
 _MACHINE_IDS = {"machine": MACHINE_LIST_NAMES["name"]}
 
 
@@ -107,6 +109,8 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
         is_bound = find_upper_bound(header, table.headers.values())
         table.units[column] = names.unit(column, "" if is_bound else header)
     table.is_public = False
+    if has_needed or detect_table(start):
+        _drop_namesakes(table)
     if layout:
         _refuse_second_table(table)
         if not layout.has_header:
@@ -140,9 +144,23 @@ def _read_grid(path: Path, settings: TableSettings, left_out: SkippedRows) -> Te
 
 def _is_complete(start: str, names: ColumnNames) -> bool:
     """Return whether a table has arrivals, sizes, and either run times or services."""
-    sizes = ("cpus", "memory", "gpu", "generic")
     others = ("lifetime", "end", "service")
-    return any(has_columns(start, ("arrival", other, size), names) for other in others for size in sizes)
+    return any(has_columns(start, ("arrival", other, size), names) for other in others for size in _SIZES)
+
+
+def _drop_namesakes(table: TextTable) -> None:
+    """In a trace or inventory with sizes, drop the columns that share only their names with those of task lists."""
+    columns = ColumnNames(TASK_NAMES, table.settings.columns)(list(table.headers.values()))
+    if set(_SIZES).isdisjoint(columns):
+        return
+    has_processes = any(_PROCESS_ID.fullmatch(squeeze(header)) for header in table.headers.values())
+    for column in ("lifetime", "cpus"):
+        if column in table and column not in columns:
+            name = table.name_column(column)
+            # Beside a reservation, a burst is an amount of CPUs, except in a textbook's table of processes.
+            is_amount = squeeze(name) in ("burst", "cpuburst") and "cpus" in columns and not has_processes
+            if is_amount or not any(map(NUMERIC.match, table.peek(column))):
+                table.drop_column(column, f"the tasks have no {column} unless you add ?{column}={name}")
 
 
 def _refuse_second_table(table: TextTable) -> None:

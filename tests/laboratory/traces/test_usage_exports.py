@@ -197,7 +197,7 @@ def test_a_folder_that_is_too_large_names_its_largest_file(monkeypatch):
 
     Path("usage.csv").write_text("x" * 1000)
     monkeypatch.setattr(sources, "_open", exhaust)
-    with pytest.raises(api.InvalidSpec, match=r"head -n 1000000 usage\.csv"):
+    with pytest.raises(api.InvalidSpec, match=r"cat usage\.csv \| head -n 1000000"):
         open_trace(".")
 
 

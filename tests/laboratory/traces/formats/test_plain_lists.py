@@ -164,7 +164,7 @@ def test_notations(text: str, settings: str, expected: object) -> None:
         ("mips\n500", "notes", "numbered.*one CPU.*1TiB.*without --plugin speed"),
         ("arrival,lifetime\n0,30", "notes", "reserve no CPU.*or use a queue"),
         ("arrival,cpus,dauer\n0,1,30", "notes", "no task ends; add .lifetime=COLUMN.*columns: dauer"),
-        ("arrival,cpus,total_exec\n0,1,30", "doubts", "no task ends; add .lifetime=total_exec"),
+        ("arrival,cpus,total_exec\n0,1,30", "notes", "no task ends; add .lifetime=total_exec"),
         ("id,length\n1,30\n2,", "doubts", "never end: 1"),
         ("id,length\n1,30\n2,-1", "doubts", "never end: 1"),
         ("id,arrival,end\n1,0,46000", "notes", "^(?!.*spreadsheet).*one CPU"),
@@ -172,7 +172,8 @@ def test_notations(text: str, settings: str, expected: object) -> None:
         ("arrival,length\n46000,30", "notes", "arrival=arrival:d"),
         ("arrival,length\n46000.5,30", "notes", "arrival=arrival:d"),
         ("arrival,service,cpus,burst\n0,web,1,2", "notes", "no task ends"),
-        ("arrival,cpus,burst\n0,1,2", "notes", "burst is read as the run time"),
+        ("pid,arrival,cpus,burst\n1,0,1,2", "notes", "burst is read as the run time"),
+        ("arrival,cpus,burst\n0,1,2", "notes", "no lifetime unless you add .lifetime=burst"),
         ("arrival,lifetime,memory\n0,30,1GiB", "notes", "reserve no CPU(?!.*queue)"),
         ("job,arrival,lifetime\na,0,30", "notes", "reserve no CPU(?!.*queue)"),
         ("arrival,duration,cpu,memory\n0,3,1,0.005", "notes", "below one byte"),
@@ -400,3 +401,58 @@ def test_lines_around_a_table_are_no_sections(text: str) -> None:
 
 def test_services_without_reservations_need_no_note() -> None:
     assert "notes" not in open_trace(save("arrival,lifetime,service\n0,30,web")).about
+
+
+@pytest.mark.parametrize(
+    ("column", "cell"),
+    [("queue_length", "3"), ("duty_cycle", "3"), ("cpu_burst", "3"), ("Burst", "3"), ("pi", "Ada"), ("length", "")],
+)
+def test_a_further_column_changes_no_trace_and_no_inventory(column: str, cell: str) -> None:
+    for first, settings in (("arrival", ""), ("when", "?arrival=when")):
+        source = save(f"{first},kind,cpus,memory,rack,{column}\n4,web,2,1GiB,7,{cell}") + settings
+        assert tasks(source) == [(4, None, 2)]
+        assert "doubts" not in open_trace(source).about
+    assert len(open_trace(save(f"name,cpus,memory,{column}\na,2,1GiB,{cell}")).machines) == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "settings", "expected"),
+    [
+        ("arrival,cpus,cpu_burst\n4,2,3", "?lifetime=cpu_burst", (4, 3, 2)),
+        ("arrival,cpus,burst_ms\n4,2,3000", "", (4, 3, 2)),
+        ("job_name,arrival,cpus,burst\na,4,2,3", "", (4, 3, 2)),
+        ("arrival,memory,burst\n4,1GiB,3", "", (4, 3, 1)),
+        ("cpus,burst\n2,3", "", (0, 3, 2)),
+        ("arrival,length\n4,inf", "", (4, None, 1)),
+        ("arrival,memory\n4,1GiB", "?lifetime==3", (4, 3, 0)),
+        ("arrival,memory,processors\n4,1GiB,arm", "", (4, None, 0)),
+    ],
+)
+def test_the_other_columns_decide_what_a_name_means(text: str, settings: str, expected: object) -> None:
+    assert tasks(save(text) + settings) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("text", "has_note"),
+    [
+        ("task,duration\na,15\nb,30\n,45", True),
+        ("duration;name\n0,1;a\n0,2;b\n0,3;", True),
+        ("name,arrival,duration,cpus\na,0,15,1\nb,0,30,1\n,0,45,2", True),
+        ("id,mips\n1,15\n2,30\n,45", True),
+        ("task,duration\na,15\nb,30\n,46", False),
+        ("task,duration\na,15\nb,30\nc,45", False),
+        ("task,duration,remark\na,15,\nb,30,x\nc,45,", False),
+        ("id,name,duration\n1,a,15\n2,b,30\n,Total,45", False),
+        ("task,duration\na,15\n,15", False),
+        ("task,duration\na,15m\nb,30s\n,45", False),
+    ],
+)
+def test_a_nameless_sum_gets_a_note(text: str, has_note: bool) -> None:
+    notes = " ".join(open_trace(save(text)).about["notes"])
+    assert re.findall("line (.) has no name, and the sum", notes) == ["4"] * has_note
+
+
+def test_rows_of_a_grid_may_end_with_a_separator() -> None:
+    with pytest.raises(api.InvalidSpec, match=r"lifetime=\*"):
+        open_trace(save("30\t1200\t30\t1200\t\n" * 3))
+    assert tasks("csv:t.csv?lifetime=*") == BAG * 6

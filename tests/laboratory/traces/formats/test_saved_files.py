@@ -281,7 +281,5 @@ def test_too_little_memory_is_one_line(tmp_path: Path, monkeypatch: pytest.Monke
         raise MemoryError
 
     monkeypatch.setattr("swarmlab.laboratory.traces.user_tables.read_table", fail)
-    with pytest.raises(
-        InvalidSpec, match=r"table\.csv, 0 MB, does not fit into memory; .*head -n 1000000 /.*table\.csv"
-    ):
+    with pytest.raises(InvalidSpec, match=r"table\.csv, 0 MB, does not fit into memory; .*cat /.*table\.csv \| head"):
         read(tmp_path, TABLE)
