@@ -5,6 +5,7 @@ import gzip
 import lzma
 import shutil
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from swarmlab.laboratory.traces import text_files
 from swarmlab.laboratory.traces.sources import open_trace
 
 TABLE = b"arrival,lifetime,cpus\n" + b"0,30,1\n" * 1000
-COMPRESSORS = {"gz": gzip.compress, "bz2": bz2.compress, "xz": lzma.compress}
+COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {"gz": gzip.compress, "bz2": bz2.compress, "xz": lzma.compress}
 
 
 @pytest.fixture(params=[*COMPRESSORS, "zip", "gztar", "bztar", "xztar"])
