@@ -16,7 +16,6 @@ from swarmlab.plugin import (
     Scores,
     SortKeys,
     Strategy,
-    fill_nodes,
     level,
     level_nodes,
     place_in_turn,
@@ -135,10 +134,8 @@ class GreedyPack(BinPack):
         # For `binpack`, a small empty node can be fuller than a large one in use.
         return Scores(np.where(nodes.guests > 0, super().score(group, nodes, view).values, 0.0))
 
-    def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        return place_in_turn(groups, view, lambda group, view: fill_nodes(group, view, self.order(group, view)))
-
-    def order(self, group: Group, view: ClusterView) -> SortKeys:
+    @staticmethod
+    def sort_keys(group: Group, view: ClusterView) -> SortKeys:
         # Later tasks probably need the resources in the proportions of the present ones.
         usable = []
         for _, total, free, need in resource_columns(group, view.nodes):
@@ -149,7 +146,4 @@ class GreedyPack(BinPack):
             size = -size  # A task with one GPU must not take the only node that fits a task with eight.
         is_empty = view.nodes.guests == 0
         unneeded = count_unneeded_kinds(group, view.nodes)
-        return *super().order(group, view), np.where(is_empty, unneeded, 0), np.where(is_empty, -size, 0)
-
-    def rank(self, group: Group, view: ClusterView) -> Ints:
-        return rank_nodes(self.order(group, view))
+        return *BinPack.sort_keys(group, view), np.where(is_empty, unneeded, 0), np.where(is_empty, -size, 0)

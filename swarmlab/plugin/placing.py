@@ -16,6 +16,7 @@ from swarmlab.plugin.views import ClusterView
 SortKeys: TypeAlias = tuple[Ints | Counts | Floats, ...]
 #: Counts of a placement of one task.
 _ONE = read_only(np.ones(1, np.int64))
+_REMEDY = 'for other keys, use a SortingStrategy with sorts_once = ""'
 
 
 def place_in_turn(
@@ -33,6 +34,25 @@ def place_in_turn(
             # them again.
             view = view.after(placement) if len(groups) > 1 else view
     return Plan(tuple(placements))
+
+
+def place_one_by_one(group: Group, view: ClusterView, sort: Callable[[Group, ClusterView], SortKeys]) -> Placement:
+    """Return a placement for which the nodes are sorted again after each task. Spread preferences choose its branch."""
+    nodes, capacity = view.nodes, view.capacity(group)
+
+    def place_in_branch(inside: Ints, count: int) -> Ints:
+        nonlocal view
+        room = np.zeros_like(capacity)
+        room[inside] = capacity[inside]
+        for _ in range(min(count, room.sum())):
+            node = first_node(room, sort(group, view))
+            assert node is not None, "the branch has room"
+            room[node] -= 1
+            view = view.after(place_on_node(group, node))
+        return (capacity - room)[inside]
+
+    own = nodes.tasks_of(group.service)
+    return Placement.of(group.id, spread_over(group.preferences, nodes, own, capacity, group.count, place_in_branch))
 
 
 def fill_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
@@ -61,19 +81,16 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
     Raises:
         ValueError: There are fewer keys, or the second one is no count.
     """
-    if len(keys) < 3 or keys[1].dtype.kind not in "iu":
-        seen = ", ".join(key.dtype.name for key in keys)
-        raise ValueError(f"level_nodes got the keys ({seen}), wanted three or more, the second one a count of tasks")
     capacity, preferences = view.capacity(group), view.spread_preferences(group)
     if group.count == 1 and not preferences:
         return place_on_first_node(group, capacity, keys)
+    if len(keys) < 3 or keys[1].dtype.kind not in "iu":
+        seen = ", ".join(key.dtype.name for key in keys)
+        raise ValueError(f"level_nodes got the keys ({seen}), wanted three or more, the second one a count; {_REMEDY}")
     tiers, heights, ties = keys[0], cast("Ints", keys[1]), keys[2:]
     own = view.nodes.tasks_of(group.service)
     if heights is not own and len(wrong := heights[(heights != own) & ((heights < 0) | (heights > view.nodes.tasks))]):
-        raise ValueError(
-            f"level_nodes got {wrong[0]} in its second key, wanted a count of the node's tasks; "
-            "to choose by anything else that a task changes, write the method `score` instead of `place`"
-        )
+        raise ValueError(f"level_nodes got {wrong[0]} in its second key, wanted a count of the node's tasks; {_REMEDY}")
     has_tiers = np.count_nonzero(tiers)
     if not (has_tiers or preferences):
         # A new service with fewer tasks than nodes is the most common case, and takes a third of the passes.

@@ -2,6 +2,7 @@
 
 import heapq
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, ClassVar
 
 import numpy as np
@@ -24,11 +25,11 @@ from swarmlab.plugin.decisions import (
 from swarmlab.plugin.filling import spread_over
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable
-from swarmlab.plugin.placing import place_in_turn, place_on_first_node, place_on_node
+from swarmlab.plugin.placing import place_in_turn, place_on_first_node, place_one_by_one
 from swarmlab.plugin.views import ClusterView
 
 #: Version of the plugin API as (major, minor). Additions raise the minor number, and breaking changes the major one.
-API: tuple[int, int] = (1, 4)
+API: tuple[int, int] = (1, 5)
 #: Values of `Strategy.aim` that name no metric.
 AIMS = ("", "none", "spread", "pack")
 #: Values of `Strategy.pod_spreading`.
@@ -180,19 +181,11 @@ class Strategy(RenamedMembers):
             return None
         if group.count == 1 and not group.preferences:
             return place_on_first_node(group, capacity, (-view.scores(group),))
-        nodes, levels, branch = view.nodes, [view.scores(group)], view
         is_local = (is_node_local(type(self)) or type(self).score is Strategy.score) and view.has_static_scorers
-
-        def leaf(inside: Ints, count: int) -> Ints:
-            nonlocal branch
-            if group.count == 1 or is_local or view.is_estimate:
-                return _best_of(inside, count, group, view, capacity, levels)
-            held = np.zeros(len(inside), np.int64)
-            while held.sum() < count and (room := capacity[inside] - held).any():
-                held[best := np.where(room > 0, branch.scores(group)[inside], -np.inf).argmax()] += 1
-                branch = branch.after(place_on_node(group, inside.item(best)))
-            return held
-
+        if not (group.count == 1 or is_local or view.is_estimate):
+            return place_one_by_one(group, view, lambda group, branch: (-branch.scores(group),))
+        nodes = view.nodes
+        leaf = partial(_best_of, group=group, view=view, capacity=capacity, levels=[view.scores(group)])
         if not group.preferences:
             return Placement.of(group.id, leaf(np.arange(len(nodes), dtype=np.int64), group.count))
         own = nodes.tasks_of(group.service)

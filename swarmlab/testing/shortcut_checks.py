@@ -88,4 +88,5 @@ def _check_plans(host: Host, groups: Sequence[Group], view: ClusterView) -> Iter
         yield f"{cls.name} declares places_in_order, but has another result if it gets the groups one by one"
     singles = [[replace(group, count=1)] for group in groups for _ in range(group.count)]
     if has_place and shortcuts.places_singly(cls) and not is_random and place([groups]) == whole != place(singles):
-        yield f"{cls.name} declares places_singly, but has another result if it gets the tasks one by one"
+        declared = "sorts_once" if vars(cls).get("sorts_once") else "places_singly"
+        yield f"{cls.name} declares {declared}, but has another result if it gets the tasks one by one"

@@ -26,7 +26,7 @@ def test_a_copy_decides_as_the_original(name, tmp_path):
 def test_keys_that_cannot_be_levelled_are_refused(types):
     view = SchedulerHarness([a_node("n0")], a_service("web")).seen()
     with pytest.raises(ValueError, match="wanted three or more, the second one a count"):
-        level_nodes(view.group_of("web"), view, tuple(np.zeros(1, each) for each in types))
+        level_nodes(view.group_of("web", 2), view, tuple(np.zeros(1, each) for each in types))
 
 
 @pytest.mark.parametrize("sign", [1, -1])

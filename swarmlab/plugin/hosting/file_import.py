@@ -38,7 +38,7 @@ _PREFIX = "swarmlab_file_"
 #: The first word of a string, such as the package in `files("pricing.data")`.
 _RESOURCE_HOME = re.compile(rb"""["'](\w+)["'.]""")
 _DYNAMIC_IMPORT = re.compile(rb"importlib\b.*\b(resources|import_module)\b|\bpkgutil\b")
-_PLUGIN_CODE = re.compile(rb"@(\w+\.)*hookimpl|\bStrategy\)")
+_PLUGIN_CODE = re.compile(rb"@(\w+\.)*hookimpl|\b(Sorting)?Strategy\)")
 
 
 class FileImport:

@@ -114,11 +114,6 @@ class HookCalls:
         """Hook implementations of the plugins in use, and their options."""
         return self.registry.hooks
 
-    @property
-    def trusts_shipped_code(self) -> bool:
-        """Whether results of shipped strategies may go unvalidated: never live, or while calls are watched."""
-        return self.is_of_workload and self.caller.strict and self.caller.on_call is None
-
     def traits_of(self, strategy: Strategy) -> StrategyTraits:
         """Return the traits of a strategy with the plugins in use."""
         traits, hooks = self._traits, self.registry.hooks
@@ -208,9 +203,6 @@ class HookCalls:
 
     def _call_own_score(self, strategy: Strategy, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of a strategy. They never decide: they break the ties of the plugins."""
-        if self.trusts_shipped_code and self.recall is None and self.traits_of(strategy).follows_order:
-            given = strategy.score(group, view.nodes, view)
-            return () if given is None else (Scores(read_only(given.values), given.weight, strategy.name),)
         own = find_own_score(strategy)
         assert own is not None, "the caller has checked that"
         results = self._call_hooks([own], "score", partial(_check_scores, group, view), group, view)

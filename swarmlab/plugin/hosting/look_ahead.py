@@ -19,7 +19,13 @@ from swarmlab.plugin.hosting.hook_implementations import HookFunction, is_shippe
 from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
 from swarmlab.plugin.hosting.result_forms import fill_undefined, find_refused
-from swarmlab.plugin.hosting.shortcuts import find_changing, is_stateless, is_stateless_plugin, places_in_order
+from swarmlab.plugin.hosting.shortcuts import (
+    find_changing,
+    is_stateless,
+    is_stateless_plugin,
+    places_in_order,
+    sorts_once,
+)
 from swarmlab.plugin.hosting.validation import LARGEST_SCORE, validate_refusals, validate_scores
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
@@ -42,7 +48,7 @@ class GroupLadders:
         #: {function of an author: its hook}
         self._hooks = {each: hook for each, hook in changing.items() if not is_shipped(each.function)}
         self._has_shipped = len(self._hooks) < len(changing) or selected is not strategy
-        if self._own is not None and not is_shipped(type(selected)):
+        if self._own is not None and not (is_shipped(type(selected)) or sorts_once(type(selected))):
             self._hooks[self._own] = "score"
         #: {static scorer: its result, once it has one}
         self._static: dict[HookFunction, list[Any]] = {each: [] for each in hooks.scorers if each not in scorers}
@@ -127,7 +133,7 @@ class GroupLadders:
     @property
     def can_place_tied(self) -> bool:
         """Whether the strategy breaks ties for several tasks without reading scores again."""
-        return is_shipped(cls := type(self._strategy)) and cls.place is not Strategy.place
+        return sorts_once(type(self._strategy))
 
     @property
     def prefers_lower_ids(self) -> bool:

@@ -11,6 +11,7 @@ from swarmlab.plugin.hosting.file_import import find_import
 from swarmlab.plugin.hosting.hook_implementations import HOOK_SPECS, is_shipped
 from swarmlab.plugin.hosting.loading import split_spec
 from swarmlab.plugin.hosting.named_values import list_real_inputs
+from swarmlab.plugin.sorting_strategy import SortingStrategy
 from swarmlab.plugin.strategy import Strategy
 
 _PREFIX = "swarmlab_"
@@ -50,7 +51,7 @@ def find_real_inputs(subject: Any) -> tuple[str, ...]:
     if hasattr(subject, "remote_inputs"):
         return tuple(subject.remote_inputs)
     if isinstance(subject, type):
-        own = (cls for cls in subject.__mro__ if not (is_shipped(cls) or cls in Strategy.__mro__))
+        own = (cls for cls in subject.__mro__ if not (is_shipped(cls) or cls in SortingStrategy.__mro__))
         return tuple(list_real_inputs([member for cls in own for member in vars(cls).values()], subject))
     hooks = () if is_shipped(subject) else _list_hooks(subject)
     return tuple(list_real_inputs([function for _, _, function, is_marked in hooks if is_marked], subject))

@@ -31,8 +31,8 @@ def list_outgoing(groups: Sequence[Group], view: SchedulerView, host: Host) -> l
 
 
 def _needs_real_view(strategy: Strategy) -> bool:
-    """`kube` decides as kube-scheduler does, and a background search has planned on the real view."""
-    return strategy.name == "kube" or type(strategy).plan_in_background is not Strategy.plan_in_background
+    """A strategy with its own rules for pods, such as `kube`, counts old pods. So has a background search."""
+    return strategy.pod_spreading == "own" or type(strategy).plan_in_background is not Strategy.plan_in_background
 
 
 def without_load(view: SchedulerView, outgoing: Sequence[api.Task]) -> SchedulerView:

@@ -131,7 +131,7 @@ def test_estimates_leave_out_only_plans_that_hold_all_tasks(strategy, seed, monk
         return [(one.compaction(), one.inflation()) for one in estimates], len(plans)
 
     short, few = estimate()
-    monkeypatch.setattr(repacking, "_GREEDY", ())
+    monkeypatch.setattr(repacking, "follows_order", lambda _: False)
     long, many = estimate()
     assert short == long
     assert few < many

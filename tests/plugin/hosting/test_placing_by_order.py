@@ -5,7 +5,7 @@ import random
 import pytest
 
 from swarmlab import api
-from swarmlab.plugin import Strategy, rank_nodes
+from swarmlab.plugin import SortingStrategy, Strategy, rank_nodes
 from swarmlab.plugin.hosting import shortcuts
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
 from swarmlab.scheduling.scheduler import decision_history
@@ -39,7 +39,7 @@ def test_each_built_in_strategy_follows_its_order(seed, monkeypatch):
     catalog = load_installed()
     classes = [load_strategy_class(name, catalog)[0] for name in catalog.strategies]
     names = [cls.name for cls in classes if shortcuts.follows_order(cls)]
-    assert {"spread", "binpack", "rebalance", "least-allocated"} <= set(names)
+    assert {"spread", "binpack", "least-allocated"} <= set(names)
     fast = {name: play(name, seed) for name in names}
     monkeypatch.setattr(shortcuts, "follows_order", lambda _: False)
     monkeypatch.setattr(decision_history, "_rank_few", lambda keys, _: rank_nodes(keys))
@@ -47,10 +47,14 @@ def test_each_built_in_strategy_follows_its_order(seed, monkeypatch):
     assert [name for name in names if fast[name] != play(name, seed)] == []
 
 
-def test_a_strategy_that_plans_a_batch_does_not_follow_its_order():
-    members = {"__module__": "swarmlab_strategies.batch", "is_stateless": True, "places_in_order": True}
-    assert shortcuts.follows_order(type("Single", (Strategy,), members))
-    assert not shortcuts.follows_order(type("Batch", (Strategy,), {**members, "place": lambda *_: None}))
+@pytest.mark.parametrize("module", ["swarmlab_strategies.mine", "mine"])
+@pytest.mark.parametrize("base", [Strategy, SortingStrategy])
+def test_only_a_derived_order_replaces_place(base, module):
+    members = {"__module__": module, "is_stateless": True, "places_in_order": True, "places_singly": True}
+    assert shortcuts.follows_order(type("Derived", (base,), members))
+    assert not shortcuts.follows_order(type("Stateful", (base,), {**members, "is_stateless": False}))
+    for method in ("place", "order", "rank"):
+        assert not shortcuts.follows_order(type("Own", (base,), {**members, method: lambda *_: None}))
 
 
 def test_a_node_with_many_failures_loses_despite_its_score():

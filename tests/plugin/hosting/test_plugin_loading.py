@@ -344,7 +344,7 @@ def test_the_fall_back_must_be_there_unless_the_host_is_strict() -> None:
 
 
 def test_the_api_is_the_one_that_authors_write_against() -> None:
-    assert API == (1, 4)
+    assert API == (1, 5)
     assert Strategy.api == API
 
 

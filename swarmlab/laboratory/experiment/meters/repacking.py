@@ -20,7 +20,7 @@ from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.plugin import Group, Host, Ints
 from swarmlab.plugin.hosting.muting import call_muted
-from swarmlab.plugin.hosting.shortcuts import find_shortcuts, is_stateless
+from swarmlab.plugin.hosting.shortcuts import find_shortcuts, follows_order, is_stateless
 from swarmlab.scheduling.facts.constraint import NODE_LABELS, Constraint, Constraints
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns.demand import (
@@ -39,8 +39,6 @@ MAX_UNPLACED = 0.002
 #: Precision and maximum of the growth factor.
 PRECISION = 0.01
 MAX_INFLATION = 1000.0
-#: Modules of the strategies that place the groups in their order, and each task for which a node has room.
-_GREEDY = ("swarmlab_strategies.spread", "swarmlab_strategies.binpack")
 
 
 class PackingEstimate:
@@ -150,7 +148,7 @@ class PackingEstimate:
         host = self._host
         shortcuts = find_shortcuts(type(host.strategy), host.hooks)
         return (
-            type(host.strategy).__module__ in _GREEDY
+            follows_order(type(host.strategy))
             and shortcuts is not None
             and shortcuts.is_stateless
             and not (shortcuts.has_filters or self._bound_tasks)

@@ -31,12 +31,10 @@ from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
 from swarmlab.plugin.hosting.queues.job_placer import GPU, JobState, Units
 from swarmlab.plugin.hosting.queues.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
-from swarmlab.plugin.hosting.shortcuts import queue_needs_room
+from swarmlab.plugin.hosting.shortcuts import follows_order, queue_needs_room
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
-#: Shipped strategies that place each task for which the only node has room.
-POOL_STRATEGIES = ("balanced", "best-fit", "binpack", "first-fit", "least-allocated", "random", "spread")
 #: Most arrivals of one request, apart from those of the same instant.
 _MOST_ARRIVALS = 2000
 _RUNNING = api.TaskStatus(state=api.TaskState.RUNNING)
@@ -56,8 +54,7 @@ def is_pool_run(run: Run, trace: Trace, host: Host) -> bool:
         and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
         and all(map(_to_units, [trace.machines[0].resources, *(kind.resources for kind in trace.kinds)]))
         and all(one in (*hooks.queues, *speeds, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
-        and strategy.name in POOL_STRATEGIES
-        and strategy.__module__.startswith("swarmlab_strategies.")
+        and follows_order(strategy)
         and not host.registry.proposers
     )
 

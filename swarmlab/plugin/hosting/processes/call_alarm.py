@@ -23,7 +23,7 @@ _RETRY_SECONDS = 0.002
 _LIBRARIES = sys.stdlib_module_names | {"msgspec", "numpy", "pluggy"}
 #: Code of the manager that has no state, and runs for a strategy.
 _FOR_STRATEGIES = tuple(f"swarmlab.plugin.{name}" for name in ("filling", "groups", "placing", "resource_shares"))
-_BASE_CLASS = "swarmlab.plugin.strategy"
+_BASE_CLASSES = ("swarmlab.plugin.strategy", "swarmlab.plugin.sorting_strategy")
 #: It decides if another strategy fails, so nothing could replace it.
 _LAST_RESORT = "spread"
 
@@ -77,12 +77,12 @@ def _is_of_strategy(frame: FrameType | None) -> bool:
     is_of_strategy = False
     while frame is not None:
         module = str(frame.f_globals.get("__name__"))
-        if module == _BASE_CLASS and "self" in frame.f_locals:
+        if module in _BASE_CLASSES and "self" in frame.f_locals:
             module = type(frame.f_locals["self"]).__module__
         if module == f"swarmlab_strategies.{_LAST_RESORT}":
             return False
         is_library = module.partition(".")[0] in _LIBRARIES or module.startswith("namedtuple_")
-        if not is_library and module not in (*_FOR_STRATEGIES, _BASE_CLASS):
+        if not is_library and module not in (*_FOR_STRATEGIES, *_BASE_CLASSES):
             if module.startswith("swarmlab."):
                 break
             is_of_strategy = True

@@ -13,12 +13,12 @@ from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.players import player
-from swarmlab.laboratory.experiment.players.pool_player import POOL_STRATEGIES
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces.sources import as_pool
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 
+POOL_STRATEGIES = ("balanced", "best-fit", "binpack", "first-fit", "least-allocated", "nilas", "spread")
 POOL = "1x8cpu/16GiB/gpu=4"
 LOG = "; MaxNodes: 5040\n; MaxProcs: 80640\n" + "".join(
     f"{job} {job} -1 100 {size} -1 -1 {size} 200 -1 1 7 1 -1 1 -1 -1 -1\n"
