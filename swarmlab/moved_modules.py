@@ -92,6 +92,7 @@ MOVED = _within(
 ) | _within(
     "swarmlab_strategies",
     {
+        "rebalance.balance_plan": "rebalance.draft",
         "rebalance.hot_nodes": "rebalance.measured_search",
         **_into("gpu", "", "fgd fgd_evolved offers share_prices typical_tasks"),
         "gpu_clustering": "gpu.clustering",

@@ -54,7 +54,7 @@ SAMPLES = {
     "swarmlab.scheduling.orchestrator.cleanup": {"BATCH_SIZE": (2,)},
     f"{_OPTIMAL}.search_phases": {"FEW_TASKS": (1,)},
     f"{_OPTIMAL}.strategy": {"FEW_CELLS": (0,)},
-    f"{_REBALANCE}.balance_plan": {"MOST_TASKS": (1,), "MOST_NODES": (1,)},
+    f"{_REBALANCE}.single_replicas": {"MOST_TASKS": (1,), "MOST_NODES": (1,)},
     f"{_REBALANCE}.measured_search": {"MOST_PAIRS": (1, 30)},
     f"{_REBALANCER}.short_nodes": {"MOST_TASKS": (1,)},
 }
@@ -70,7 +70,7 @@ CUTS = {
     f"{_OPTIMAL}.room_problem": {"FEW": (1,)},
     f"{_OPTIMAL}.search_phases": {"MOST_PAIRS": (1, 8, 30)},
     f"{_OPTIMAL}.strategy": {"GROUPS": (1, 2), "CELLS_PER_EFFORT": (10,)},
-    f"{_REBALANCE}.balance_plan": {"PASSES": (1,), "TRIES": (1, 2)},
+    f"{_REBALANCE}.draft": {"PASSES": (1,), "TRIES": (1, 2)},
     f"{_REBALANCE}.balance_search": {"STEPS": (1, 5), "STEPS_EACH": (0,)},
     f"{_REBALANCE}.misplaced_tasks": {"PASSES": (1,)},
     f"{_REBALANCER}.empty_nodes": {"THOROUGH_STEPS": (1, 10), "THOROUGH_NODES": (1,)},

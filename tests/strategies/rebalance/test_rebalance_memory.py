@@ -5,7 +5,7 @@ import random
 
 import pytest
 from plan_checker import vetted
-from swarmlab_strategies.rebalance.balance_plan import MOVE_PRICE
+from swarmlab_strategies.rebalance.draft import MOVE_PRICE
 
 from swarmlab.api import SECOND, Duration, Instant, TaskState
 from swarmlab.plugin import Host, Sample, Samples, Trigger, hookimpl
