@@ -25,7 +25,7 @@ from .leveling import ServicePlan
 from .measured_load import MeasuredRoom
 from .node_load import TIE_DIVISOR, NodeLoadModel, ReservedLoad
 
-#: Budget of a search, and the further steps for each task.
+#: Steps of a search, and further ones for each task. Without this budget, a large cluster misses the deadline.
 STEPS, STEPS_EACH = 3000, 1
 
 
@@ -64,7 +64,7 @@ class BalanceSearch:
         """Make the steps that level services, but that no service can plan alone: swaps, and moves of tied tasks."""
         self._add_skew([1.0] * len(self._plans))
         self._problem.price = 0.1
-        return self._adopt(self._descend(self._numbers, None, levels=True))
+        return self._adopt(self._descend(self._numbers, None, must_level=True))
 
     def _add_skew(self, weights: Sequence[float]) -> None:
         problem, tier = self._problem, SearchProblem.OBJECTIVE
@@ -86,10 +86,10 @@ class BalanceSearch:
             self._close_fuller_nodes(load)
         needs = np.array([load.need(plan.group) for plan in self._plans]).T
         heights, tries_all = self._add_load(load, needs, self._numbers, price), tries_all and not self._problem.scores
-        return self._adopt(self._descend(self._numbers, heights, levels=bool(weights), tries_all=tries_all))
+        return self._adopt(self._descend(self._numbers, heights, must_level=bool(weights), tries_all=tries_all))
 
     def _close_fuller_nodes(self, load: ReservedLoad) -> None:
-        """Keep services on their lightly loaded nodes. A single task may exceed the level there, and seem too much."""
+        """Keep services on their lightly loaded nodes. A single task may exceed the target there, and seem too much."""
         problem = self._problem
         if (fuller := load.find_fuller(problem.held)) is not None:
             problem.limit[fuller] = 0
@@ -122,13 +122,13 @@ class BalanceSearch:
         start: Counts,
         heights: Callable[[Floats], Floats] | None,
         *,
-        levels: bool = False,
+        must_level: bool = False,
         tries_all: bool = False,
     ) -> Counts:
         search = LocalSearch(self._problem, start, STEPS + STEPS_EACH * int(start.sum()))
         state, staying = search.state, self._find_staying()
         state.floor[staying, :-1] = start[staying]
-        accepts = partial(self._accepts, state, levels)
+        accepts = partial(self._accepts, state, must_level)
 
         def accepts_swap(source: int, sent: int, target: int, returned: int) -> bool:
             return accepts([(sent, source, target), (returned, target, source)][: 1 + (returned != state.none)])
@@ -154,7 +154,7 @@ class BalanceSearch:
             plan.numbers = plan.numbers + change
         return found
 
-    def _accepts(self, state: LocalSearchState, levels: bool, moves: StepMoves) -> bool:
+    def _accepts(self, state: LocalSearchState, must_level: bool, moves: StepMoves) -> bool:
         """Check what costs too much for all candidates: the rules for each task, and the exact skew."""
         for number, (at, old, new) in enumerate(moves):
             plan, held = self._plans[at], state.counts.item(old, at) - moves[:number].count((at, old, new))
@@ -165,7 +165,7 @@ class BalanceSearch:
                 return False
             if not (plan.is_flat or plan.skew.changes(state.counts[:, at].astype(np.int64), old)[1][new]):
                 return False
-        return (not levels or self._is_worth_levelling(state, moves)) and self._check_exactly(moves)
+        return (not must_level or self._is_worth_leveling(state, moves)) and self._check_exactly(moves)
 
     def _check_exactly(self, moves: StepMoves) -> bool:
         """In an exact search, make the step on the branch if all rules and scores allow it."""
@@ -185,7 +185,7 @@ class BalanceSearch:
         self._checked = after
         return True
 
-    def _is_worth_levelling(self, state: LocalSearchState, moves: StepMoves) -> bool:
+    def _is_worth_leveling(self, state: LocalSearchState, moves: StepMoves) -> bool:
         """Return whether a step levels enough. Between two full nodes, no task is restarted without a gain."""
         steps = {at: [move[1:] for move in moves if move[0] == at] for at, _, _ in moves}
         gains = [self._plans[at].is_gain(state.counts[:, at].astype(np.int64), own) for at, own in steps.items()]

@@ -2,7 +2,7 @@
 
 The numbers are those that spreading produces: as level as the bounds of the nodes allow, first over a tree of domains
 if the service has spread preferences. Think of water that is poured over the nodes: each one fills up to a common
-level `top`, unless its bounds keep it above or below.
+height `top`, unless its bounds keep it above or below.
 
 Tasks are whole, so the total fixes all numbers but for one choice: which of the undecided nodes are at `top`, and which
 at `top - 1`. The moves are the tasks above each node's number. So `top` saves one move on a node that has at least that
@@ -11,7 +11,7 @@ many tasks, and none elsewhere; giving it to these nodes first is the exact mini
     have      4 4 4 0 0     12 tasks on 5 nodes: top is 3, and two nodes get it
     numbers   3 3 2 2 2     4 moves; 2 2 2 3 3 is as level, but needs 6
 
-Domains are levelled in the same way, outermost first. Each undecided domain is solved for both `top` and `top - 1`, and
+Domains are leveled in the same way, outermost first. Each undecided domain is solved for both `top` and `top - 1`, and
 those that save the most moves get `top`. This is exact, too: the choice for one domain does not change the cost of
 another.
 
@@ -40,7 +40,7 @@ class ServiceDistribution(NamedTuple):
     #: Tasks of all other services. The node with fewer of them wins a tie.
     others: Ints
     #: Codes of the domains to spread over, outermost first.
-    levels: tuple[Counts, ...] = ()
+    domains: tuple[Counts, ...] = ()
     #: Codes of domains, and the most tasks in each.
     limits: Sequence[tuple[Ints, Ints]] = ()
 
@@ -77,13 +77,13 @@ def _solve(tasks: ServiceDistribution, nodes: Ints, total: int, depth: int) -> _
     """Return the best numbers for `nodes` with `total` tasks, within `low` and `high`."""
     if len(nodes) == 1:
         return _Solution(np.array([total]), max(0, int(tasks.have[nodes[0]]) - total))
-    while depth < len(tasks.levels):
-        codes = tasks.levels[depth][nodes]
+    while depth < len(tasks.domains):
+        codes = tasks.domains[depth][nodes]
         if (codes != codes[0]).any():
             return _solve_domains(tasks, nodes, codes, total, depth)
         depth += 1
     have, low, high = tasks.have[nodes], tasks.low[nodes], tasks.high[nodes]
-    numbers, top, undecided = _levels(low, high, total)
+    numbers, top, undecided = _level_within(low, high, total)
     order = np.lexsort((nodes, -have, tasks.others[nodes], have < top))
     numbers = _with_remainder(numbers, top, undecided, order)
     return _Solution(numbers, moves_between(have, numbers))
@@ -95,7 +95,7 @@ def _solve_domains(tasks: ServiceDistribution, nodes: Ints, codes: Counts, total
     low = np.array([tasks.low[domain].sum() for domain in domains])
     high = np.array([tasks.high[domain].sum() for domain in domains])
     others = np.array([tasks.others[domain].sum() for domain in domains])
-    numbers, top, undecided = _levels(low, high, total)
+    numbers, top, undecided = _level_within(low, high, total)
     saved = np.zeros(len(domains), np.int64)
     solutions: dict[tuple[int, int], _Solution] = {}
     for at in np.flatnonzero(undecided).tolist():
@@ -114,11 +114,11 @@ def _solve_domains(tasks: ServiceDistribution, nodes: Ints, codes: Counts, total
     return _Solution(result, moves)
 
 
-def _levels(low: Ints, high: Ints, total: int) -> tuple[Ints, int, Flags]:
+def _level_within(low: Ints, high: Ints, total: int) -> tuple[Ints, int, Flags]:
     """Return the most level numbers within `low` and `high`. The first nodes get the remainder.
 
     Returns:
-        The numbers; the highest level that any was raised to; and the entries that may be at that level or one below.
+        The numbers; the greatest height that any was raised to; and the entries that may be at it or one below.
     """
     numbers = low + level(low, high - low, total - int(low.sum()), np.zeros(len(low), np.int64))
     raised = numbers[numbers > low]
@@ -128,7 +128,7 @@ def _levels(low: Ints, high: Ints, total: int) -> tuple[Ints, int, Flags]:
 
 
 def _with_remainder(numbers: Ints, top: int, undecided: Flags, order: Ints) -> Ints:
-    """Return the numbers with the undecided entries at the top level chosen in `order`."""
+    """Return the numbers with the undecided entries at `top` chosen in `order`."""
     count = int((numbers[undecided] == top).sum())
     chosen = order[undecided[order]]
     numbers = numbers.copy()

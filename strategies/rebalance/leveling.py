@@ -20,7 +20,7 @@ true bounds, although they were computed from fewer.
 **Invariants.** The numbers are always computed from those at the start, however often `update` runs with the room that
 other services have freed. So each node only gives or only takes tasks of the service, and no task moves twice. A node
 that is not ready, or is on hold after repeated losses, takes none. If a service prefers some nodes to others, each such
-rank (a tier) is levelled separately: no task changes its tier here.
+rank (a tier) is leveled separately: no task changes its tier here.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -135,7 +135,7 @@ class ServicePlan:
         self._reserves, self._measured = reserves, measured
         self.service, self.group, self.tasks = service, group, tasks
         self._state, self._all_tasks, self._least_gain = state, all_tasks, least_gain
-        #: Ranked choice that each node belongs to, or domain of hard spread. Each is levelled separately.
+        #: Ranked choice that each node belongs to, or domain of hard spread. Each is leveled separately.
         self.tiers = RunningProblem.find_tiers(state, group)
         self._has_tiers = bool(np.count_nonzero(self.tiers))
         self._preferences = state.spread_preferences(group)
@@ -149,11 +149,11 @@ class ServicePlan:
 
     @cached_property
     def is_flat(self) -> bool:
-        """Whether the tasks are levelled over nodes only."""
-        return not self._levels and not self._has_tiers
+        """Whether the tasks are leveled over nodes only."""
+        return not self._spread_domains and not self._has_tiers
 
     @cached_property
-    def _levels(self) -> tuple[Counts, ...]:
+    def _spread_domains(self) -> tuple[Counts, ...]:
         return tuple(self._state.nodes.domain(key)[0] for key in spread_keys(self._preferences))
 
     @cached_property
@@ -161,7 +161,7 @@ class ServicePlan:
         """Distribution at the start. Few services need it, as most are balanced."""
         # Tasks that cannot leave are found only for nodes that would lose them.
         low = np.where(self._state.nodes.ready, 0, self.start)
-        return ServiceDistribution(self.start, low, self.start, self._all_tasks - self.start, self._levels)
+        return ServiceDistribution(self.start, low, self.start, self._all_tasks - self.start, self._spread_domains)
 
     @cached_property
     def suited(self) -> Flags:
@@ -185,7 +185,7 @@ class ServicePlan:
         return [] if self.is_flat else self.skew.branches
 
     def _skew_over(self, usable: Flags) -> ServiceSkew:
-        return ServiceSkew(usable, self._levels, self.tiers if self._has_tiers else None)
+        return ServiceSkew(usable, self._spread_domains, self.tiers if self._has_tiers else None)
 
     @property
     def has_moves(self) -> bool:
@@ -375,7 +375,7 @@ class ServicePlan:
         """Return the source and the target of each move that leads to these numbers."""
         domains = [*RunningProblem.list_domains(self._state, self.group)]
         if self._preferences != self.group.preferences:  # No single move of a pod may make its spread worse.
-            domains += self._levels
+            domains += self._spread_domains
         if domains or self._has_tiers:
             return match_steps(have, numbers, (self.tiers, *domains))
         return balancing_steps(have, numbers)

@@ -2,11 +2,11 @@
 
 Usage changes all the time, so equal shares are not worth their moves. A node costs nothing between *cold* and *hot*:
 
-* It is cold if its tasks, their CPU and their memory are all more than the slack below its level.
-* It is hot if its share of a resource is more than the slack above its level, or half of that and above `WARM`.
+* It is cold if its tasks, their CPU and their memory are all more than the slack below its target.
+* It is hot if its share of a resource is more than the slack above its target, or half of that and above `WARM`.
 * From `NEARLY_FULL` on, the cost rises so steeply that it outweighs all other terms.
 
-The *level* is the cluster's mean, unless moves cannot reach that; see `ReachableLoad`.
+The *target* is the cluster's mean, unless moves cannot reach that; see `ReachableLoad`.
 """
 
 import copy
@@ -35,19 +35,19 @@ from swarmlab.plugin import (
 
 from .node_load import TIE_DIVISOR, NodeLoadModel
 
-#: Usage is the median of so many samples, or of `WINDOW` if that has more. A spike of half that time has no effect.
+#: Usage is the median of so many samples, or of `WINDOW` if that has more. Otherwise a short spike would move tasks.
 SAMPLES, MEDIAN = 12, 0.5
-#: A task with fewer samples makes no node hot: many programs are busy while they start.
+#: A task with fewer samples makes no node hot. Otherwise a program that is busy while it starts would move again.
 FEWEST_SAMPLES = 3
-#: Shares of a node.
+#: Shares of a node from which it costs more. Without them, the slack of a busy cluster would hide an overload.
 WARM, NEARLY_FULL = 0.7, 0.9
-#: Weights of the squared shares: beyond the slack, above `WARM`, and above `NEARLY_FULL`.
+#: Weights beyond the slack, above `WARM`, and above `NEARLY_FULL`. With equal ones, spreading could keep an overload.
 HOT_WEIGHT, WARM_WEIGHT, FULL_WEIGHT = 0.5, 0.5, 100.0
 #: What arrives on a node counts a quarter more, up to 3 % of the node, so that noise moves nothing back.
 CAUTION, MOST_CAUTION = 0.25, 0.03
-#: Below this mean share, the cluster is too quiet for a resource to tell how much work a node has.
+#: Least fair share of a resource. Without it, tiny differences in an idle cluster would make nodes cold.
 QUIET = 0.1
-#: A refilled node with less than the first part of its fair usage should get the second.
+#: A refilled node below the first part of its fair usage should get the second. Otherwise it may get only idle tasks.
 STARVED, FED = 0.6, 0.7
 RESOURCES = ("CPU", "memory")
 
@@ -68,7 +68,7 @@ class MeasuredRoom:
         #: A node that reports no size is never full.
         self.total: Floats = np.array([nodes.cpu_total * has_cpu, nodes.memory_total], np.float64)
         self.total[self.total <= 0] = 1e30
-        #: Beyond it, the cost decides about levelling, if it has the usage. Estimates alone hold nothing back.
+        #: Beyond it, the cost decides about leveling, if it has the usage. Estimates alone hold nothing back.
         self._room = (WARM if has_cpu else 1.0) * self.total - self.used
         self.has_samples = view.usage_source == "plugin" and bool(usage.known.any())
         self.has_samples = self.has_samples or any(each.samples for each in self._tasks.values())
@@ -114,7 +114,7 @@ class MeasuredLoad(NodeLoadModel):
     Args:
         room: The source of the samples.
         usable: Nodes that count.
-        slack: Allowed distance from the level.
+        slack: Allowed distance from the target.
         sizes: Each node should have tasks in proportion to these.
     """
 
@@ -142,14 +142,14 @@ class MeasuredLoad(NodeLoadModel):
         self._aim_at(NodeTargets.of_mean(self._held, self._sizes * usable), usable)
 
     def _aim_at(self, targets: NodeTargets, usable: Flags) -> None:
-        self._levels = targets.levels[:2]
+        self._targets = targets.levels[:2]
         least = [[QUIET], [QUIET], [1 / max(1.0, self._sizes[-1, usable].sum())]]
         #: The node's part of what the guests cause.
         self._fair = np.maximum(targets.levels[2:], least) * self._sizes[2:]
         super().__init__(usable, np.vstack((self._start, self._held[-1])))
 
     def within_reach(self, reach: ReachableLoad, staying: Collection[ServiceId]) -> Self:
-        """Return these loads with the levels that moves can reach, in place of the means."""
+        """Return these loads with the targets that moves can reach, in place of the means."""
         needs = np.vstack((self._needs, self._needs, np.ones(len(self._tasks))))
         columns: dict[ServiceId, list[int]] = {}
         for at, task in enumerate(self._tasks):
@@ -202,7 +202,7 @@ class MeasuredLoad(NodeLoadModel):
         )
         fill = ((amounts - idle) / fair).max(axis=0)
         shares = amounts[:2] / total + (CAUTION * (amounts[:2] - start) / total).clip(0, MOST_CAUTION)
-        hot = measure_heat(shares, self._levels.take(nodes, axis=1), self._slack)
+        hot = measure_heat(shares, self._targets.take(nodes, axis=1), self._slack)
         found: Floats = np.maximum(1 - self._slack - fill, 0) ** 2 + hot + within * np.minimum(fill, 5) ** 2
         return found * self.usable[nodes]
 
@@ -215,7 +215,7 @@ class MeasuredLoad(NodeLoadModel):
     def describe(self, source: int, target: int) -> str:
         """Return the resource in which the source is hot, beside the target; empty if it is not hot."""
         shares, names = (self._start[:, [source, target]] / self._total[:, [source, target]]), self._names
-        excess = shares[:, 0] - np.minimum(self._levels[:, source] + self._slack, WARM)
+        excess = shares[:, 0] - np.minimum(self._targets[:, source] + self._slack, WARM)
         (high, low), resource = (100 * shares[excess.argmax()]).round(), RESOURCES[excess.argmax()]
         return (
             f"{names[source]} uses {high:g} % of its {resource}, {names[target]} {low:g} %"

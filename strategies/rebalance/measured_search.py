@@ -24,9 +24,9 @@ from .balance_search import BalanceSearch, StepMoves, read_node_scores
 from .leveling import ServicePlan
 from .measured_load import MeasuredLoad
 
-#: Tasks of a group differ by at most this factor, apart from a thousandth of the smallest node.
+#: Tasks within this factor, or this share of the smallest node, form a group. Single tasks would make the search slow.
 RATIO, TINY = 1.05, 0.001
-#: The factor grows until the problem has at most so many pairs of a group and a node.
+#: The factor grows until there are at most so many pairs of a group and a node. More would take too much memory.
 MOST_PAIRS = 2_000_000
 
 
@@ -72,18 +72,18 @@ class MeasuredSearch(BalanceSearch):
             if staying or not found:
                 yield _UsageGroup(at, {})
 
-    def relieve(self, price: float, levelling: float) -> float:
+    def relieve(self, price: float, leveling: float) -> float:
         """Lower the cost, change the plans, and return the highest cost of a node that is left.
 
-        `levelling` is the weight of a service's squared tasks on a node.
+        `leveling` is the weight of a service's squared tasks on a node.
         A service gets less level only to end an overload that is left after all other moves.
         """
         load, plans, owners = self._load, self._plans, np.array([group.plan for group in self._groups])
         self._keep_preferences()
-        self._add_skew([levelling] * len(plans))
+        self._add_skew([leveling] * len(plans))
         for at in np.flatnonzero(self._numbers.sum(axis=0) > 1).tolist():
             self._problem.rules += (
-                DomainRule("square", None, [], [at], 0, 0, tier, levelling) for tier in (None, SearchProblem.OBJECTIVE)
+                DomainRule("square", None, [], [at], 0, 0, tier, leveling) for tier in (None, SearchProblem.OBJECTIVE)
             )
         home, counts, sizes, needs = self._read_groups()
         problem = self._problem = self._problem.split(owners, counts)
@@ -94,9 +94,9 @@ class MeasuredSearch(BalanceSearch):
             problem.add_resources(sizes, np.maximum(load.room.total - load.room.used, 0) + sizes @ home.T)
         heights = self._add_load(load, needs, home, price)
         self._others = load.amounts - needs @ home.T
-        has_levelled = (counts != home).any()
+        has_leveled = (counts != home).any()
         counts = self._descend(counts, heights)
-        if has_levelled and load.find_starved(self._others + needs @ counts.T).any():
+        if has_leveled and load.find_starved(self._others + needs @ counts.T).any():
             self._add_lack(load.find_starved(load.amounts))
             counts = self._descend(counts, heights)
         if (overloaded := self._find_overloaded(needs @ counts.T)).any():
@@ -113,7 +113,7 @@ class MeasuredSearch(BalanceSearch):
         return float(load.measure(np.arange(len(counts)), self._others + needs @ counts.T).max())
 
     def _add_lack(self, is_refilled: Flags) -> None:
-        """Let a lack of usage on these nodes cost. Levelling counts tasks, and may have brought only small ones."""
+        """Let a lack of usage on these nodes cost. Leveling counts tasks, and may have brought only small ones."""
         cost = self._problem.node_cost
         assert cost is not None
 
@@ -149,7 +149,7 @@ class MeasuredSearch(BalanceSearch):
     def _find_staying(self) -> Flags:
         return ~self._is_giving
 
-    def _accepts(self, state: LocalSearchState, levels: bool, moves: StepMoves) -> bool:  # noqa: ARG002
+    def _accepts(self, state: LocalSearchState, must_level: bool, moves: StepMoves) -> bool:  # noqa: ARG002
         sources = [old for _, old, _ in moves]
         if self._ends_overload and not self._find_overloaded(state.load)[sources].any():
             state.floor[sources, :-1] = state.counts[sources, :-1]

@@ -7,7 +7,7 @@ import numpy as np
 
 from swarmlab.plugin import ClusterView, Floats, Group
 
-#: A task without a reservation counts as this part of a mean node. If no task has one, the number has no effect.
+#: A task without a reservation counts as this part of a mean node. Otherwise any number of them would be no load.
 UNKNOWN_SHARE = 0.01
 
 

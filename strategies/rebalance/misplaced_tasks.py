@@ -33,7 +33,7 @@ from .refusal_texts import format_count, shortage
 
 #: Service label that controls whether tasks return to a better ranked choice: `true` or `false`.
 RETURN = "swarmlab.rebalance.return"
-#: Maximum number of passes over tasks that make room for each other.
+#: Most passes over tasks that make room for each other. Without it, a long chain of them delays the manager.
 PASSES = 8
 
 

@@ -1,10 +1,9 @@
 """Load of the nodes from all services together, with one term for each resource.
 
-A node's *distance* is its share of a resource minus its level, divided by a scale. The *level* is the cluster's share,
-unless moves cannot reach that; see `ReachableLoad`. For memory, which `MemoryLoad` finds, the scale is the level. For
-reserved CPUs and generic kinds, it is the highest level of any resource, so that a few small reservations do not
-outweigh memory. The *excess* of a node is the sum of the squares of the distances beyond the slack, without the part
-that no move can remove. `measured_load` has the other source of loads.
+A node's *target* is the cluster's share of a resource, unless moves cannot reach that; see `ReachableLoad`. Its
+*distance* is its own share minus the target, divided by a scale. For memory, the scale is the target. For reserved CPUs
+and generic kinds, it is the highest target of any resource. The *excess* of a node is the sum of the squares of the
+distances beyond the slack, without the part that no move can remove. `measured_load` has the other source of loads.
 """
 
 from abc import ABC, abstractmethod
@@ -15,17 +14,17 @@ from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, NodeT
 
 from .memory_load import MemoryLoad
 
-#: Smaller differences of shares are rounding errors.
+#: Smaller differences of shares are ignored. Otherwise rounding errors would count as gains.
 NOTHING = 1e-9
-#: Of equal moves, the one to the lightest node wins. That weighs this part of a move's price, too little to pay for it.
+#: A lighter node is worth this part of a move's price. Without it, all nodes within the slack would tie.
 TIE_DIVISOR = 100
-#: Least scale of the resources other than memory.
+#: Least scale of the resources other than memory. Without it, a few small reservations would outweigh memory.
 LEAST_SCALE = 0.5
-#: Least scale of memory, as a part of the highest target. A level can be 0.
+#: Least scale of memory, as a part of the highest target. Without it, a target of 0 would divide by zero.
 LEAST_MEMORY_SCALE = 0.005
-#: Factor between the levels of two nodes, from which no task moves to the fuller one for the load.
+#: No load moves to a node with so many times the target of its own. Otherwise it would join a database's full node.
 CLEARLY_FULLER = 1.25
-#: Levelling fills a small node at most so far above the cluster's share.
+#: Leveling fills a small node at most so far above the cluster's share. Equal task counts would fill it completely.
 SMALL_NODE_MARGIN = 0.2
 
 
@@ -86,7 +85,7 @@ class ReservedLoad(NodeLoadModel):
     Args:
         nodes: Node table.
         usable: Nodes that count.
-        slack: Allowed distance from the level, >= 0.
+        slack: Allowed distance from the target, >= 0.
         memory: Source of the memory of nodes and tasks.
         taken: Memory that the tasks of each node take.
         targets: What the nodes should hold; by default the cluster's mean.
@@ -105,16 +104,16 @@ class ReservedLoad(NodeLoadModel):
         self._kinds = list_other_kinds(nodes)
         sizes = self.sizes = np.array([memory.size, *(total_resources(nodes, kind) for kind in self._kinds)])
         amounts = np.array([taken, *(sizes[1:] - [free_resources(nodes, kind) for kind in self._kinds])])
-        shares, levels = targets or NodeTargets.of_mean(amounts, sizes * usable)
-        scales = np.tile(levels.max(axis=0, initial=LEAST_SCALE), (len(sizes), 1))
-        scales[0] = np.maximum(levels[0], LEAST_MEMORY_SCALE * shares[0].max(initial=1e-16))
+        shares, fair = targets or NodeTargets.of_mean(amounts, sizes * usable)
+        scales = np.tile(fair.max(axis=0, initial=LEAST_SCALE), (len(sizes), 1))
+        scales[0] = np.maximum(fair[0], LEAST_MEMORY_SCALE * shares[0].max(initial=1e-16))
         counts = usable & (sizes > 0)
-        self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * levels / scales
+        self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * fair / scales
         self._target_offsets = counts * shares / scales
-        #: The distances that cost nothing, on the nodes that immovable load alone fills above their level.
-        self._tolerated = self._find_tolerated(amounts, nodes.guests) if (shares > levels).any() else None
-        #: The higher one of each node's levels of memory and CPU.
-        self._fullness = levels[:2].max(axis=0)
+        #: The distances that cost nothing, on the nodes that immovable load alone fills above their target.
+        self._tolerated = self._find_tolerated(amounts, nodes.guests) if (shares > fair).any() else None
+        #: The higher one of each node's targets of memory and CPU.
+        self._fullness = fair[:2].max(axis=0)
         super().__init__(usable, amounts)
 
     def _find_tolerated(self, amounts: Floats, guests: Counts) -> Floats:
@@ -141,7 +140,7 @@ class ReservedLoad(NodeLoadModel):
         return found
 
     def find_fuller(self, held: Counts) -> Flags | None:
-        """Return which nodes should be clearly fuller than all that run a group; None if all have one level.
+        """Return which nodes should be clearly fuller than all that run a group; None if all have one target.
 
         `held` and the result have a row for each node, and a column for each group.
         """
@@ -163,7 +162,7 @@ def list_other_kinds(nodes: NodeTable) -> tuple[str, ...]:
 
 
 def find_reserves(nodes: NodeTable) -> dict[str, Ints]:
-    """Return {kind: what levelling leaves free on each node}, if a node has at most a third of the median of it.
+    """Return {kind: what leveling leaves free on each node}, if a node has at most a third of the median of it.
 
     As many tasks as on the other nodes would fill such a small node.
     """

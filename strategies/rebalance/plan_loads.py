@@ -17,7 +17,7 @@ from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan
 from .node_load import NOTHING, NodeLoadModel, ReservedLoad
 
-#: Global services narrow the slack if they take more than this part of the levels. Less would only cause more moves.
+#: Global services with more of the targets narrow the slack. Otherwise a node with little else would seem balanced.
 MUCH_BOUND = 0.25
 _NONE_STAYS = frozenset[ServiceId]()
 
@@ -29,7 +29,7 @@ class PlanLoads:
         restored: The moves of misplaced tasks, with which the plan begins.
         group_of: Returns a group of a service.
         planned: The further services that the plan may have changed. It grows with the plan.
-        slack: Allowed distance from the level.
+        slack: Allowed distance from the target.
         by_usage: Whether measured usage is balanced.
     """
 
@@ -76,13 +76,13 @@ class PlanLoads:
 
     @cached_property
     def measured(self) -> MeasuredLoad | None:
-        """The loads that moves level, before the first one, if they are measured."""
+        """The loads that moves balance, before the first one, if they are measured."""
         if self._by_mean and self._targets:
             return self._by_mean.within_reach(self._targets.reach, self._targets.staying)
         return self._by_mean
 
     def reserved(self, branch: ClusterView, *, has_slack: bool = True) -> ReservedLoad:
-        """Return the loads that moves level, if they are not measured."""
+        """Return the loads that moves balance, if they are not measured."""
         return self._read_reserved(branch, self._slack * has_slack, self._targets.staying if self._targets else None)
 
     def reported(self, branch: ClusterView) -> NodeLoadModel:
@@ -108,9 +108,9 @@ class PlanLoads:
         return load
 
     def _find_part_of_guests(self, targets: NodeTargets) -> float:
-        """Return the part of the levels that global services leave, at least a half. The slack applies to that.
+        """Return the part of the targets that global services leave, at least a half. The slack applies to that.
 
-        They can make up most of a level that is below the mean, and a node with little else would be within the slack.
+        They can make up most of a target that is below the mean, and a node with little else would be within the slack.
         """
         bound = 0.0
         for service in self._view.services.values():

@@ -20,8 +20,8 @@ def codes_of_pairs(parents: Ints, codes: Counts) -> Ints:
     return pair_codes
 
 
-class TreeLevel(NamedTuple):
-    """One level of the tree."""
+class TreeLayer(NamedTuple):
+    """One layer of the tree."""
 
     #: Child that each node belongs to, and the parent of that child.
     child: Ints
@@ -39,29 +39,29 @@ class ServiceSkew:
 
     Args:
         usable: Nodes that count. The tasks of other nodes count only in a domain that has a usable node.
-        levels: Codes of the domains to spread over, outermost first.
-        tiers: Codes of sets of nodes that are levelled separately.
+        domains: Codes of the domains to spread over, outermost first.
+        tiers: Codes of sets of nodes that are leveled separately.
     """
 
-    def __init__(self, usable: Flags, levels: Sequence[Counts], tiers: Ints | None = None) -> None:
+    def __init__(self, usable: Flags, domains: Sequence[Counts], tiers: Ints | None = None) -> None:
         n = len(usable)
         parents: Ints = np.zeros(n, np.int64) if tiers is None else np.unique(tiers, return_inverse=True)[1]
-        self._levels: list[TreeLevel] = []
-        for codes in levels:
+        self._layers: list[TreeLayer] = []
+        for codes in domains:
             children = codes_of_pairs(parents, codes)
-            self._levels.append(_siblings(children, parents, usable))
+            self._layers.append(_siblings(children, parents, usable))
             parents = children
-        self._levels.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
+        self._layers.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
 
     @property
     def branches(self) -> list[Ints]:
-        """The branch of each node, for each level above the nodes."""
-        return [each.child for each in self._levels[:-1]]
+        """The branch of each node, for each layer above the nodes."""
+        return [each.child for each in self._layers[:-1]]
 
     def excess(self, numbers: Ints) -> int:
         """Return the excess of `numbers`, one for each node; 0 if they are as level as possible."""
         total = 0
-        for each in self._levels:
+        for each in self._layers:
             held = _held(each, numbers)
             sums = np.bincount(each.above, held, len(each.size)).astype(np.int64)
             floor, more = np.divmod(sums, np.maximum(each.size, 1))
@@ -72,7 +72,7 @@ class ServiceSkew:
     def widest_gap(self, numbers: Ints) -> int:
         """Return the largest difference between two siblings: domains, or nodes of one domain."""
         widest = 0
-        for each in self._levels:
+        for each in self._layers:
             held, above = _held(each, numbers)[each.counts], each.above[each.counts]
             most = np.zeros(len(each.size), np.int64)
             np.maximum.at(most, above, held)
@@ -82,10 +82,10 @@ class ServiceSkew:
         return widest
 
     def changes(self, numbers: Ints, source: int) -> tuple[Ints, Flags]:
-        """Return the change of the excess if a task moves from `source` to each node, and if no level gets worse."""
+        """Return the change of the excess if a task moves from `source` to each node, and if no layer gets worse."""
         total = np.zeros(len(numbers), np.int64)
         not_worse = np.ones(len(numbers), np.bool_)
-        for each in self._levels:
+        for each in self._layers:
             held = _held(each, numbers)
             sums = np.bincount(each.above, held, len(each.size)).astype(np.int64)
             size = np.maximum(each.size, 1)
@@ -108,16 +108,16 @@ class ServiceSkew:
         return int(self.changes(numbers, source)[0][target])
 
 
-def _siblings(child: Ints, parent: Ints, usable: Flags) -> TreeLevel:
+def _siblings(child: Ints, parent: Ints, usable: Flags) -> TreeLayer:
     counts = np.zeros(int(child.max(initial=-1)) + 1, np.bool_)
     counts[child[usable]] = True
     above = np.zeros(len(counts), np.int64)
     above[child] = parent
     size = np.bincount(above[counts], minlength=int(parent.max(initial=-1)) + 1).astype(np.int64)
-    return TreeLevel(child, parent, above, counts, size)
+    return TreeLayer(child, parent, above, counts, size)
 
 
-def _held(level: TreeLevel, numbers: Ints) -> Ints:
+def _held(layer: TreeLayer, numbers: Ints) -> Ints:
     """Return the tasks of each child with a usable node, 0 for the others."""
-    held = np.bincount(level.child, numbers, len(level.counts)).astype(np.int64)
-    return np.where(level.counts, held, 0)
+    held = np.bincount(layer.child, numbers, len(layer.counts)).astype(np.int64)
+    return np.where(layer.counts, held, 0)

@@ -1,9 +1,11 @@
 """Scheduling round: turns pending tasks into updates of tasks.
 
-The store changes only after the round. So each placement continues on the branch of the view that has its tasks, and no
-room is handed out twice. This is the path of a task: `steps` orders it, `claims` frees the capacity that is
-reserved for it, `placer` assigns it, and `refusals` says what follows if that fails. `RoundChanges` has the results.
-A round with only new tasks has one step and no claims. In a simulation, `plain_tasks` may stand in for the placer.
+The store changes only after the round, so each placement is added to a what-if branch, which the next one reads.
+
+1. `steps` divides the pending tasks into steps: first replicas with local data, then replacements, then new tasks.
+2. `claims` opens the capacity that is reserved for the tasks of a step.
+3. `placer` calls the strategy, and records the chosen nodes in `RoundChanges`.
+4. `refusals` decides what happens to a task without a node: it stays pending, reserves capacity, or its move ends.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -38,11 +40,11 @@ class SchedulingRound:
 
     #: Delay until the deferred groups and waiting moves are handled again; None if there are none.
     retry_after: api.Duration | None = None
-    #: When the first limited wait for data ends; None if there is none.
+    #: When the first replica stops waiting for the node with its data; None if no such wait has a limit.
     retry_at: api.Instant | None = None
-    #: As `StepPlacer.deferred`.
+    #: Ids of the groups that are left to a later round, such as those that a strategy plans in the background.
     deferred: tuple[str, ...] = ()
-    #: Whether the time of the round was over. Then no round may begin before `retry_after`.
+    #: Whether the round has used up its time. Then no round may begin before `retry_after`.
     is_paused = False
     #: Whether a plugin has rejected a task that has room, and may accept it after the next placement.
     awaits_placement = False
@@ -58,7 +60,7 @@ class SchedulingRound:
         """Decide about all pending tasks. Jobs are left to the queue, if the host has one.
 
         `deferred`: ids of the groups that a later round decides.
-        `backlog`: that of the earlier rounds, if there is neither a queue nor a history.
+        `backlog`: an index of tasks that did not fit in earlier rounds, to skip those that still do not.
         """
         tasks, backlog = self._list_tasks(pending, backlog)
         if deferred or not are_all_new(tasks, self.changes.view, self._host):
@@ -67,7 +69,7 @@ class SchedulingRound:
             self._decide_new(tasks.unassigned, pending, backlog)
 
     def _decide_new(self, batches: list[TaskBatch], pending: PendingTasks, backlog: Backlog | None) -> None:
-        """Take the step of `Stage.NEW` alone."""
+        """Place new tasks, which need only one step and no claims. In a simulation, try `plain_tasks` first."""
         changes, before = self.changes, self.changes.view
         unplaced: list[UnplacedTasks] = []
         placer = None
@@ -110,7 +112,7 @@ class SchedulingRound:
             yield from rules.judge(each)
 
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:
-        """Return the tasks, and the backlog if that has further ones. Successors are ordered among all tasks."""
+        """Return the tasks to decide, and the backlog if it holds the others. A round with replacements needs all."""
         host, snapshot = self._host, self.changes.view.snapshot
         is_long = pending.count_refused() >= LEAST_BACKLOG
         if backlog and is_long and not host.hooks.gangs and (host.shortcuts or not snapshot.count(api.Service)):
@@ -141,9 +143,9 @@ class SchedulingRound:
     def _needs_reason(self, unplaced: UnplacedTasks) -> bool:
         (group, batch, strategy, shortage), changes = unplaced, self.changes
         if group.job and not changes.records_reasons and batch.tasks[-1].status.err:
-            return False  # It keeps its first reason, since a queue of jobs can be long.
+            return False  # A job keeps its first reason: updating a long queue in each round would be slow.
         if (self._host.hooks.filters or self._host.hooks.limits) and changes.placed and strategy and not shortage:
-            return not changes.view.capacity(group).any()  # Else the rule accepts it by now, and a round follows.
+            return not changes.view.capacity(group).any()  # If a plugin accepts it by now, the next round places it.
         return True
 
     def _apply(self, outcome: RefusalOutcome, pending: PendingTasks, steps: StepQueue, claims: Claims) -> None:

@@ -19,8 +19,8 @@ def distribution(have: list[int], **parts: object) -> ServiceDistribution:
         "high": parts.get("high", [99] * n),
         "others": parts.get("others", [0] * n),
     }
-    levels = tuple(np.array(codes, np.int32) for codes in parts.get("levels", ()))
-    return ServiceDistribution(**{name: np.array(values, np.int64) for name, values in arrays.items()}, levels=levels)
+    domains = tuple(np.array(codes, np.int32) for codes in parts.get("domains", ()))
+    return ServiceDistribution(**{name: np.array(values, np.int64) for name, values in arrays.items()}, domains=domains)
 
 
 @pytest.mark.parametrize(
@@ -61,8 +61,8 @@ def test_tasks_still_to_come_are_left_the_room() -> None:
 
 def test_domains_are_levelled_before_nodes() -> None:
     """Two nodes in zone a, one in zone b: half of the tasks belong in each zone."""
-    assert level_counts(distribution([2, 2, 0], levels=[[0, 0, 1]])).tolist() == [1, 1, 2]
-    assert level_counts(distribution([3, 1, 0, 0], levels=[[0, 0, 1, 1]])).tolist() == [1, 1, 1, 1]
+    assert level_counts(distribution([2, 2, 0], domains=[[0, 0, 1]])).tolist() == [1, 1, 2]
+    assert level_counts(distribution([3, 1, 0, 0], domains=[[0, 0, 1, 1]])).tolist() == [1, 1, 1, 1]
 
 
 def level_at(codes: list[int], counts: list[int], low: list[int], high: list[int]) -> bool:
@@ -80,11 +80,11 @@ def level_at(codes: list[int], counts: list[int], low: list[int], high: list[int
     )
 
 
-def is_level(counts: list[int], low: list[int], high: list[int], levels: list[list[int]]) -> bool:
+def is_level(counts: list[int], low: list[int], high: list[int], domains: list[list[int]]) -> bool:
     """Return whether the numbers are level, by the definition, branch by branch."""
     if not counts:
         return True
-    codes, rest = (levels[0], levels[1:]) if levels else (list(range(len(counts))), None)
+    codes, rest = (domains[0], domains[1:]) if domains else (list(range(len(counts))), None)
     if not level_at(codes, counts, low, high):
         return False
     if rest is None:
@@ -107,15 +107,15 @@ def test_no_other_balanced_assignment_needs_fewer_moves(seed: int) -> None:
     have = [rng.randint(0, 3) for _ in range(n)]
     low = [rng.randint(0, number) if rng.random() < 0.2 else 0 for number in have]
     high = [number + rng.randint(0, 2) if rng.random() < 0.3 else 99 for number in have]
-    levels = [[rng.randint(0, 2) for _ in range(n)] for _ in range(rng.choice([0, 0, 1, 1, 2]))]
+    domains = [[rng.randint(0, 2) for _ in range(n)] for _ in range(rng.choice([0, 0, 1, 1, 2]))]
     total = sum(have)
     best = min(
         sum(max(0, before - after) for before, after in zip(have, counts, strict=True))
         for counts in itertools.product(*(range(low[at], min(high[at], total) + 1) for at in range(n)))
-        if sum(counts) == total and is_level(list(counts), low, high, levels)
+        if sum(counts) == total and is_level(list(counts), low, high, domains)
     )
-    found = level_counts(distribution(have, low=low, high=high, levels=levels))
-    assert is_level(found.tolist(), low, high, levels)
+    found = level_counts(distribution(have, low=low, high=high, domains=domains))
+    assert is_level(found.tolist(), low, high, domains)
     assert int(found.sum()) == total
     assert moves_between(np.array(have), found) == best
 
