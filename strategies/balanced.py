@@ -1,10 +1,9 @@
 """Strategy `balanced`: equal used shares of CPU and memory."""
 
 import numpy as np
+from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import ClusterView, Group, NodeTable, PluginError, Scores, Strategy, resource_columns, share
-
-from .score_columns import build_scores
 
 
 class Balanced(Strategy):

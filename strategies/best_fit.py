@@ -5,6 +5,7 @@ from operator import methodcaller
 from typing import Any, NamedTuple
 
 import numpy as np
+from swarmlab_strategies.score_columns import as_steps_array, build_scores, check_weights
 
 from swarmlab.plugin import (
     ClusterView,
@@ -16,8 +17,6 @@ from swarmlab.plugin import (
     Strategy,
     split_device_request,
 )
-
-from .score_columns import as_steps_array, build_scores, check_weights
 
 #: Up to so many changed nodes are updated one by one; with more it is faster to compute all nodes at once.
 FEW = 16

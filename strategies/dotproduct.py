@@ -1,10 +1,9 @@
 """Strategy `dotproduct`: aligns the requests of tasks with the free resources of nodes."""
 
 import numpy as np
+from swarmlab_strategies.score_columns import as_steps_array, build_scores
 
 from swarmlab.plugin import ClusterView, Group, NodeTable, PluginError, Scores, Strategy, resource_columns, share
-
-from .score_columns import as_steps_array, build_scores
 
 
 class DotProduct(Strategy):

@@ -1,10 +1,9 @@
 """Strategy `least-allocated`: the node with the most free CPU and memory."""
 
 import numpy as np
+from swarmlab_strategies.score_columns import build_scores, check_weights
 
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy, resource_columns, share
-
-from .score_columns import build_scores, check_weights
 
 
 class LeastAllocated(Strategy):

@@ -1,10 +1,9 @@
 """Strategy `usage-aware`: the node with the lowest measured usage."""
 
 import numpy as np
+from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import SECOND, ClusterView, Duration, Group, NodeTable, PluginError, Scores, Strategy, share
-
-from .score_columns import build_scores
 
 
 class UsageAware(Strategy):

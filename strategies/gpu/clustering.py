@@ -3,10 +3,9 @@
 from typing import NamedTuple
 
 import numpy as np
+from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import WHOLE, ClusterView, Counts, Flags, Group, Ints, NodeTable, Scores, ServiceId, Strategy
-
-from ..score_columns import build_scores
 
 
 class _ServiceState(NamedTuple):

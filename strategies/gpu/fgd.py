@@ -5,11 +5,17 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
+from swarmlab_strategies.gpu.typical_tasks import (
+    NO_TASK,
+    TypicalTask,
+    TypicalTaskStrategy,
+    Weights,
+    find_patterns,
+    parse_typical_tasks,
+)
+from swarmlab_strategies.score_columns import as_steps_array, build_scores
 
 from swarmlab.plugin import WHOLE, ClusterView, Flags, Floats, Group, Ints, NodeTable, Scores, split_device_request
-
-from ..score_columns import as_steps_array, build_scores
-from .typical_tasks import NO_TASK, TypicalTask, TypicalTaskStrategy, Weights, find_patterns, parse_typical_tasks
 
 __all__ = ["NO_TASK", "Fgd", "TypicalTask", "TypicalWorkload", "Weights", "parse_typical_tasks"]
 

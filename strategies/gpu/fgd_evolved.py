@@ -1,11 +1,10 @@
 """Strategy `fgd-evolved`: the best published rule for the openb trace, to compare with."""
 
 import numpy as np
+from swarmlab_strategies.gpu.fgd import Fgd
+from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import WHOLE, ClusterView, Floats, Group, Ints, NodeTable, Scores, split_device_request
-
-from ..score_columns import build_scores
-from .fgd import Fgd
 
 #: Published weights. Rows: tasks without a device, with a share, with one device, with several. Columns: the features.
 WEIGHTS = np.array(

@@ -39,6 +39,9 @@ from operator import is_not
 from typing import NamedTuple
 
 import numpy as np
+from swarmlab_strategies.gpu.share_prices import price_room
+from swarmlab_strategies.gpu.typical_tasks import SizedTask, TypicalTask, TypicalTaskStrategy, Weights, find_patterns
+from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import (
     WHOLE,
@@ -52,10 +55,6 @@ from swarmlab.plugin import (
     ServiceId,
     split_device_request,
 )
-
-from ..score_columns import build_scores
-from .share_prices import price_room
-from .typical_tasks import SizedTask, TypicalTask, TypicalTaskStrategy, Weights, find_patterns
 
 #: Weight of the room that typical tasks with one device lose, and of the room that those with several lose.
 NARROW_WEIGHT, WIDE_WEIGHT = 0.2, 0.05

@@ -1,10 +1,9 @@
 """Strategy `gpu-packing`: devices in use first, then nodes in use, idle nodes last."""
 
 import numpy as np
+from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import WHOLE, ClusterView, Floats, Group, NodeTable, Scores, Strategy, split_device_request
-
-from ..score_columns import build_scores
 
 
 class GpuPacking(Strategy):

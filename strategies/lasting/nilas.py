@@ -1,11 +1,11 @@
 """Strategy `nilas`: the node whose last task is expected to end no earlier than the new one."""
 
 import numpy as np
+from swarmlab_strategies.best_fit import BestFit
+from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy
 
-from ..best_fit import BestFit
-from ..score_columns import build_scores
 from .lifetimes import ForecastCache, expected_seconds
 
 #: First second of each step of the temporal cost.

@@ -4,6 +4,9 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 
 import numpy as np
+from swarmlab_strategies.best_fit import BestFit
+from swarmlab_strategies.rebalance.strategy import Rebalance
+from swarmlab_strategies.score_columns import build_scores, count_unneeded_kinds
 
 from swarmlab.plugin import (
     SECOND,
@@ -28,9 +31,6 @@ from swarmlab.plugin import (
     spread_over,
 )
 
-from ..best_fit import BestFit
-from ..rebalance.strategy import Rebalance
-from ..score_columns import build_scores, count_unneeded_kinds
 from .lifetimes import HORIZON, ForecastCache, LifetimeForecast, expected_seconds, size_of
 
 PRINCIPLE = "fill what stays in use, let the rest run empty"

@@ -10,6 +10,8 @@ from functools import cached_property
 from typing import Any
 
 import numpy as np
+from swarmlab_strategies.rebalance.leveling import spread_branches
+from swarmlab_strategies.rebalance.node_load import free_resources
 
 from swarmlab.plugin import (
     FAILURES,
@@ -24,8 +26,6 @@ from swarmlab.plugin import (
     resource_columns,
 )
 
-from ..rebalance.leveling import spread_branches
-from ..rebalance.node_load import free_resources
 from .affinity_model import AffinityModel, allowed_nodes, group_choices
 from .cpsat import create_goal, value_of
 from .objectives import BALANCE, DIGITS, UNEVENNESS, BatchObjective

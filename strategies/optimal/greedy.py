@@ -3,6 +3,10 @@
 from collections.abc import Iterator, Sequence
 
 import numpy as np
+from swarmlab_strategies.binpack import BinPack
+from swarmlab_strategies.least_allocated import LeastAllocated
+from swarmlab_strategies.score_columns import count_unneeded_kinds
+from swarmlab_strategies.spread import Spread, sort_keys
 
 from swarmlab.plugin import (
     ClusterView,
@@ -24,10 +28,6 @@ from swarmlab.plugin import (
     resource_columns,
 )
 
-from ..binpack import BinPack
-from ..least_allocated import LeastAllocated
-from ..score_columns import count_unneeded_kinds
-from ..spread import Spread, sort_keys
 from .model_gaps import find_independent
 from .objectives import BALANCE, DIGITS, LoadSquares, ObjectiveSettings
 from .search_phases import MOST_PAIRS

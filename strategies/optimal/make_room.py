@@ -4,11 +4,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
+from swarmlab_strategies.rebalance.refusal_texts import format_count, format_names, shortage
+from swarmlab_strategies.spread import Spread
 
 from swarmlab.plugin import SECOND, ClusterView, Duration, Group, Move, Moves, Trigger, UnmovedService, resource_columns
 
-from ..rebalance.refusal_texts import format_count, format_names, shortage
-from ..spread import Spread
 from .proofs import not_searched
 from .room_problem import RoomProblem
 from .room_search import NEVER, RoomSearch, fixed_refusals, stay_reasons

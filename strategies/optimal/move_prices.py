@@ -7,11 +7,11 @@ that, and no move of them would pay. So the price falls with the square of the *
 from collections.abc import Sequence
 
 import numpy as np
+from swarmlab_strategies.rebalance.load_targets import LoadTargets
+from swarmlab_strategies.rebalance.node_load import CLEARLY_FULLER
 
 from swarmlab.plugin import ClusterView, Counts, Flags, Floats, Group, Trigger
 
-from ..rebalance.load_targets import LoadTargets
-from ..rebalance.node_load import CLEARLY_FULLER
 from .objectives import LoadSquares
 
 

@@ -5,6 +5,8 @@ from functools import partial
 
 import numpy as np
 from msgspec.structs import replace
+from swarmlab_strategies.rebalance.level_counts import count_levelling_moves, match_steps
+from swarmlab_strategies.rebalance.leveling import ServiceTasks
 
 from swarmlab.plugin import (
     ClusterView,
@@ -19,8 +21,6 @@ from swarmlab.plugin import (
     UnmovedService,
 )
 
-from ..rebalance.level_counts import count_levelling_moves, match_steps
-from ..rebalance.leveling import ServiceTasks
 from .model_gaps import CHANGING_SCORES
 from .move_prices import find_price_factors
 from .objectives import COST, BatchObjective, ObjectiveSettings, read_scores

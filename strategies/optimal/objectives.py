@@ -6,10 +6,9 @@ from functools import lru_cache
 from typing import NamedTuple
 
 import numpy as np
+from swarmlab_strategies.rebalance.memory_load import MemoryLoad
 
 from swarmlab.plugin import ClusterView, Counts, Floats, Group, Ints, NodeContents, ServiceId, level, merge_scores
-
-from ..rebalance.memory_load import MemoryLoad
 
 #: The objective with a plugin that has `swarmlab_cost`, and the default one.
 COST, BALANCE = "cost", "balance"

@@ -4,6 +4,7 @@ import math
 from typing import NamedTuple
 
 from msgspec.structs import replace
+from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab.plugin import (
     MILLISECOND,
@@ -16,7 +17,6 @@ from swarmlab.plugin import (
     Trigger,
 )
 
-from ..rebalance.strategy import Rebalance
 from .move_problem import MoveProblem, find_running_groups
 from .objectives import COST
 from .proofs import NO_GAIN, not_searched

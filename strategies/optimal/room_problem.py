@@ -9,10 +9,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
+from swarmlab_strategies.rebalance.node_load import free_resources
 
 from swarmlab.plugin import ClusterView, Group, Ints, Move, Moves, Placement, Plan, TaskView, resource_columns
 
-from ..rebalance.node_load import free_resources
 from .batch_problem import rows_by_port
 from .cpsat import create_goal
 from .room_search import RoomSearch, find_targets, fixed_refusals, room_reason

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
+from swarmlab_strategies.rebalance.leveling import ServiceTasks
 
 from swarmlab.plugin import (
     ClusterView,
@@ -30,8 +31,6 @@ from swarmlab.plugin import (
     Trigger,
     resource_columns,
 )
-
-from ..rebalance.leveling import ServiceTasks
 
 #: Most sets of tasks that one search moves to see whether there is room then.
 TRIES = 400

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Mapping
 
 import numpy as np
+from swarmlab_strategies.rebalance.leveling import spread_branches
 
 from swarmlab.plugin import (
     FAILURES,
@@ -16,7 +17,6 @@ from swarmlab.plugin import (
     ServiceId,
 )
 
-from ..rebalance.leveling import spread_branches
 from .objectives import COST, UNEVENNESS, BatchObjective
 
 #: Most numbers of tasks in one call of the hook.
