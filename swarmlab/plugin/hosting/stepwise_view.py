@@ -23,6 +23,10 @@ class StepwiseView(ClusterView):
         """Return whether `after_steps` has got this placement."""
 
     @abstractmethod
+    def why_overbooked(self, plan: Plan) -> str | None:
+        """Return `why_infeasible` without the filters of plugins."""
+
+    @abstractmethod
     def needs_filters(self, group: Group) -> bool:
         """Return False for pending tasks that fit nowhere, or for a job that does not fit as a whole."""
 

@@ -178,6 +178,13 @@ class SchedulerView(PlacementRules):
                 return self._find_misfit(plan, number)
         return None
 
+    def why_overbooked(self, plan: Plan) -> str | None:
+        self._root.skips_filters = True
+        try:
+            return self.without_tasks(())._find_misfit(plan, 0)  # A new branch, so that no cache keeps this room.
+        finally:
+            self._root.skips_filters = False
+
     def _find_misfit(self, plan: Plan, start: int) -> str | None:
         """Return what of `plan` does not fit; placements before number `start` are known to fit."""
         view = self.after(Plan(plan.placements[:start])) if start else self

@@ -44,6 +44,8 @@ class SharedViewState(Generic[View]):
     is_of_round = False
     #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
     closed_nodes: Callable[[Group], list[Refusals]] | None = None
+    #: Set during `why_overbooked`.
+    skips_filters = False
     lasting_measures = 0
     move_rules = MoveRules()
     #: No node takes a group for which the rule of a plugin fails: a move can wait.

@@ -94,15 +94,9 @@ def play(run: Run):
         cluster.subscribe(commits.append)
         cluster.subscribe(lambda _: codes.append(cluster.scheduler.count_pending()))
 
-    try:
-        result = simulate(run, watch=watch)
-        metrics = {name: value for name, value in result.metrics.items() if name not in ADVISORY}
-        outcome = repr(replace(result, metrics=metrics))
-    except api.PluginError as error:
-        # A known fault: the check of a plan of `kube` calls a filter again, and one with a state may then refuse it.
-        if "kube: place: its plan does not fit" not in str(error) or FICKLE_FILTER not in Path("mine.py").read_text():
-            raise
-        outcome = str(error)
+    result = simulate(run, watch=watch)
+    metrics = {name: value for name, value in result.metrics.items() if name not in ADVISORY}
+    outcome = repr(replace(result, metrics=metrics))
     tasks = [(each.view.tasks(), [each.view.tasks_on(node.id) for node in each.view.nodes()]) for each in commits[::17]]
     return outcome, [each.changes for each in commits], tasks, codes
 

@@ -26,7 +26,7 @@ class JobCluster:
     """Nodes w1, w2 ... with these numbers of CPUs. `loaded`: arguments of `Host.load`."""
 
     def __init__(self, queue: str, *cpus: int, managers: int = 1, seed: int = 0, strategy: str = "spread", **loaded):
-        self.host = Host.load(strategy, with_default_plugins(()), queue=queue, **loaded)
+        self.host = Host.load(strategy, with_default_plugins(loaded.pop("plugins", ())), queue=queue, **loaded)
         self.sim = SimCluster(SimClusterConfig(seed=seed, managers=managers), self.host)
         self.services: dict[str, api.ServiceId] = {}
         #: {service: seconds at which its tasks got their nodes}, and {service: tasks that the queue has stopped}

@@ -365,3 +365,26 @@ def test_a_live_strategy_gets_the_round_that_it_requests():
     cluster.submit("web", 100, mode=SERVICE)
     cluster.run(30)
     assert cluster.starts["web"] == [pytest.approx(20, abs=0.5)]
+
+
+IN_TURN = """
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_filter(task, node, cluster):
+    has_leader = any(other.count(task.service) for other in cluster.nodes)
+    return task.service != "urgent" or node.name == "w1" or has_leader
+"""
+
+
+@pytest.mark.parametrize("strategy", ["spread", "kube"])
+@pytest.mark.parametrize("victims", [0, 4])
+def test_a_gang_starts_on_nodes_that_a_filter_opens_for_it(strategy, victims, tmp_path):
+    (tmp_path / "in_turn.py").write_text(IN_TURN)
+    cluster = JobCluster("priority", 2, 2, strategy=strategy, plugins=[str(tmp_path / "in_turn.py")])
+    if victims:
+        cluster.submit("low", 500, tasks=victims, preemptible="true")
+    cluster.submit("urgent", 100, tasks=2, gang="true", priority=10)
+    cluster.run(20)
+    assert cluster.states("urgent") == ["RUNNING"] * 2
+    assert cluster.stopped["low"] <= victims
