@@ -76,14 +76,14 @@ class BestFit(Strategy):
         check_weights(self.name, cpu_weight, memory_weight, generic_weight)
         self._cpu, self._memory, self._generic = cpu_weight, memory_weight, generic_weight
         self._steps = as_steps_array(steps, self.name)
-        #: Cache of the weights, {generic kinds of a group: weights}, for one column of CPU totals.
-        self._weights_cache: tuple[Ints | None, dict[tuple[str, ...], _Weights]] = (None, {})
+        #: Cache of the weights, {generic kinds of a group: weights}, for the branches of one view.
+        self._weights_cache: tuple[int | None, dict[tuple[str, ...], _Weights]] = (None, {})
         #: Last result of `_left`: its weights, its branch, its values.
         self._last_left: tuple[_Weights, object, Floats] | None = None
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         """Return 1 minus the weighted mean of the free resources."""
-        wanted, weights = group.reservation, self._weights(tuple(group.reservation.generic), nodes)
+        wanted, weights = group.reservation, self._weights(tuple(group.reservation.generic), nodes, view.serial)
         taken = wanted.nano_cpus * weights.cpu + wanted.memory_bytes * weights.memory
         for kind, weight in weights.generic:
             taken += wanted.generic[kind] * weight
@@ -108,10 +108,9 @@ class BestFit(Strategy):
         self._last_left = (weights, nodes.mark, left)
         return left
 
-    def _weights(self, generic: tuple[str, ...], nodes: NodeTable) -> _Weights:
-        if self._weights_cache[0] is not nodes.cpu_total:
-            # All branches of a view share the columns of totals.
-            self._weights_cache = (nodes.cpu_total, {})
+    def _weights(self, generic: tuple[str, ...], nodes: NodeTable, serial: int) -> _Weights:
+        if self._weights_cache[0] != serial:
+            self._weights_cache = (serial, {})
         found = self._weights_cache[1].get(generic)
         if found is None:
             families = nodes.device_families

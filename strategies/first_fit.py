@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from swarmlab.plugin import FAILURES, SECOND, ClusterView, Floats, Group, Ints, NodeTable, Scores, Strategy
+from swarmlab.plugin import FAILURES, SECOND, ClusterView, Floats, Group, NodeTable, Scores, Strategy
 
 
 class FirstFit(Strategy):
@@ -19,20 +19,19 @@ class FirstFit(Strategy):
     is_node_local = True
 
     def __init__(self) -> None:
-        #: Cache of the age of each node's oldest task, for one column of CPU totals.
-        self._ages: tuple[Ints, Floats] | None = None
+        #: Cache of the age of each node's oldest task, for the branches of one view.
+        self._ages: tuple[int, Floats] | None = None
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         """Return scores that grow with the age of the oldest task."""
-        # All branches of a view share the columns of totals.
-        if self._ages is None or self._ages[0] is not nodes.cpu_total:
+        if self._ages is None or self._ages[0] != view.serial:
             oldest = np.zeros(len(nodes))
             bound = {service.id for service in view.services.values() if service.is_node_bound}
             for task in view.all_tasks():
                 at = nodes.index(task.node_id)
                 if task.active and at is not None and task.service not in bound:
                     oldest[at] = max(oldest[at], task.age / SECOND)
-            self._ages = nodes.cpu_total, oldest
+            self._ages = view.serial, oldest
         ages = self._ages[1]
         values = (1 + (nodes.guests > 0) + ages) / (2 + ages.max(initial=0))
         return Scores(np.where(nodes.failures_of(group) < FAILURES, values, 0.0))

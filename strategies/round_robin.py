@@ -2,8 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Sequence
-from random import Random
-from weakref import WeakKeyDictionary
+from functools import lru_cache
 
 import numpy as np
 
@@ -40,12 +39,12 @@ class RoundRobin(Strategy):
     places_singly = True
 
     def __init__(self) -> None:
-        #: By the generator of the scheduler. Dry runs have their own, and so do not advance its cycle.
-        self._cycles = WeakKeyDictionary[Random, _NodeCycle]()
+        #: Each dry run has its own cycle, and so does not advance that of the scheduler.
+        self._cycle_of = lru_cache(maxsize=10_000)(lambda _: _NodeCycle())
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a plan that continues the cycle. Preferences and scores have no effect."""
-        return place_in_turn(groups, view, self._cycles.setdefault(view.rng, _NodeCycle()).place)
+        return place_in_turn(groups, view, self._cycle_of(view.scheduler_serial).place)
 
     def formula(self) -> str:
         return "the next node with free capacity after that of the previous task"

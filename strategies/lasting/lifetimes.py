@@ -194,10 +194,9 @@ class ForecastCache:
     """The forecast of the last view, for `score`: it is called for many branches of one view."""
 
     def __init__(self) -> None:
-        self._last: tuple[Ints, LifetimeForecast] | None = None
+        self._last: tuple[int, LifetimeForecast] | None = None
 
     def of(self, view: ClusterView) -> LifetimeForecast:
-        # All branches of a view share the columns of totals.
-        if self._last is None or self._last[0] is not view.nodes.cpu_total:
-            self._last = view.nodes.cpu_total, LifetimeForecast(view)
+        if self._last is None or self._last[0] != view.serial:
+            self._last = view.serial, LifetimeForecast(view)
         return self._last[1]

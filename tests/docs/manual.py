@@ -110,6 +110,7 @@ class Reader:
         self._cluster: subprocess.Popen[bytes] | None = None
         patch.chdir(folder)
         assert run_command(["demo", "examples"]).code == 0
+        shutil.copytree(ROOT / "strategies/rebalance", folder / "strategies/rebalance", dirs_exist_ok=True)
         patch.setenv("HOME", str(folder))
         patch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
         patch.setenv("SWARMLAB_SOCKET", str(folder / "s"))

@@ -75,7 +75,7 @@ def test_members_of_a_view_have_their_old_names() -> None:
         assert (view.room(group).tolist(), view.hurried, view.wishes(group)) == ([2], False, ())
     with pytest.warns(DeprecationWarning, match="is deprecated"):
         assert (view.serial > 0, view.find_services("web")[0].id, view.list_node_tasks()[1]) == (True, web.id, {})
-    assert len(ClusterView.__renamed__) == 7
+    assert len(ClusterView.__renamed__) == 6
 
 
 def test_the_events_of_a_harness_have_their_old_name() -> None:

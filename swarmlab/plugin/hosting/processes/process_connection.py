@@ -231,6 +231,8 @@ class ProcessConnection(PluginConnection):
         """Read a view or node table for the process. It may use the public members, as inside the manager."""
         for number in call.released:
             self._objects.pop(number, None)
+        if call.target not in self._objects:
+            raise ValueError("this view is from an earlier call, and has expired; keep its values instead")
         target, name = self._objects[call.target], call.name
         if isinstance(target, JobPlacer):
             types, result = types_of(members_of(ClusterPlacer)[name][0])
