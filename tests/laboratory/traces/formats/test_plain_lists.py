@@ -456,3 +456,5 @@ def test_rows_of_a_grid_may_end_with_a_separator() -> None:
     with pytest.raises(api.InvalidSpec, match=r"lifetime=\*"):
         open_trace(save("30\t1200\t30\t1200\t\n" * 3))
     assert tasks("csv:t.csv?lifetime=*") == BAG * 6
+    with pytest.raises(api.InvalidSpec, match=r"^(?!.*lifetime).*speed=COLUMN"):
+        open_cluster("t.csv")
