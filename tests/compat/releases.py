@@ -10,7 +10,7 @@ The folder of a release has files that this release wrote. They are never writte
     volumes.tar.gz   a manager and two workers; n2 has rejoined, and replicas wait for n3, which has left
     marks.tar.gz     a cluster of one process with a migration, a server that has exited, jobs and excluded nodes
     optimal.tar.gz   a cluster of one process with stored parameters of `optimal`
-    outputs.tar.gz   the directories of a finished and a killed A/B test
+    outputs.tar.gz   the directories of a finished A/B test, and in v10 of a killed one
     cache.tar.gz     the run cache of that test
     recording        the first cluster, while `web` is scaled and a node is lost and returns
     files.tar.gz     results, traces, plugins, programs and JSON outputs; `expect/` has what the release printed
@@ -38,7 +38,7 @@ class Release(NamedTuple):
     commit: str
     #: Placements and planned moves in its recording.
     recorded: tuple[int, int]
-    #: Folders of results whose run is repeated. The folders `results` of v2 to v10 have the same run.
+    #: Folders of results whose run is repeated. The folders `results` of v2 to v11 have the same run.
     repeated: tuple[str, ...] = ()
     #: {service: running tasks} of its clusters.
     alone: Mapping[str, int] = {"agent": 3, "once": 0, "web": 6}
@@ -94,6 +94,7 @@ RELEASES = (
     Release("v8", "0.7.0", "c30f893d", (6, 2), repeated=("results",)),
     Release("v9", "0.8.0", "8304cb52", (2, 0), repeated=("results",), counts_early_samples=False),
     Release("v10", "0.9.0", "8f21e8cf", (3, 0), repeated=("results",), counts_early_samples=False),
+    Release("v11", "0.10.0", "b36327f6", (2, 0), repeated=("results",), counts_early_samples=False),
 )
 
 

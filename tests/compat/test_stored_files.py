@@ -217,6 +217,28 @@ def test_the_notes_of_a_trace_and_a_result_keep_their_codes(release, unpacked, c
 @for_each_release("experiment/runs.py")
 def test_the_runs_of_a_finished_and_a_killed_test_are_read(release, unpacked, monkeypatch, capsys):
     release.unpack(Path(), "outputs")
-    monkeypatch.setattr("sys.argv", ["runs.py", "finished", "killed"])
+    monkeypatch.setattr("sys.argv", ["runs.py", "finished", *map(str, Path().glob("killed"))])
     runpy.run_path("experiment/runs.py")
     assert capsys.readouterr().out == release.read_text("experiment/expected.txt")
+
+
+@for_each_release("outcomes/read.py")
+def test_results_keep_their_ends_bounds_and_availability(release, unpacked, monkeypatch, capsys):
+    monkeypatch.chdir("outcomes")
+    monkeypatch.setattr("sys.argv", ["read.py", "backlog", "cut", "zones"])
+    runpy.run_path("read.py")
+    assert capsys.readouterr().out == release.read_text("outcomes/expected.txt")
+
+
+@for_each_line("lists/expected.txt")
+def test_a_list_of_lengths_keeps_its_makespan(release, case, wanted, unpacked, monkeypatch):
+    monkeypatch.chdir("lists")
+    flags = [f"--workload={case.split()[0]}", "--cluster=machines.csv", "--plugin=speed", "--queue=./longest_first.py"]
+    metrics = read_output("sim", "run", "--debug", "--skip-estimates", *flags)["metrics"]
+    assert round(metrics["makespan_seconds"]) == int(wanted)
+
+
+@for_each_release("plugin/targets.py")
+def test_a_plugin_gets_the_same_reachable_targets(release, unpacked, capsys):
+    runpy.run_path("plugin/targets.py")
+    assert capsys.readouterr().out == release.read_text("plugin/expected.txt").partition("plugin check")[0]

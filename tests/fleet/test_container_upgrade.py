@@ -65,6 +65,7 @@ def replace_files(release, host):
         ("c30f893d", 3),
         ("8304cb52", 3),
         ("8f21e8cf", 3),
+        ("b36327f6", 3),
     ],
 )
 def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, managers):
