@@ -170,22 +170,67 @@ def write_stack(tmp_path, **services):
 
 @pytest.mark.parametrize(("stuck", "busy"), ["ab", "ba"])
 @pytest.mark.parametrize(
-    ("cpus", "deploy", "times"),
+    ("cpus", "deploy", "times", "busy_seconds"),
     [
-        ("9", {"mode": "replicated-job"}, {"run": "5m"}),
-        ("1", {"mode": "replicated-job"}, {"run": "5m"}),
-        ("9", {}, {"prepare": "5m"}),
-        ("9", {"restart_policy": {"delay": "5m"}}, {"run": "1ms"}),
+        ("9", {"mode": "replicated-job"}, {"run": "50s"}, 50),
+        ("1", {"mode": "replicated-job"}, {"run": "50s"}, 50),
+        ("9", {}, {"prepare": "50s"}, 50),
+        ("9", {"restart_policy": {"delay": "5m"}}, {"run": "1ms"}, 0),
+        ("9", {"restart_policy": {"delay": "30s"}}, {"run": "5s"}, 0),
     ],
 )
 @pytest.mark.slow
-def test_a_busy_service_hides_no_stuck_one(cluster, tmp_path, stuck, busy, cpus, deploy, times):
+def test_a_stuck_service_is_reported_after_a_busy_one(
+    cluster, tmp_path, stuck, busy, cpus, deploy, times, busy_seconds
+):
     cluster.model(f"s_{busy}", "box:1", **times)
     cluster.model(f"s_{stuck}", "box:1", run="1ms", exit_code=1)
     line = write_stack(tmp_path, **{busy: deploy, stuck: {"resources": {"reservations": {"cpus": cpus}}}})
+    begun = cluster.cluster.elapsed
     result = cluster.run(line)
     assert (result.code, f"without progress: s_{stuck}: 0 of 1" in result.err) == (3, True)
-    assert cluster.cluster.elapsed < 80 * api.SECOND
+    assert 30 <= (cluster.cluster.elapsed - begun) / api.SECOND - 10 - busy_seconds <= 45
+
+
+def crash_until(cluster, monkeypatch, **seconds):
+    """Let the new tasks of each service crash for so many seconds from now."""
+    begun, tick = cluster.cluster.elapsed, milestones.monotonic_ns
+
+    def tick_and_repair():
+        for name, span in seconds.items():
+            if cluster.cluster.elapsed - begun >= span * api.SECOND:
+                cluster.model(name, "box:1")
+        return tick()
+
+    for name in seconds:
+        cluster.model(name, "box:1", run="1ms", exit_code=1)
+    monkeypatch.setattr(milestones, "monotonic_ns", tick_and_repair)
+
+
+@pytest.mark.parametrize(("job", "backend", "frontend"), ["abc", "cba"])
+def test_services_may_crash_until_a_migration_has_ended(cluster, tmp_path, monkeypatch, job, backend, frontend):
+    cluster.model(f"s_{job}", "box:1", run="45s")
+    crash_until(cluster, monkeypatch, **{f"s_{backend}": 50, f"s_{frontend}": 70})
+    line = write_stack(tmp_path, **{job: {"mode": "replicated-job"}, backend: {}, frontend: {}})
+    code, seconds = measure(cluster, line)
+    assert (code, seconds > 70) == (0, True)
+
+
+def test_a_failed_migration_ends_the_wait_for_its_application(cluster, tmp_path):
+    for name in ("s_app", "s_job"):
+        cluster.model(name, "box:1", run="1ms", exit_code=1)
+    job = {"mode": "replicated-job", "restart_policy": {"condition": "none"}}
+    result = cluster.run(write_stack(tmp_path, app={}, job=job))
+    assert (result.code, "s_job: 0 of 1 tasks complete" in result.err) == (1, True)
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_drained_service_may_crash_until_its_database_is_up(cluster, monkeypatch, order):
+    cluster.type(f"service create --name app --replicas 2 --update-order {order} box:1")
+    cluster.type("service create --name db --replicas 2 box:1")
+    cluster.model("db", "box:1", start="50s")
+    crash_until(cluster, monkeypatch, app=50)
+    assert cluster.run("node drain --wait w1").code == 0
 
 
 @pytest.mark.slow
@@ -201,19 +246,19 @@ def test_a_service_may_crash_until_its_database_is_up(cluster, tmp_path):
 def test_only_an_explicit_timeout_begins_again_for_each_service(cluster, tmp_path, flags, last, expected):
     for name, duration in zip("abc", ("20s", "40s", last), strict=True):
         cluster.model(f"s_{name}", "box:1", prepare=duration)
-    line = write_stack(tmp_path, a={}, b={}, c={"labels": {"swarmlab.update.timeout": "1s"}})
+    line = write_stack(tmp_path, a={}, b={}, c={"labels": {"swarmlab.update.timeout": "30s"}})
     code, seconds = measure(cluster, f"{line} {flags}")
-    assert (code, seconds < 40) == (expected, bool(expected))
+    assert (code, 55 <= seconds <= 80) == (expected, True)
 
 
 def test_a_slow_stop_hides_no_stuck_task_of_a_drain(cluster):
     for name, grace in (("slow", "5m"), ("stuck", "1s")):
         flags = f"--stop-grace-period {grace} --label swarmlab.update.timeout=1s"
         cluster.type(f"service create --name {name} --replicas 2 {flags} v1")
-    cluster.model("slow", "v1", stop="4m")
+    cluster.model("slow", "v1", stop="50s")
     cluster.model("stuck", "v1", prepare="1h")
     code, seconds = measure(cluster, "node drain --wait w1")
-    assert (code, seconds < 45) == (3, True)
+    assert (code, 80 <= seconds <= 95) == (3, True)
 
 
 def test_a_global_job_names_the_rules_of_its_excluded_nodes(cluster):
@@ -232,7 +277,7 @@ def test_a_job_may_wait_for_the_capacity_of_another(cluster, tmp_path, memory, r
     job = {"mode": "replicated-job", "replicas": 2, "resources": {"reservations": {"cpus": "3"}}}
     other = {"resources": {"reservations": {"cpus": "3", "memory": memory}}, "placement": {"constraints": rules}}
     code, seconds = measure(cluster, write_stack(tmp_path, a=job, b=job | other))
-    assert (code, seconds < 45) == (expected, bool(expected))
+    assert (code, 80 <= seconds <= 110) == (expected, True)
 
 
 @pytest.mark.slow
@@ -245,7 +290,7 @@ def test_a_global_task_may_wait_for_a_job_on_its_node(cluster, tmp_path, job_nod
     size = {"resources": {"reservations": {"cpus": "3" if job_node == "w1" else "1"}}}
     job = size | {"mode": "global-job", "placement": {"constraints": [f"node.hostname=={job_node}"]}}
     code, seconds = measure(cluster, write_stack(tmp_path, a=job, b=size | {"mode": "global-job"}))
-    assert (code, seconds < 50) == (expected, bool(expected))
+    assert (code, 70 <= seconds <= 110) == (expected, True)
 
 
 @pytest.mark.slow
@@ -270,6 +315,7 @@ def test_the_stopped_task_of_a_drained_node_is_no_failure(cluster, tmp_path):
 
 @pytest.mark.parametrize(("services", "period"), [("a", 0.1), ("abcd", 0.4), ("abcdefghijk", 1.0)])
 def test_a_larger_stack_is_polled_less_often(cluster, tmp_path, monkeypatch, services, period):
+    cluster.model("s_a", "box:1", prepare="3s")
     sleep = AsyncMock()
     monkeypatch.setattr(convergence, "_PERIOD", 0.1)
     monkeypatch.setattr(convergence, "asyncio", SimpleNamespace(sleep=sleep))

@@ -15,7 +15,6 @@ from swarmlab.cli.connection.milestones import (
     ENDED,
     Milestones,
     WaitLimit,
-    list_first_starts,
     list_milestones,
     list_pauses,
     list_scheduled,
@@ -54,8 +53,6 @@ class ConvergenceStatus(NamedTuple):
     #: Tasks that only an operator can unblock.
     blocked_tasks: tuple[api.Task, ...] = ()
     milestones: Mapping[Hashable, int] = {}
-    #: {unfinished service: its status}, if each must make progress of its own.
-    parts: Mapping[str, "ConvergenceStatus"] = {}
     #: `text` counts nodes that a global service leaves out. It is then printed even with --quiet.
     omits_nodes: bool = False
 
@@ -80,10 +77,11 @@ async def wait_for(
 async def wait_for_deployment(
     client: Client, options: argparse.Namespace, service_ids: Sequence[api.ServiceId], *, rolled_back: bool
 ) -> AsyncIterator[api.ServiceId]:
-    """Yield the services in order, each once it has converged. Raises as `wait_for`, also if a later one is stuck."""
+    """Yield the services in order, each once it has converged. Raises as `wait_for`, also if a later one fails."""
     limit = WaitLimit(options)
     for at, service_id in enumerate(service_ids):
-        limit.renew_deadline()
+        if not limit.needs_milestones:  # An explicit --timeout holds for each service.
+            limit = WaitLimit(options)
         watched = service_ids[at:] if limit.needs_milestones else [service_id]
         condition = partial(_first_deployed, client, watched, service_ids, rolled_back=rolled_back)
         await _poll(client, options, limit, condition, min(_PERIOD * len(watched), _LONGEST_PERIOD))
@@ -113,12 +111,10 @@ async def _poll(
             progress.close()
             names = ", ".join(sorted({task.service_annotations.name for task in look.blocked_tasks}))
             raise CommandError("\n".join([f"blocked: {names}", *await _reasons(client, look.blocked_tasks)]))
-        parts = look.parts if look.parts and limit.needs_milestones else {"": look}
-        if overdue := limit.list_overdue({name: part.milestones for name, part in parts.items()}):
+        if limit.is_reached(look.milestones):
             progress.close()
-            text = "; ".join(dict.fromkeys(parts[name].text for name in overdue))
-            reasons = await _reasons(client, [task for name in overdue for task in parts[name].delayed_tasks])
-            raise CommandError("\n".join([f"not done after {limit.text}: {text}", *reasons]), Exit.TIMED_OUT)
+            reasons = await _reasons(client, look.delayed_tasks)
+            raise CommandError("\n".join([f"not done after {limit.text}: {look.text}", *reasons]), Exit.TIMED_OUT)
         await asyncio.sleep(period)
 
 
@@ -213,45 +209,25 @@ async def find_blocked(client: Client, tasks: Sequence[api.Task]) -> tuple[api.T
 async def _first_deployed(
     client: Client, watched: Sequence[api.ServiceId], stack: Sequence[api.ServiceId], *, rolled_back: bool
 ) -> ConvergenceStatus:
-    """Return the status of the first watched service, with the progress of each and the blocked tasks of the stack."""
+    """Return the status of the first watched service, with the progress of all and the blocked tasks of the stack."""
     first = await service_converged(client, watched[0], rolled_back=rolled_back)
     if first.done:
         return first
-    parts: dict[str, ConvergenceStatus] = {watched[0]: first}
+    behind = {watched[0]: first}
     for service_id in watched[1:]:
         if not (look := await service_converged(client, service_id, rolled_back=rolled_back)).done:
-            parts[service_id] = look
+            behind[service_id] = look
     tasks = await client.list_tasks(api.Filters(service_ids=tuple(stack)))
-    # A stack has no start order, so an application may crash until its database is up.
-    starts = list_first_starts(tasks)
-    for name in parts.keys() & {task.service_id for task in tasks if task.status.state is api.TaskState.FAILED}:
-        parts[name] = parts[name]._replace(milestones={**starts, **parts[name].milestones})
-    for name, look in parts.items():
-        releasing = list_milestones(await _find_releasing(client, look.delayed_tasks, tasks))
-        parts[name] = look._replace(milestones={**releasing, **look.milestones})
-    return first._replace(blocked_tasks=await find_blocked(client, tasks), parts=parts)
+    return _combine(behind)._replace(text=first.text, blocked_tasks=await find_blocked(client, tasks))
 
 
-async def _find_releasing(client: Client, late: Sequence[api.Task], tasks: Sequence[api.Task]) -> list[api.Task]:
-    """Return the tasks of jobs, and the stopping ones, whose end may free a node for a pending one of `late`."""
-    from swarmlab.scheduling.facts.task_states import reservations
-
-    ending = [task for task in tasks if task.job_iteration is not None or _is_leaving(task)]
-    pending = [task for task in late if task.status.state is api.TaskState.PENDING]
-    if not ending or not pending:
-        return []
-    from swarmlab.scheduling.facts.constraint import meets_constraints  # A slow import.
-
-    spec, suitable = pending[0].spec, set[api.NodeId]()
-    wanted = reservations(spec)
-    for node in await client.list_nodes():
-        if total := node.description.resources if node.description else None:
-            is_large_enough = wanted.nano_cpus <= total.nano_cpus and wanted.memory_bytes <= total.memory_bytes
-            if is_large_enough and meets_constraints(spec, node):
-                suitable.add(node.id)
-    if pending[0].node_id:  # Global tasks can use only their own nodes.
-        suitable &= {task.node_id for task in pending}
-    return [task for task in ending if task.node_id in suitable]
+def _combine(behind: Mapping[api.ServiceId, ConvergenceStatus]) -> ConvergenceStatus:
+    """Return one status for unfinished services. Each may depend on any other, so they share their progress."""
+    milestones: dict[Hashable, int] = dict.fromkeys(behind, 0)  # It is progress when one of them converges.
+    for look in behind.values():
+        milestones.update(look.milestones)
+    late = tuple(task for look in behind.values() for task in look.delayed_tasks)
+    return ConvergenceStatus(False, "; ".join(look.text for look in behind.values()), late, milestones=milestones)
 
 
 async def service_converged(
@@ -486,13 +462,12 @@ async def _look_at(client: Client, service_id: api.ServiceId) -> ConvergenceStat
 
 async def cluster_converged(client: Client, apart: frozenset[api.ServiceId] = frozenset()) -> ConvergenceStatus:
     """Return whether all services have their tasks, except jobs and the services in `apart`."""
-    looks: dict[str, ConvergenceStatus] = {}
+    looks: dict[api.ServiceId, ConvergenceStatus] = {}
     for service in await client.list_services():
         if not (api.mode_of(service.spec).is_job or service.id in apart):
             looks[service.id] = await _look_at(client, service.id)
     if behind := {name: look for name, look in looks.items() if not look.done}:
-        late = tuple(task for look in behind.values() for task in look.delayed_tasks)
-        return ConvergenceStatus(False, "; ".join(look.text for look in behind.values()), late, parts=behind)
+        return _combine(behind)
     omissions = [look.text for look in looks.values() if look.omits_nodes]
     return ConvergenceStatus(True, "; ".join(["all tasks are running", *omissions]), omits_nodes=bool(omissions))
 
@@ -517,11 +492,9 @@ async def node_empty(client: Client, node_id: api.NodeId, name: str) -> Converge
     if left and node_id in await _down_nodes(client):
         return ConvergenceStatus(True, f"{name}: down")
     text = f"{name}: {count_text(len(left), 'task')} left"
-    parts: dict[str, ConvergenceStatus] = {}
-    for service_id in sorted({task.service_id for task in left}):
-        own = tuple(task for task in left if task.service_id == service_id)
-        parts[service_id] = ConvergenceStatus(False, text, own, milestones=await read_milestones(client, [service_id]))
-    return ConvergenceStatus(not left, text, left, parts=parts)
+    # A service that has left the node counts, too: the others may need it.
+    milestones = await read_milestones(client, {task.service_id for task in tasks})
+    return ConvergenceStatus(not left, text, left, milestones=milestones)
 
 
 async def read_milestones(client: Client, service_ids: Collection[api.ServiceId]) -> Milestones:

@@ -28,38 +28,16 @@ class WaitLimit:
         self._timeout: int = options.timeout
         self.needs_milestones = self._timeout > 0 and not options.has_timeout
         self.text = api.format_duration(options.timeout) + (" without progress" if self.needs_milestones else "")
-        self._timers: dict[str, _StallTimer] = {}
-
-    def is_reached(self, milestones: Milestones) -> bool:
-        """Take the milestones of a poll, and return whether the time is over."""
-        return bool(self.list_overdue({"": milestones}))
-
-    def list_overdue(self, milestones: Mapping[str, Milestones]) -> list[str]:
-        """Take the milestones of each unfinished service, and return the services whose time is over."""
-        now = monotonic_ns()
-        self._timers = {name: self._timers.get(name) or _StallTimer(now) for name in milestones}
-        overdue = []
-        for name, timer in self._timers.items():
-            if 0 < self._timeout <= timer.measure(milestones[name] if self.needs_milestones else {}, now):
-                overdue.append(name)
-        return overdue
-
-    def renew_deadline(self) -> None:
-        """Let an explicit --timeout begin again, for the next service of a command."""
-        if not self.needs_milestones:
-            self._timers = {}
-
-
-class _StallTimer:
-    """The time without progress of one service."""
-
-    def __init__(self, now: int) -> None:
         self._reached_at: dict[Hashable, int] = {}
         #: Milestones that have lasted since they were first reached.
         self._open: set[Hashable] = set()
-        self._progress_at = now
+        self._progress_at = monotonic_ns()
 
-    def measure(self, milestones: Milestones, now: int) -> int:
+    def is_reached(self, milestones: Milestones) -> bool:
+        """Take the milestones of a poll, and return whether the time is over."""
+        return 0 < self._timeout <= self._measure_stall(milestones if self.needs_milestones else {}, monotonic_ns())
+
+    def _measure_stall(self, milestones: Milestones, now: int) -> int:
         """Return the time since a milestone first began or ended, beyond the time that the present ones may last."""
         new, ended = milestones.keys() - self._reached_at.keys(), self._open - milestones.keys()
         if new or ended:
@@ -86,13 +64,6 @@ def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
         if is_wanted or state <= api.TaskState.RUNNING:
             found[step, failures, state, is_wanted] = _find_duration(task)
     return found
-
-
-def list_first_starts(tasks: Sequence[api.Task]) -> Milestones:
-    """Return the milestones of the services that have no running task yet, but pull an image or await health."""
-    starting = {task.service_id for task in tasks if task.status.state in _STARTING}
-    starting -= {task.service_id for task in tasks if task.status.state is api.TaskState.RUNNING}
-    return list_milestones([task for task in tasks if task.service_id in starting])
 
 
 def list_scheduled(tasks: Sequence[api.Task]) -> list[api.Task]:
