@@ -167,3 +167,67 @@ def test_endpoint_mode(swarm, mode, addresses):
     cluster.type("network create back", f"service create --name web --network back --endpoint-mode {mode} nginx")
     assert len(cluster.service("web").endpoint.virtual_ips) == addresses
     assert cluster.tasks("web")[0].networks[0].addresses
+
+
+def lose_node_of_task(cluster):
+    """Let the node of the only task fail, and return once it is down."""
+    [node] = cluster.running("web")
+    cluster.in_server(lambda: cluster.cluster.kill_worker(node))
+    cluster.pass_time("40s")
+    cluster.in_server(lambda: cluster.cluster.start_worker(node))
+    cluster.pass_time("20s")
+
+
+def elect(cluster):
+    cluster.in_server(lambda: (cluster.cluster.managers.crash_leader(), cluster.cluster.managers.start_all()))
+
+
+@pytest.mark.parametrize(
+    ("flags", "workers"),
+    [("", 1), ("", 2), ("--mount src=rows,dst=/data", 2), ("--mode global", 1), ("--mode replicated-job", 2)],
+)
+def test_node_failures_leave_the_restart_attempts_for_crashes(swarm, flags, workers):
+    cluster = swarm(workers=workers)
+    cluster.model("web", "v1", 1, run="2m")
+    cluster.type(f"service create --name web --restart-max-attempts 1 {flags} v1")
+    for _ in range(3):
+        lose_node_of_task(cluster)
+    for running in ({"v1": 1}, {}):
+        cluster.pass_time("2m")
+        assert images(cluster) == running
+
+
+@pytest.mark.parametrize("drains", [False, True])
+def test_the_last_attempt_outlives_its_node(swarm, drains):
+    cluster = swarm(workers=2)
+    cluster.model("web", "v1", 1, run="2m")
+    cluster.type("service create --name web --restart-max-attempts 1 v1")
+    cluster.pass_time("2m")
+    if drains:
+        [node] = cluster.running("web")
+        cluster.type(f"node drain {node}")
+    else:
+        lose_node_of_task(cluster)
+    assert images(cluster) == {"v1": 1}
+
+
+def test_a_new_leader_does_not_blame_an_update_for_a_node_failure(swarm):
+    cluster = swarm(workers=2)
+    cluster.type("service create --name web --update-monitor 2m v1", "service update --image v2 web")
+    lose_node_of_task(cluster)
+    elect(cluster)
+    cluster.pass_time("3m")
+    assert update_state(cluster) == "completed"
+
+
+@pytest.mark.parametrize("flags", ["", "--update-order start-first", "--mode global"])
+def test_a_new_leader_rolls_back_an_update_whose_old_task_has_left_the_history(swarm, flags):
+    cluster = swarm(workers=1)
+    cluster.model("web", "v2", 1, run="50s")
+    cluster.type("swarm update --task-history-limit 1")
+    cluster.type(f"service create --name web --update-monitor 1m --update-failure-action rollback {flags} v1")
+    cluster.type("service update --image v2 web")
+    assert len(cluster.view.tasks()) == 1
+    elect(cluster)
+    cluster.pass_time("2m")
+    assert images(cluster) == {"v1": 1}

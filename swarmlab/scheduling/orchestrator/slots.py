@@ -80,8 +80,13 @@ def mode_if_any(service: api.Service) -> api.Mode | None:
         return None
 
 
-def ended_without_shutdown(task: api.Task) -> bool:
-    """Return whether the task exited, failed or was rejected, without a shutdown and not because of its node."""
+def ended_without_shutdown(task: api.Task, successor: api.Task | None = None) -> bool:
+    """Return whether the task exited, failed or was rejected, without a shutdown and not because of its node.
+
+    A node that returns reports its lost tasks as failed, but they have a `successor` by then.
+    """
+    if successor is not None and created_at(successor) < ended_at(task):
+        return False
     return task.status.state in _WITHOUT_SHUTDOWN
 
 
@@ -98,7 +103,9 @@ def may_restart(task: api.Task, slot: Sequence[api.Task], *, job: bool = False) 
             return False
         case _ if job and task.status.state == api.TaskState.COMPLETE:
             return False
-    return policy.max_attempts == 0 or restart_attempts(task, slot, policy) < policy.max_attempts
+    if policy.max_attempts == 0 or not ended_without_shutdown(task):
+        return True
+    return restart_attempts(task, slot, policy) < policy.max_attempts
 
 
 def restart_attempts(task: api.Task, slot: Sequence[api.Task], policy: api.RestartPolicy) -> int:
@@ -121,7 +128,7 @@ def restart_attempts(task: api.Task, slot: Sequence[api.Task], policy: api.Resta
             continue
         if age_key(other) > age_key(task):
             break
-        if before is not None and ended_without_shutdown(before) and created_at(other) > start:
+        if before is not None and ended_without_shutdown(before, other) and created_at(other) > start:
             count += 1
         before = other
     return count

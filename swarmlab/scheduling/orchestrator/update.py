@@ -142,12 +142,13 @@ class Rollout:
         for key in sorted(slots):
             tasks = slots[key]
             mine = [t for t in tasks if t.spec_version == version and created_at(t) >= start]
-            if not mine or all(task.spec_version == version for task in tasks):
+            # The history may have lost the old task, but its successor still names it.
+            if not mine or all(task.spec_version == version and not predecessor_of(task) for task in tasks):
                 continue
             self._slots.add(key)
             first = mine[0]
             self._running_since[first.id] = ended_at(first) if first.status.state == api.TaskState.RUNNING else None
-            if self._failed_before(first):
+            if self._failed_before(first, mine[1] if len(mine) > 1 else None):
                 self._fail(first.id)
             last = mine[-1]
             if self._may_park(last, tasks, context.view):
@@ -167,9 +168,9 @@ class Rollout:
         old = view.task(predecessor_of(task))
         return old is None or must_leave_node(view, old)
 
-    def _failed_before(self, task: api.Task) -> bool:
+    def _failed_before(self, task: api.Task, successor: api.Task | None) -> bool:
         """Return whether an ended task was rejected, or ended within the monitor time, according to the store."""
-        if not has_stopped(task) or not ended_without_shutdown(task) or _has_succeeded(task):
+        if not ended_without_shutdown(task, successor) or _has_succeeded(task):
             return False
         return task.status.state == api.TaskState.REJECTED or ended_at(task) <= created_at(task) + self._monitor
 
