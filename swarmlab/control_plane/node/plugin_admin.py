@@ -94,7 +94,7 @@ class PluginAdmin:
     def reload(self, view: Snapshot, name: str, by: str) -> tuple[str, ...]:
         """Reload that plugin or strategy from its file, or all if `name` is empty. Return their names.
 
-        Each is loaded, checked and tried on the present view first. If that fails, nothing changes.
+        Each is loaded, checked and tried on the present view first. If that fails, the old code starts again.
 
         Raises:
             UnknownPlugin: There is no plugin or strategy of that name, or it has no file.

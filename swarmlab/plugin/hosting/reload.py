@@ -1,16 +1,24 @@
 """Reload plugin files while their host keeps running."""
 
-import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from difflib import get_close_matches
 from functools import partial
+from pathlib import Path
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.file_import import read_source, read_sources
 from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.loading import Catalog, begin_loading, is_file, load_plugin, load_strategy_class
+from swarmlab.plugin.hosting.loading import (
+    Catalog,
+    begin_loading,
+    is_file,
+    load_plugin,
+    load_strategy_class,
+    split_spec,
+)
 from swarmlab.plugin.hosting.registry import check_rebalance_strategy, create_strategy
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
@@ -19,25 +27,17 @@ from swarmlab.plugin.views import ClusterView
 DRY_RUN_SERVICES = 20
 #: Time to free replaced code, after its exit handlers.
 _RELEASE_TIME = 3 * api.SECOND
-#: How the system, SQLite and DuckDB say that another process has a port or lock.
-_IN_USE = re.compile("Address (already )?in use|Resource temporarily unavailable|database is locked|Could not set lock")
 
 
 @runtime_checkable
 class ReloadingLoader(Protocol):
     """A `PluginLoader` that keeps all code until its caller releases it."""
 
-    def begin_trial(self) -> None:
-        """Load files in a temporary process from now on. Code that is already loaded stays where it is."""
+    def release_code(self, specs: Sequence[tuple[str, bool]], seconds: float) -> Sequence[Callable[[], object]]:
+        """Finalize the running version of each (spec, is_strategy), and return the calls that load it again.
 
-    def end_trial(self) -> None:
-        """Kill that process."""
-
-    def release_code(self, specs: Sequence[tuple[str, bool]], seconds: float) -> None:
-        """Finalize the running version of each (spec, is_strategy). Its exit handlers get these seconds."""
-
-    def load_tried(self, name: str) -> None:
-        """Load the tried version of a strategy or plugin in the lasting process."""
+        Its exit handlers get these seconds.
+        """
 
 
 class ReloadedPlugins(NamedTuple):
@@ -72,8 +72,8 @@ def replace_code(host: Host, name: str, view_for: Callable[[Host], ClusterView])
         return reloaded
 
     loader = host.registry.catalog.loader
-    if isinstance(loader, ReloadingLoader) and (files := _list_files(host)):
-        reloaded = _switch_code(host, loader, (name,) if name else files, try_files)
+    if isinstance(loader, ReloadingLoader):
+        reloaded = _switch_code(host, loader, _select_files(host, name), try_files)
     else:
         reloaded = try_files()
     host.replace_plugins(reloaded.host, reloaded.names)
@@ -83,47 +83,48 @@ def replace_code(host: Host, name: str, view_for: Callable[[Host], ClusterView])
 def _switch_code(
     host: Host, loader: ReloadingLoader, names: Collection[str], try_files: Callable[[], ReloadedPlugins]
 ) -> ReloadedPlugins:
-    reloaded, caller = _run_trial(loader, try_files), host.caller
-    _release_code(host, loader, names)
-    try:
-        if reloaded is None:
-            return try_files()
-        for name in names:
-            caller.call_with_timeout(partial(loader.load_tried, name), name, "import", caller.limits.decision)
-    except api.SwarmlabError:
-        _release_code(host, loader, names)  # The next call imports the old version again.
-        raise
-    return reloaded
-
-
-def _run_trial(loader: ReloadingLoader, try_files: Callable[[], ReloadedPlugins]) -> ReloadedPlugins | None:
-    """Try the files in a temporary process. Return None if they cannot run beside their old version."""
-    loader.begin_trial()
+    specs = [(spec, False) for name, spec in host.registry.sources.plugins.items() if name in names]
+    specs += [(spec, True) for one, spec in host.registry.started_strategies if spec and one.name in names]
+    for spec, _ in specs:
+        _check_syntax(spec)
+    old_loads = _release_code(host, loader, specs)
     try:
         return try_files()
     except api.PluginError as error:
-        if _IN_USE.search(str(error)):
-            return None
+        _release_code(host, loader, specs)
+        outcome = f"the old code of {', '.join(names)} stays in use, but its state was reset"
+        try:
+            for load in old_loads:  # The next call would do it, but a hook has less time than an import.
+                host.caller.call_with_timeout(load, "plugins", "import", host.caller.limits.decision)
+        except api.PluginError as second:
+            outcome = f"the old code no longer loads either: {second}"
+        error.message += f"; {outcome}"  # In place, since its class decides the exit code.
+        error.args = (f"{error}; {outcome}",)
         raise
-    finally:
-        loader.end_trial()
 
 
-def _release_code(host: Host, loader: ReloadingLoader, names: Collection[str]) -> None:
-    registry, limit = host.registry, host.caller.limits.decision
-    specs = [(spec, False) for name, spec in registry.sources.plugins.items() if name in names]
-    specs += [(spec, True) for one, spec in registry.started_strategies if one.name in names]
+def _check_syntax(spec: str) -> None:
+    """Raise PluginError if the file is missing, or if it or a neighbour that it imports does not compile."""
+    path = split_spec(spec)[0]
+    try:
+        read_source(Path(path))  # `read_sources` skips what it cannot read.
+        for file, source in read_sources(path).items():
+            compile(source, file, "exec", dont_inherit=True)
+    except (OSError, SyntaxError, ValueError) as error:
+        why = f"raised on import: {type(error).__name__}: {error}; nothing was reloaded"
+        raise api.PluginError(path, "", why) from None
+
+
+def _release_code(
+    host: Host, loader: ReloadingLoader, specs: Sequence[tuple[str, bool]]
+) -> Sequence[Callable[[], object]]:
+    limit = host.caller.limits.decision
     work = partial(loader.release_code, specs, limit / api.SECOND)
     try:
-        host.caller.call_with_timeout(work, "plugins", "reload", api.Duration(limit + _RELEASE_TIME))
+        return host.caller.call_with_timeout(work, "plugins", "reload", api.Duration(limit + _RELEASE_TIME))
     except api.PluginError as error:  # The process has ended, which has released the code, too.
         host.caller.add_fault(error)
-
-
-def _list_files(host: Host) -> Collection[str]:
-    """Return the names of the strategies and plugins that were loaded from files."""
-    registry = host.registry
-    return dict.fromkeys((*registry.sources.plugins, *(one.name for one, spec in registry.started_strategies if spec)))
+        return ()
 
 
 def reload_plugins(host: Host, name: str = "") -> ReloadedPlugins:
@@ -135,7 +136,14 @@ def reload_plugins(host: Host, name: str = "") -> ReloadedPlugins:
         UnknownPlugin: There is none of that name, or it was not loaded from a file.
         PluginError: It cannot be loaded, is not valid, or has another name now.
     """
-    files = _list_files(host)
+    names = _select_files(host, name)
+    return ReloadedPlugins(_with_current_files(host, names), names)
+
+
+def _select_files(host: Host, name: str) -> tuple[str, ...]:
+    """Return that name; if it is empty, those of all strategies and plugins that were loaded from files."""
+    registry = host.registry
+    files = dict.fromkeys((*registry.sources.plugins, *(one.name for one, spec in registry.started_strategies if spec)))
     if not files or (name and name not in files):
         raise api.UnknownPlugin(
             name or "plugin reload",
@@ -143,8 +151,7 @@ def reload_plugins(host: Host, name: str = "") -> ReloadedPlugins:
             f"Loaded from files: {', '.join(sorted(files)) or 'none'}",
             get_close_matches(name, files, n=3, cutoff=0.6),
         )
-    names = (name,) if name else tuple(files)
-    return ReloadedPlugins(_with_current_files(host, names), names)
+    return (name,) if name else tuple(files)
 
 
 def _with_current_files(host: Host, names: Collection[str]) -> Host:

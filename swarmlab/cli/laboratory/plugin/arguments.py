@@ -91,7 +91,7 @@ def ls_arguments(parser: Parser) -> None:
 
 def reload_arguments(parser: Parser) -> None:
     """The manager at --socket loads the changed files and tests them on the present state of the cluster. If that
-    fails, it keeps the old versions and reports the error. Installed packages need a restart of the manager.
+    fails, it restarts the old versions and reports the error. Installed packages need a restart of the manager.
     """
     add_connection(parser)
     parser.argument("name", "NAME", "strategy or plugin to reload (default: all from files)", "?")

@@ -86,7 +86,7 @@ class ProcessConnection(PluginConnection):
         #: Number of nested calls.
         self.depth = 0
         #: Numbers of the strategies and plugins that it has.
-        self.created: set[int] = set()
+        self.created: dict[int, RemotePlugin] = {}
         #: Tells it from earlier processes.
         self.number = next(NUMBERS)
         #: Counts the messages before which code may have changed what a pure function reads.
@@ -153,19 +153,19 @@ class ProcessConnection(PluginConnection):
             return "", "", 0
         arguments = (remote.number, remote.spec, remote.source, remote.parameters)
         found: tuple[str, str, int] = self.call(SERVER, "create_strategy", arguments, tuple[str, str, int])
-        self.created.add(remote.number)
+        self.created[remote.number] = remote
         return found
 
     def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:
         """Load a plugin in the process, from its present file if `source` is empty."""
         found: LoadedPlugin = self.call(SERVER, "load_plugin", (number, spec, source), LoadedPlugin)
-        self.created.add(number)
+        self.created[number] = RemotePlugin(number, found.name, spec, found.source)
         return found
 
-    def forget_plugins(self, numbers: Sequence[int]) -> None:
-        """Drop what is known about strategies and plugins that the process has released."""
-        self.created.difference_update(numbers)
+    def forget_plugins(self, numbers: Sequence[int]) -> list[RemotePlugin]:
+        """Drop what is known about strategies and plugins that the process has released, and return them."""
         self._habits = {role: members for role, members in self._habits.items() if role[0] not in numbers}
+        return [self.created.pop(number) for number in numbers if number in self.created]
 
     def forget(self) -> None:
         """Drop the views and groups of a call that ended."""

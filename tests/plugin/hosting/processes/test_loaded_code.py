@@ -75,11 +75,17 @@ def test_only_the_unused_version_is_released(name, tmp_path, monkeypatch):
         for old, new, broken in ("1", "2", "faulty"), ("2", "3", "unloadable"):
             reload(new)
             load = f"load-{name}{new}"
-            assert events.read_text().split() == [load, f"exit-{name}{old}", f"free-{name}{old}", load]
+            assert events.read_text().split() == [f"exit-{name}{old}", f"free-{name}{old}", load]
             assert gzip.decompress((tmp_path / f"{name}{old}").read_bytes()) == b"row"
-            with pytest.raises(PluginError):
-                reload(broken)
-            assert events.read_text().split() == [f"load-{name}{broken}"]
+            file = tmp_path / f"{name}.py"
+            source = file.read_text()
+            file.write_text(source.replace('Path("version").read_text()', repr(broken)))
+            events.write_text("")
+            with pytest.raises(PluginError, match=f"old code of {name} stays in use, but its state was reset"):
+                admin.reload(harness.view, name, "me")
+            tried = [f"{event}-{name}{broken}" for event in ("load", "exit", "free")]
+            assert events.read_text().split() == [f"exit-{name}{new}", f"free-{name}{new}", *tried, load]
+            file.write_text(source)
         assert len(process._connection.created) == 3
         assert not host.caller.pop_faults()
         events.write_text("")
@@ -159,12 +165,30 @@ def test_the_new_version_takes_over_the_files_of_the_old_one(running):
     assert gzip.decompress(Path("rows").read_bytes()) == Path("state").read_bytes() == b"12"
 
 
-@pytest.mark.parametrize("fault", ["1 / 0", "os._exit(1)", "time.sleep(99)"])
-def test_a_failed_reload_leaves_no_thread_and_damages_no_file(running, fault):
-    score = "assert threading.active_count() == 2 and os.path.exists('scratch')"
-    with running(f"{SAME_FILES}if V == '2': {fault}", score) as reload, pytest.raises(PluginError):
+def test_a_failed_reload_damages_no_file(running):
+    with running(SAME_FILES, "Path('scratch/x').touch()") as reload:
+        Path("pack/a.py").write_text(SCRIPT.format(f"V = 'x'{SAME_FILES}1 / 0", "pass"))
+        with pytest.raises(PluginError, match="ZeroDivisionError"):
+            reload()
+    assert gzip.decompress(Path("rows").read_bytes()) == Path("state").read_bytes() == b"1x2"
+
+
+@pytest.mark.parametrize(("file", "text"), [("a.py", "def f(:"), ("deep.py", "return"), ("a.py", None)])
+def test_a_syntax_error_or_a_missing_file_resets_nothing(running, file, text):
+    with running("", "assert V == '1'") as reload:
+        Path("pack", file).unlink()
+        if text:
+            Path("pack", file).write_text(text)
+        with pytest.raises(PluginError, match=f"Error: .*{file}.*nothing was reloaded"):
+            reload()
+
+
+def test_the_error_says_if_the_old_code_no_longer_loads(running):
+    with running("assert V != '2'") as reload:
+        with pytest.raises(PluginError, match=r"old code no longer loads either: .*AssertionError"):
+            reload()
+        Path("version").write_text("3")
         reload()
-    assert gzip.decompress(Path("rows").read_bytes()) == Path("state").read_bytes() == b"1"
 
 
 LOCK = "import fcntl\nlock = open('lock', 'a')\nfcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)"
@@ -192,31 +216,20 @@ def test_code_with_a_lock_still_has_a_dry_run(running):
     assert Path("old").exists()
 
 
-def test_a_crash_in_the_dry_run_spares_the_running_code(running):
-    with running("", "if V == '2': os._exit(1)") as reload, pytest.raises(PluginError, match="swarmlab_score"):
-        reload()
-
-
-@pytest.mark.parametrize(("fault", "why"), [("os._exit(1)", "code 1"), ("time.sleep(99)", "took too long")])
-def test_a_strategy_outlives_the_new_score_that_it_waits_for(running, fault, why):
-    Path("asking.py").write_text("""
-from swarmlab.plugin import Moves, Strategy
-class Asking(Strategy):
-    name = "asking"
-    def rebalance(self, view, trigger):
-        open("asked", "w").close()
-        group = view.group_of(next(iter(view.services)))
-        view.after(Moves()).score_parts(group)
-        open("answered", "w").close()
-        return []
-    def score(self, node):
-        return 0
-""")
-    score = f"if V == '2' and os.path.exists('asked'): {fault}"
-    with running("", score, "./asking.py") as reload:
-        with pytest.raises(PluginError, match=why):
-            reload()
-        assert Path("answered").exists()
+@pytest.mark.parametrize("fault", ["os._exit(1)", "time.sleep(99)"])
+@pytest.mark.parametrize("place", ["import os, time\n", "    return "], ids=["import", "hook"])
+def test_the_old_code_returns_after_the_new_one_has_ended_the_process(tmp_path, fault, place):
+    source = f"from swarmlab.plugin import hookimpl\nimport os, time\n0\nDIVISOR = -1{PLUGIN}"
+    (file := tmp_path / "a.py").write_text(source)
+    with closing(PluginProcess(time.monotonic_ns)) as process:
+        limits, web = FaultPolicy(decision=2 * SECOND, hook=2 * SECOND), a_service("web", 9)
+        host = Host.load("spread", [str(file)], watch=process, limits=limits)
+        harness = SchedulerHarness([a_node("n1", cpus=8), a_node("n2", cpus=2)], web, host=host)
+        file.write_text(source.replace(place, f"{place}{fault} or "))
+        with pytest.raises(PluginError, match="its state was reset"):
+            replace_code(host, "a", lambda new: harness.scheduler.view_for(harness.view, harness.now, new))
+        harness.create(a_task("t", web))
+        assert harness.task("t").node_id == "n2"
 
 
 def test_only_the_log_handlers_of_replaced_code_are_removed(running):
@@ -239,15 +252,6 @@ def test_an_endless_exit_handler_is_interrupted(running):
         assert Path("1").exists()
 
 
-def test_the_old_code_returns_if_only_the_second_import_fails(running):
-    with running("", "Path('old').touch()") as reload:
-        Path("old").unlink()
-        Path("pack/a.py").write_text(SCRIPT.format("os.mkdir('new')", "pass"))
-        with pytest.raises(PluginError, match="FileExistsError"):
-            reload()
-    assert Path("old").exists()
-
-
 def test_a_worker_thread_waits_for_the_exit_of_a_copy(tmp_path):
     handler = f"atexit.register(lambda: time.sleep(1.2) or os.mkdir({str(tmp_path / 'done')!r}))"
     (tmp_path / "a.py").write_text(f"import atexit, os, time\nfrom swarmlab.plugin import hookimpl\n{handler}{PLUGIN}")
@@ -258,23 +262,9 @@ def test_a_worker_thread_waits_for_the_exit_of_a_copy(tmp_path):
     assert (tmp_path / "done").exists()
 
 
-def test_a_slow_library_does_not_fail_the_trial(running):
-    with running("if not hasattr(time, 'is_warm'): time.is_warm = time.sleep(2.2)") as reload:
+def test_a_reload_imports_no_library_again(running):
+    with running("if not hasattr(time, 'is_warm'): time.is_warm = os.mkdir('imported')") as reload:
         assert reload() == ("a",)
-
-
-def test_a_trial_gets_the_time_of_the_first_import_but_not_of_exit_handlers(tmp_path):
-    (clock := tmp_path / "clock").write_text("x")  # Its size is the time.
-    start = f"import atexit, os\nos.truncate('{clock}', 3)\natexit.register(os.truncate, '{clock}', 9)\n"
-    (file := tmp_path / "a.py").write_text(f"{start}from swarmlab.plugin import hookimpl\n{PLUGIN}")
-    with closing(PluginProcess(lambda: clock.stat().st_size * SECOND)) as process:
-        process.load_plugin(str(file))
-        process.release_code([(str(file), False)], 60)
-        process.begin_trial()
-        try:
-            assert process.run(process._trial._seconds_left, lambda: (9 + 5) * SECOND) == 5 + (3 - 1)
-        finally:
-            process.end_trial()
 
 
 def test_a_view_of_another_class_gets_no_formula(tmp_path):
@@ -282,18 +272,6 @@ def test_a_view_of_another_class_gets_no_formula(tmp_path):
     with closing(PluginProcess(time.monotonic_ns)) as process:
         plugin, _ = process.load_plugin(str(file))
         assert plugin.swarmlab_score.find_remote().evaluate(Group(id="web"), object()) is None
-
-
-def test_a_trial_does_not_import_a_strategy_that_is_not_reloaded(tmp_path):
-    once = f"import os\nos.mkdir({str(tmp_path / 'once')!r})\nfrom swarmlab.plugin import Strategy\n"
-    (tmp_path / "a.py").write_text(once + STRATEGY)
-    with closing(PluginProcess(time.monotonic_ns)) as process:
-        cls, _ = process.load_strategy(str(tmp_path / "a.py"))
-        process.begin_trial()
-        try:
-            assert cls().name == "mine"
-        finally:
-            process.end_trial()
 
 
 def test_a_shortened_exit_does_not_repeat_the_warning(tmp_path, caplog):
