@@ -23,13 +23,13 @@ $(BIN)/pip:
 	$(PYTHON) -m venv $(VENV)
 
 $(RUNS): pyproject.toml | $(BIN)/pip
-	$(BIN)/python -m pip install --quiet --editable .
+	$(BIN)/python -m pip install --editable .
 	@touch $(RUNS)
 
 # The tests import a small part of the installed files, so Python compiles them on demand.
 check test slow coverage: INSTALL_FLAGS := --no-compile
 $(STAMP): pyproject.toml .ci/constraints.txt | $(BIN)/pip
-	$(BIN)/python -m pip install --quiet $(INSTALL_FLAGS) --constraint .ci/constraints.txt --editable '.[dev]'
+	$(BIN)/python -m pip install $(INSTALL_FLAGS) --constraint .ci/constraints.txt --editable '.[dev]'
 	@touch $(RUNS) $(STAMP)
 
 # A cluster with four workers on this machine, until Ctrl-C.
@@ -117,7 +117,7 @@ ray: $(VENV)/ray/.installed
 # Before you change the version, check that the settings in .ci/ray still keep Ray from contacting other machines.
 $(VENV)/ray/.installed: pyproject.toml
 	$(PYTHON) -m venv $(VENV)/ray
-	$(VENV)/ray/bin/python -m pip install --quiet --editable '.[ray]' 'ray==2.61.*' pytest pytest-asyncio pytest-timeout
+	$(VENV)/ray/bin/python -m pip install --editable '.[ray]' 'ray==2.61.*' pytest pytest-asyncio pytest-timeout
 	@touch $@
 
 # Node, and the formatter, linter and type check for JavaScript. Only `make check` needs them.

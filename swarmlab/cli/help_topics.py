@@ -28,7 +28,7 @@ def search_topics(term: str) -> list[str]:
 
 
 def format_topics() -> str:
-    """Return the list of topics for the main help screen."""
+    """Return the list of topics for `help topics`."""
     topics, lines = list_topics(), ["Manual ('swarmlab help TOPIC' prints a page)"]
     for part in _PARTS:
         names = ", ".join(topic for topic, page in topics.items() if page.parent.name == part)

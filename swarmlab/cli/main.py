@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from swarmlab.cli.commands import BY_WORDS, FIRST_WORDS, GROUPS, Command, find, group_help, overview, verbs
-from swarmlab.cli.exit_codes import MEANING, Exit, exit_of, exit_table
+from swarmlab.cli.exit_codes import Exit, exit_of
 from swarmlab.cli.laboratory.ending_signals import interrupt_on_signals
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import CommandError, UsageError, quote
@@ -29,7 +29,10 @@ swarmlab is a plugin-based scheduler research framework whose strategies also ru
   swarmlab ab --candidate binpack  A/B test a strategy in the simulator
   swarmlab rebalance plan          see which tasks of your Docker Swarm would move
   swarmlab attach --kube           let a strategy place pods on your Kubernetes cluster"""
-_HINT = "'swarmlab help COMMAND' shows the subcommands of a command, or its flags and examples."
+_HINT = """\
+'swarmlab help COMMAND' shows its subcommands, or its flags and exit codes.
+'swarmlab help run' lists the flags that work without a command.
+'swarmlab help topics' lists the pages of the manual."""
 #: The directory of the files that the manual uses.
 _EXAMPLES = "examples"
 
@@ -249,15 +252,8 @@ def _awaited(work: Coroutine[Any, Any, Any]) -> Any:
 
 
 def _help() -> str:
-    """Return the help text: the commands, the topics, the flags without a command, and the exit codes."""
-    from swarmlab.cli.help_screen import format_description
-    from swarmlab.cli.help_topics import format_topics
-
-    parser = Parser("swarmlab", "")
-    BY_WORDS["run"].declare(parser)
-    flags = f"flags without a command, as for 'run':\n\n{parser.format_flags()}"
-    codes = f"{format_description(exit_table(MEANING))}\n\n'swarmlab help plan' lists the exit codes of plan."
-    return "\n\n".join((_ABOUT, overview(), _HINT, format_topics(), flags, codes))
+    """Return the help text: the commands, and where to read more."""
+    return "\n\n".join((_ABOUT, overview(), _HINT))
 
 
 def _topic_help(words: list[str]) -> str:

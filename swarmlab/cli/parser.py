@@ -106,17 +106,12 @@ class Parser(argparse.ArgumentParser):
     def format_help(self) -> str:
         """Return usage, description, examples, flags and exit codes."""
         from swarmlab.cli.help_examples import format_examples
-        from swarmlab.cli.help_screen import format_description
+        from swarmlab.cli.help_screen import format_description, format_rows, group_rows
 
         about = format_description(self.description or ""), format_examples(self.command)
-        parts = self.format_usage().rstrip(), *about, self.format_flags(), exit_table(self.exits())
+        flags = (format_rows(*group) for group in group_rows(self.command, self._actions).items())
+        parts = self.format_usage().rstrip(), *about, *flags, exit_table(self.exits())
         return "\n\n".join(filter(None, parts)) + "\n"
-
-    def format_flags(self) -> str:
-        """Return the arguments and flags with their descriptions."""
-        from swarmlab.cli.help_screen import format_rows, group_rows
-
-        return "\n\n".join(format_rows(*group) for group in group_rows(self.command, self._actions).items())
 
     def exits(self) -> dict[int, str]:
         """Return the exit codes of this command with their meaning."""

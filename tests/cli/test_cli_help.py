@@ -57,7 +57,7 @@ def test_each_page_is_a_topic():
     topics = list_topics()
     assert len(topics) == len(list(ROOT.glob("docs/**/*.md")))
     assert not topics.keys() & set(FIRST_WORDS)
-    listed = run_command(["help"]).out.partition("\nManual")[2].partition("\n\n")[0]
+    listed = run_command(["help", "topics"]).out
     assert re.search(r"contents: +manual\n +start: +concepts", listed)
     for topic, page in topics.items():
         assert topic in re.findall(r"[\w-]+", listed)
@@ -72,7 +72,7 @@ def test_a_link_or_a_heading_leads_to_its_topic():
 
 
 def test_messages_point_to_topics_and_not_to_files_of_the_repository():
-    known = {*list_topics(), *FIRST_WORDS}
+    known = {"topics", *list_topics(), *FIRST_WORDS}
     for path in (path for name in ("swarmlab", "strategies", "plugins") for path in (ROOT / name).rglob("*.py")):
         source = path.read_text()
         assert set(re.findall(r"swarmlab help ([a-z-]+)", source)) <= known, path

@@ -59,16 +59,17 @@ def test_every_command_has_help_with_its_own_exit_codes(command: object, capsys:
     assert ("  10   " in codes) == (command.words == "violations")
 
 
-def test_the_overview_names_each_first_word_once_before_the_flags(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_overview_names_each_first_word_once_and_is_short(capsys: pytest.CaptureFixture[str]) -> None:
     for words in (["--help"], ["-h"], ["help"]):
         assert main(words) == 0
         out = capsys.readouterr().out
-        commands, _, flags = out.partition("\nflags without a command")
-        listed = re.findall(r"^  ([a-z-]+)  +[A-Z]", commands, re.MULTILINE)
+        listed = re.findall(r"^  ([a-z-]+)  +[A-Z]", out, re.MULTILINE)
         assert sorted(listed) == sorted({command.words.partition(" ")[0] for command in COMMANDS})
         assert listed[-2:] == ["bench", "reproduce"]
-        assert "\n  --workers N " in flags
-        assert "\nexit codes:" in flags
+        assert sum(len(line) // 81 + 1 for line in out.splitlines()) <= 70
+        assert "'swarmlab help run'" in out
+    assert main(["help", "run"]) == 0
+    assert "\n  --workers N " in capsys.readouterr().out
 
 
 def test_a_group_alone_shows_its_commands(capsys: pytest.CaptureFixture[str]) -> None:
