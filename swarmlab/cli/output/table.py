@@ -2,13 +2,16 @@
 
 import os
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import zip_longest
 from typing import Generic, NamedTuple, TypeVar
 
 from swarmlab.formats.notation.terminal import printable
 
 T = TypeVar("T")
+
+#: On a terminal: the space between columns, the indent of a continued row, and the least width of folded text.
+_GAP, _INDENT, _FOLDED = 2, 4, 20
 
 
 class Column(NamedTuple, Generic[T]):
@@ -20,7 +23,7 @@ class Column(NamedTuple, Generic[T]):
     wide: bool = False
     #: An id: shortened to 12 characters on a terminal.
     id: bool = False
-    #: May wrap on a terminal.
+    #: On a narrow terminal, it breaks between words to make room for other columns.
     fold: bool = False
     #: Returns the style of a cell for its text.
     style: Callable[[str], str] | None = None
@@ -66,21 +69,52 @@ def align(cells: Sequence[Sequence[str]]) -> Iterator[str]:
 
 
 def _print_rich_table(rows: Sequence[T], columns: Sequence[Column[T]], *, whole: bool) -> None:
-    from rich import box
+    """Print the columns that have values. Those that do not fit continue on an indented line of each row."""
+    from rich.cells import cell_len
     from rich.console import Console
-    from rich.table import Table
+    from rich.rule import Rule
     from rich.text import Text
 
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
+    console = Console(highlight=False)
+    cells, least, most = [], [], []
     for column in columns:
-        table.add_column(
-            column.title, no_wrap=not (column.fold or whole), overflow="fold" if whole or column.fold else "ellipsis"
-        )
-    for row in rows:
-        cells = []
-        for column in columns:
-            text = printable(column.text(row))
-            shown = text[:12] if column.id and not whole else text
-            cells.append(Text(shown, style=column.style(text) if column.style else ""))
-        table.add_row(*cells)
-    Console(highlight=False).print(table)
+        texts = [printable(column.text(row))[: 12 if column.id and not whole else None] for row in rows]
+        if any(texts) or not rows:
+            styled = (Text(text, column.style(text) if column.style else "") for text in texts)
+            cells.append([Text(column.title, "bold"), *styled])
+            most.append(max(map(cell_len, [column.title, *texts])))
+            word = max(map(cell_len, [column.title, *" ".join(texts).split()]))
+            least.append(min(most[-1], max(word, _FOLDED)) if column.fold else most[-1])
+    layout = list(_lay_out(least, most, console.width))
+    for number, row in enumerate(zip(*cells, strict=True)):
+        for indent, widths in layout:
+            folded = [row[at].wrap(console, width) for at, width in widths.items()]
+            for parts in zip_longest(*folded, fillvalue=Text()):
+                line = Text(" " * indent)
+                for part, width in zip(parts, widths.values(), strict=True):
+                    line.append(part).append(" " * (width + _GAP - part.cell_len))
+                line.rstrip()
+                if line:
+                    console.print(line, soft_wrap=True)
+        if number == 0:
+            console.print(Rule(style=""), width=_span(most))
+
+
+def _lay_out(least: Sequence[int], most: Sequence[int], width: int) -> Iterator[tuple[int, dict[int, int]]]:
+    """Yield the indent and {column: width} for each line of a row, given the range of each column's width."""
+    first, indent = 0, 0
+    while first < len(least):
+        room, end = max(1, width - indent), first + 1
+        while end < len(least) and _span(least[first : end + 1]) <= room:
+            end += 1
+        widths = {at: min(least[at], room) for at in range(first, end)}
+        # Spare room goes to the narrowest column that still folds.
+        for _ in range(room - _span(widths.values())):
+            if folding := [at for at in widths if widths[at] < most[at]]:
+                widths[min(folding, key=widths.__getitem__)] += 1
+        yield indent, widths
+        first, indent = end, _INDENT
+
+
+def _span(widths: Collection[int]) -> int:
+    return sum(widths) + _GAP * (len(widths) - 1)

@@ -200,7 +200,7 @@ def heat(share: float) -> str:
     return "green" if share < 0.7 else "yellow" if share < 0.9 else "red"
 
 
-def services_table(view: Snapshot, rows: int) -> tuple[RenderableType, int]:
+def services_table(view: Snapshot, rows: int, width: int) -> tuple[RenderableType, int]:
     """Return a table of services with their running tasks, and its number of lines."""
     services = sorted(view.services(), key=lambda service: (api.name_of(service), service.id))
     if not services:
@@ -210,18 +210,22 @@ def services_table(view: Snapshot, rows: int) -> tuple[RenderableType, int]:
     for title in ("SERVICE", "MODE", "RUNNING", "UPDATE"):
         table.add_column(title, no_wrap=True)
     shown = services[: min(rows, _SERVICE_ROWS)]
-    for service in shown:
-        running, wanted = count_running(view, service)
-        style = "green" if running == wanted else "yellow"
-        table.add_row(
-            Text.assemble((f"{_RUNS} ", colour[service.id]), printable(api.name_of(service))),
-            api.mode_of(service.spec).value,
-            Text(f"{running}/{wanted}{' completed' if counts_completions(service) else ''}", style=style),
-            _update(service),
-        )
+    states = [_service_state(view, service) for service in shown]
+    # Names get the room that the states leave: each column is at least as wide as "RUNNING", and has a gap.
+    used = sum(max(len("RUNNING"), *map(len, column)) + 3 for column in zip(*states, strict=True))
+    names = shorten_names((printable(api.name_of(service)) for service in services), max(16, width - used - 2))
+    for service, state in zip(shown, states, strict=True):
+        table.add_row(Text.assemble((f"{_RUNS} ", colour[service.id]), names[printable(api.name_of(service))]), *state)
     if len(services) > len(shown):
         table.add_row(f"and {len(services) - len(shown)} more", "", "", "")
     return table, len(shown) + 2 + (len(services) > len(shown))
+
+
+def _service_state(view: Snapshot, service: api.Service) -> tuple[Text, Text, Text]:
+    running, wanted = count_running(view, service)
+    count = f"{running}/{wanted}{' completed' if counts_completions(service) else ''}"
+    style = "green" if running == wanted else "yellow"
+    return Text(api.mode_of(service.spec).value), Text(count, style), _update(service)
 
 
 def count_running(view: Snapshot, service: api.Service) -> tuple[int, int]:
@@ -387,7 +391,7 @@ def frame(data: LiveFrame, console: Console) -> RenderableType:
     grid, lines, shown = nodes_table(view, rows, min(max(3, room - 9), _NODE_ROWS) + 1, width)
     more = [Text(f"and {len(rows) - shown} more; 'swarmlab top' shows all")] if len(rows) > shown else []
     room -= lines + len(more) + 1
-    services, lines = services_table(view, max(2, room - HEAD - 1))
+    services, lines = services_table(view, max(2, room - HEAD - 1), width)
     room -= lines
     events = [events_panel(view, data.events, room, width)] if room >= 4 else []
     return Group(*header, Text(), grid, *more, Text(), services, *pending, *events)

@@ -47,7 +47,7 @@ COLUMNS: tuple[Column[TaskRow], ...] = (
     Column("IMAGE", lambda row: image_of(row.task.spec)),
     Column("NODE", lambda row: row.node),
     Column("DESIRED STATE", lambda row: row.task.desired_state.name.capitalize(), style=state_style),
-    Column("CURRENT STATE", _state, style=state_style),
+    Column("CURRENT STATE", _state, fold=True, style=state_style),
     Column("ERROR", lambda row: row.task.status.err, fold=True, style=lambda text: "red" if text else ""),
     Column("PORTS", _ports),
     Column("EXIT", _exit_code, wide=True),

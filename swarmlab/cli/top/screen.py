@@ -1,5 +1,6 @@
 """Screen of `top`: nodes with load and tasks, services, pending tasks, running moves, and keys."""
 
+import textwrap
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
@@ -101,7 +102,7 @@ def render_screen(now: TopData, state: TopState, console: Console) -> RenderedSc
     rows = state.rows(now.view)
     # Nodes get at least half of the screen if they need it, services the rest.
     left = room - len(notes) - 1 - min(len(rows) + HEAD, room // 2)
-    services, service_lines = services_table(now.view, max(2, left - HEAD - 1))
+    services, service_lines = services_table(now.view, max(2, left - HEAD - 1), width)
     room -= service_lines + len(notes) + 1
     as_map = state.as_map if state.as_map is not None else len(rows) > 3 * room
     nodes, node_lines, shown = _nodes(now, state, rows, max(1, room), width, as_map=as_map)
@@ -144,7 +145,10 @@ def _tasks_table(
     """Return a table of the tasks of a node for `room` lines, and its number of tasks."""
     if not tasks:
         return Text("no tasks", style="dim"), 1
-    place, shown = state.task_place(tasks), max(1, room - HEAD)
+    place = state.task_place(tasks)
+    # A row has one line, so the error of the selected task follows the table.
+    error = textwrap.wrap(printable(tasks[place].status.err), width, break_on_hyphens=False, max_lines=room // 2)
+    shown = max(1, room - HEAD - len(error))
     first = first_line(place, len(tasks), shown)
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
     for title in ("TASK", "STATE", *(["USED"] if usage else []), "SINCE", "IMAGE", "ERROR"):
@@ -161,7 +165,7 @@ def _tasks_table(
             Text(printable(task.status.err), style="red"),
         )
         add_row(table, cells, selected=number == place)
-    return table, shown
+    return Group(table, *(Text(line, style="red") for line in error)), shown
 
 
 def _task_name(task: api.Task, node: str) -> str:

@@ -1,11 +1,12 @@
 """Output on a terminal: short ids, colours, names instead of ids, and the live view."""
 
-import re
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from operator import itemgetter
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from cli_harness import CliHarness, a_node, a_service, a_task
@@ -13,6 +14,7 @@ from command_line import SWARMLAB
 from pseudo_terminal import PseudoTerminal
 from waiting import PATIENCE_SECONDS
 
+from swarmlab import api
 from swarmlab.api import Instant, LabEvent, TaskState
 from swarmlab.cli.diagnosis import events, explain
 from swarmlab.cli.laboratory.demo import commands as demo
@@ -35,19 +37,79 @@ def test_ids_are_cut_in_tables_alone(ground: CliHarness, on_terminal: None) -> N
     web = a_service("web", 1)
     ground.put(W1, web, a_task(web, 1, W1))
     lines = ground.cli("service", "ps", "web").lines
-    assert lines[0].split() == ["ID", "NAME", "IMAGE", "NODE", "DESIRED", "STATE", "CURRENT", "STATE", "ERROR", "PORTS"]
+    assert lines[0].split() == ["ID", "NAME", "IMAGE", "NODE", "DESIRED", "STATE", "CURRENT", "STATE"]
     assert lines[2].split()[:6] == ["web1-task-01", "web.1", "img:1", "w1", "Running", "Running"]
     assert ground.cli("service", "ps", "--no-trunc", "web").lines[2].split()[0] == "web1-task-0123456789abc"
     assert ground.cli("service", "ps", "-q", "web").lines == ["web1-task-0123456789abc"]
 
 
-def test_a_long_error_is_folded_and_not_cut(ground: CliHarness, on_terminal: None) -> None:
-    web = a_service("web", 1)
-    reason = "no suitable node (" + "; ".join(f"reason {n} on {n} nodes" for n in range(2, 9)) + ")"
-    ground.put(web, a_task(web, 1, None, TaskState.PENDING, err=reason))
-    out = ground.cli("service", "ps", "web").out
-    assert all(f"reason {n} on" in re.sub(r"\s+", " ", out) or f"{n} nodes" in out for n in range(2, 9))
-    assert "…" not in out
+HOST = "ip-10-0-113-201.eu-west-1.compute.internal"
+IMAGE = "registry.example.com/platform/storefront:2.14.1"
+REASON = "no suitable node (insufficient resources on 1 node; scheduling constraints not satisfied on 2 nodes)"
+LONG = "shop_storefront-production-credentials-2027"
+#: {command: words that it must show whole}
+LISTS = {
+    "service ls": f"shop_frontend {IMAGE} 1/2",
+    "service ps shop_frontend": f"shop_frontend.2 {IMAGE} {HOST} Running Pending {REASON}",
+    "stack ls": "shop",
+    "stack services shop": f"shop_frontend {IMAGE} 1/2",
+    "stack ps shop": f"shop_frontend.2 {IMAGE} {HOST} Running Pending {REASON}",
+    "node ls": f"{HOST} Ready Down Active",
+    f"node ps {HOST}": f"shop_frontend.1 {IMAGE} {HOST} Running",
+    "network ls": LONG,
+    "secret ls": LONG,
+    "config ls": LONG,
+    "strategy ls": "spread",
+    "plugin ls": "NAME STATE ERROR",  # This cluster has no plugins.
+    "doctor": "FINDING REMEDY",
+}
+
+
+@pytest.mark.parametrize("width", [60, 80, 120])
+def test_no_list_cuts_a_word(ground: CliHarness, on_terminal: None, monkeypatch, width: int) -> None:
+    monkeypatch.setenv("COLUMNS", str(width))
+    node, spec = a_node(HOST), api.TaskSpec(container=api.ContainerSpec(image=IMAGE))
+    web = a_service("shop_frontend", 2, task=spec, labels={"com.docker.stack.namespace": "shop"})
+    ground.put(node, a_node("w2", api.NodeState.DOWN), web)
+    ground.put(a_task(web, 1, node), a_task(web, 2, None, TaskState.PENDING, err=REASON))
+    for kind, its_spec in (api.Network, api.NetworkSpec), (api.Secret, api.SecretSpec), (api.Config, api.ConfigSpec):
+        ground.put(kind(id=kind.__name__ * 4, spec=its_spec(annotations=api.Annotations(LONG))))
+    for command, words in LISTS.items():
+        for output in "table", "wide":
+            found = ground.cli(*command.split(), "-o", output)
+            assert set(words.split()) <= set(found.out.split()), found
+            assert "…" not in found.out
+            assert max(map(len, found.lines)) <= width, found.out
+
+
+@pytest.mark.parametrize(
+    ("width", "head", "body"),
+    [
+        (45, ["NAME  NODE  ERROR"], ["漢字  w1    no suitable node for this task", "db    w2"]),
+        (32, ["NAME  NODE  ERROR"], ["漢字  w1    no suitable node for", " " * 12 + "this task", "db    w2"]),
+        (31, ["NAME  NODE", "    ERROR"], ["漢字  w1", "    no suitable node for this", "    task", "db    w2"]),
+    ],
+)
+def test_a_row_folds_and_then_continues(on_terminal: None, monkeypatch, capsys, width, head, body) -> None:
+    monkeypatch.setenv("COLUMNS", str(width))
+    titles = ["NAME", "PORTS", "NODE", "ERROR"]
+    columns = [table.Column(title, itemgetter(at), fold=title == "ERROR") for at, title in enumerate(titles)]
+    table.print_table(
+        [("漢字", "", "w1", "no suitable node for this task"), ("db", "", "w2", "")], columns, whole=False
+    )
+    assert capsys.readouterr().out.splitlines() == [*head, "─" * min(width, 42), *body]
+    table.print_table([], columns, whole=False)
+    assert capsys.readouterr().out.split()[:-1] == titles
+
+
+def test_the_table_of_the_demo(on_terminal: None, monkeypatch, capsys) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    monkeypatch.setenv("FORCE_COLOR", "1")
+    counts = {"api": {"w1": 3, "w2": 1}, "web": {"w1": 2, "w2": 1}}
+    phases = dict.fromkeys(("before", "after_loss", "after_return"), counts)
+    demo._show_table([SimpleNamespace(strategy="rebalance", moves=5, restarts_outside_moves=0, seconds=9, **phases)])
+    rows = " ".join(capsys.readouterr().out.rpartition("─")[2].split())
+    assert rows == "rebalance api 3 1 3 1 3 1 \033[31m2\033[0m 5 0 9.0 web 2 1 2 1 2 1 \033[32m1\033[0m"
 
 
 def test_explanations_and_logs_are_coloured(ground: CliHarness, on_terminal: None, monkeypatch) -> None:

@@ -104,6 +104,20 @@ def test_long_names_are_cut_where_they_are_equal(pattern: str, short: str) -> No
     assert [line.split()[1] for line in drawn(now, state, 80, 24)[4:8]] == ["running"] * 4
 
 
+def test_long_names_and_errors_hide_no_state() -> None:
+    node, web = a_node("w1"), a_service("long-" * 12 + "web", 30)
+    error = "No such image: registry.example.com/platform/storefront:2.14.1, or the registry denied access to it"
+    tasks = [a_task(web, slot, node, TaskState.PREPARING, err=error) for slot in range(1, 31)]
+    view = apply(EMPTY, [[Create(one)] for one in (node, web, *tasks)], NOW, 7).snapshot
+    now, state = TopData(view, "spread", None, ()), TopState()
+    assert re.search(r"RUNNING +UPDATE\n.*\n.*-web +replicated +0/30", "\n".join(drawn(now, state, 80, 24)))
+    assert web.spec.annotations.name in drawn(now, state, 120, 24)[8]
+    state.node = node.id
+    lines = drawn(now, state, 80, 24)
+    assert error in " ".join(lines)
+    assert len(lines) == 23
+
+
 def test_a_screen_of_eighty_columns() -> None:
     shadow = ShadowSummary(strategy="binpack", tasks=8, same=3)
     assert drawn(a_moment(a_cluster(), shadow), TopState(), 80, 24) == [

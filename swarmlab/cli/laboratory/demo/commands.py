@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from swarmlab import api
@@ -14,7 +15,7 @@ from swarmlab.cli.connection.client import is_heard_from, is_serving
 from swarmlab.cli.laboratory.demo.arguments import STRATEGIES
 from swarmlab.cli.laboratory.demo.idle import idle_container, make_image
 from swarmlab.cli.output.formats import show_data
-from swarmlab.cli.output.table import on_terminal
+from swarmlab.cli.output.table import Column, on_terminal, print_table
 from swarmlab.formats.notation.errors import CommandError, UsageError
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.studies.bench.cluster import idle_service
@@ -266,28 +267,28 @@ def _show_table(results: Sequence[RejoinResult]) -> None:
     from rich import box
     from rich.console import Console
     from rich.table import Table
-    from rich.text import Text
 
     nodes = sorted({node for result in results for counts in result.before.values() for node in counts})
-    table = Table(title="worker 4 fails and returns: tasks on " + " ".join(nodes), box=box.SIMPLE_HEAD, pad_edge=False)
-    for title in ("strategy", "service", "before", "after failure", "after return", "max-min"):
-        table.add_column(title)
-    for title in ("moves", "other restarts", "seconds"):
-        table.add_column(title, justify="right")
+    title = "worker 4 fails and returns: tasks on " + " ".join(nodes)
+    rows: list[Sequence[str]] = []
     for result in results:
         numbers = (str(result.moves), str(result.restarts_outside_moves), f"{result.seconds:.1f}")
         for place, service in enumerate(sorted(result.before)):
-            after = result.after_return[service]
-            gap = max(after.values()) - min(after.values())
-            table.add_row(
-                Text("" if place else result.strategy, style="bold"),
-                service,
-                *(
-                    " ".join(str(phase[service].get(node, 0)) for node in nodes)
-                    for phase in (result.before, result.after_loss, result.after_return)
-                ),
-                Text(str(gap), style="green" if gap <= 1 else "red"),
-                *(("", "", "") if place else numbers),
-            )
-    width = None if on_terminal() else 160
-    Console(highlight=False, width=width, soft_wrap=not on_terminal()).print(table)
+            phases = result.before[service], result.after_loss[service], result.after_return[service]
+            counts = (" ".join(str(phase.get(node, 0)) for node in nodes) for phase in phases)
+            cells = service, *counts, str(max(phases[-1].values()) - min(phases[-1].values()))
+            rows.append(("", *cells, "", "", "") if place else (result.strategy, *cells, *numbers))
+    totals = "moves", "other restarts", "seconds"
+    heads = "strategy", "service", "before", "after failure", "after return", "max-min", *totals
+    if on_terminal():
+        print(f"\n{title}")
+        styles = {"max-min": lambda gap: "green" if int(gap) <= 1 else "red"}
+        columns = [Column[Sequence[str]](head, itemgetter(at), style=styles.get(head)) for at, head in enumerate(heads)]
+        print_table(rows, columns, whole=True)
+        return
+    table = Table(title=title, box=box.SIMPLE_HEAD, pad_edge=False)
+    for head in heads:
+        table.add_column(head, justify="right" if head in totals else "left")
+    for row in rows:
+        table.add_row(*row)
+    Console(highlight=False, markup=False, emoji=False, width=160, soft_wrap=True).print(table)
