@@ -28,6 +28,7 @@ from swarmlab.api import (
     TaskSpec,
     TaskState,
 )
+from swarmlab.cli.run.live_view import LiveFrame, frame
 from swarmlab.cli.top.commands import parse_keys
 from swarmlab.cli.top.screen import TopData, render_screen
 from swarmlab.cli.top.state import ApplyMoves, PauseMoves, PlanMoves, Quit, SetAvailability, TopState
@@ -309,3 +310,10 @@ def test_top_survives_the_loss_of_the_leader(ground: CliHarness, monkeypatch: py
         assert terminal.end() == 0
     finally:
         terminal.close()
+
+
+def test_many_services_fit_the_live_view_of_run() -> None:
+    objects = a_node("w1"), *(a_service(f"s{n}") for n in range(20))
+    view = apply(EMPTY, [[Create(one)] for one in objects], NOW, 7).snapshot
+    console = Console(width=80, height=18)
+    assert len(console.render_lines(frame(LiveFrame(view, (), "spread", "sim", (), 1.0), console))) == 17
