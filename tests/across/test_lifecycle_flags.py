@@ -231,3 +231,13 @@ def test_a_new_leader_rolls_back_an_update_whose_old_task_has_left_the_history(s
     elect(cluster)
     cluster.pass_time("2m")
     assert images(cluster) == {"v1": 1}
+
+
+def test_a_new_leader_monitors_the_successor_of_a_task_that_had_crashed(swarm):
+    cluster = swarm(workers=1)
+    cluster.model("web", "v1", 1, run="1s")
+    cluster.model("web", "v2", 1, run="50s")
+    cluster.type("service create --name web --update-monitor 1m v1", "service update --image v2 web")
+    elect(cluster)
+    cluster.pass_time("1m")
+    assert update_state(cluster) == "paused"

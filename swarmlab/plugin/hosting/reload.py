@@ -92,7 +92,7 @@ def _switch_code(
         return try_files()
     except api.PluginError as error:
         _release_code(host, loader, specs)
-        outcome = f"the old code of {', '.join(names)} stays in use, but its state was reset"
+        outcome = f"the old code of {', '.join(names)} is kept, but its state was reset"
         try:
             for load in old_loads:  # The next call would do it, but a hook has less time than an import.
                 host.caller.call_with_timeout(load, "plugins", "import", host.caller.limits.decision)

@@ -81,7 +81,7 @@ def test_only_the_unused_version_is_released(name, tmp_path, monkeypatch):
             source = file.read_text()
             file.write_text(source.replace('Path("version").read_text()', repr(broken)))
             events.write_text("")
-            with pytest.raises(PluginError, match=f"old code of {name} stays in use, but its state was reset"):
+            with pytest.raises(PluginError, match=f"old code of {name} is kept, but its state was reset"):
                 admin.reload(harness.view, name, "me")
             tried = [f"{event}-{name}{broken}" for event in ("load", "exit", "free")]
             assert events.read_text().split() == [f"exit-{name}{new}", f"free-{name}{new}", *tried, load]
