@@ -130,6 +130,8 @@ def _place_plain(groups: Sequence[Group], view: ClusterView, branch: ClusterView
 class GreedyPack(BinPack):
     """Places like `binpack` on the nodes in use, and then opens the empty node that can take the most later tasks."""
 
+    sorts_once = "fill"
+
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         # For `binpack`, a small empty node can be fuller than a large one in use.
         return Scores(np.where(nodes.guests > 0, super().score(group, nodes, view).values, 0.0))

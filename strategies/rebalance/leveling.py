@@ -144,6 +144,8 @@ class ServicePlan:
         #: Why all tasks stay where they are; empty if they need not.
         self.forbidden = ""
         self._why = ""
+        #: Set it in a step of your own. It replaces the reasons for the moves, and for an uneven result.
+        self.own_reason = ""
         #: The result of `moves`, if a search has chosen single tasks.
         self.chosen: list[tuple[TaskView, int, int]] = []
 

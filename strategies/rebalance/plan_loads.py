@@ -17,7 +17,7 @@ from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan
 from .node_load import NOTHING, NodeLoadModel, ReservedLoad
 
-#: Global services with more of the targets narrow the slack. Otherwise a node with little else would seem balanced.
+#: Above this part of the targets, global services narrow the slack. Otherwise a node with little else seems balanced.
 MUCH_BOUND = 0.25
 _NONE_STAYS = frozenset[ServiceId]()
 

@@ -14,7 +14,8 @@ from swarmlab_strategies import STRATEGIES
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin import level_nodes
+from swarmlab.plugin import Host, level_nodes
+from swarmlab.plugin.hosting.plan_evaluator import choose_objective
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 SOURCE = Path(__file__).parents[2] / "strategies"
@@ -38,7 +39,7 @@ def copy_strategy(name, source, target):
     return f"{copy}:{cls}"
 
 
-def list_decisions(strategy, workload):
+def list_decisions(strategy, workload, parameters):
     decisions = {}
 
     def on_commit(commit):
@@ -46,7 +47,13 @@ def list_decisions(strategy, workload):
             if task.node_id:
                 decisions.setdefault(task.id, (task.node_id, task.status.timestamp))
 
-    run = Run(workload=workload, cluster="2x4cpu/8GiB+2x8cpu/8GiB", strategy=strategy, metrics=("moves",))
+    run = Run(
+        workload=workload,
+        cluster="2x4cpu/8GiB+2x8cpu/8GiB",
+        strategy=strategy,
+        parameters=parameters,
+        metrics=("moves",),
+    )
     simulate(run, watch=lambda cluster, _: cluster.subscribe(on_commit))
     return decisions
 
@@ -54,10 +61,17 @@ def list_decisions(strategy, workload):
 @pytest.mark.parametrize("name", STRATEGIES)
 def test_a_copy_decides_as_the_original(name, tmp_path):
     copy = copy_strategy(name, SOURCE, tmp_path)
+    parameters = {"effort": "0.005"} if name.startswith("optimal") else {}
     for workload in WORKLOADS:
-        wanted = list_decisions(name, workload)
+        wanted = list_decisions(name, workload, parameters)
         assert len(wanted) >= 9
-        assert list_decisions(copy, workload) == wanted
+        assert list_decisions(copy, workload, parameters) == wanted
+
+
+def test_a_copy_of_optimal_is_judged_by_its_own_objective(tmp_path):
+    copy = copy_strategy("optimal", SOURCE, tmp_path)
+    assert choose_objective(Host.load(copy).strategy) == "balance"
+    assert choose_objective(Host.load(copy, (), {"objective": "load"}).strategy) == "load"
 
 
 LARGEST_FIRST = """

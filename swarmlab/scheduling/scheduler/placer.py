@@ -233,7 +233,7 @@ class StepPlacer:
             real = real.without_tasks(())  # Its caches must not outlive these refusals.
             planned = plan_with_gangs(groups, later, self._host, pause)
             plan, counts = join_plans(planned.parts), Counter[str]()
-            if real.why_infeasible(plan):
+            if not real.still_fits(plan):
                 return None
             for placement in plan.placements:
                 counts[placement.group] += placement.total

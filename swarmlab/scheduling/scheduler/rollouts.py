@@ -11,6 +11,7 @@ from swarmlab import api
 from swarmlab.plugin import Group, Host, Plan, Refusals, Strategy, StrategyPlan, read_only
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, is_active, occupies_node
+from swarmlab.scheduling.scheduler.pods.default_spread import read_pod_spreading
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: A rollout of other pods that takes longer may be stuck. Source: the default of `progressDeadlineSeconds`.
@@ -31,8 +32,8 @@ def list_outgoing(groups: Sequence[Group], view: SchedulerView, host: Host) -> l
 
 
 def _needs_real_view(strategy: Strategy) -> bool:
-    """A strategy with its own rules for pods, such as `kube`, counts old pods. So has a background search."""
-    return strategy.pod_spreading == "own" or type(strategy).plan_in_background is not Strategy.plan_in_background
+    """A strategy with its own rules for pods, such as `kube`, counts old pods. So does a background search."""
+    return read_pod_spreading(strategy) == "own" or type(strategy).plan_in_background is not Strategy.plan_in_background
 
 
 def without_load(view: SchedulerView, outgoing: Sequence[api.Task]) -> SchedulerView:

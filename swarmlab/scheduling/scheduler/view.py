@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store.persistent_map import PersistentMap
@@ -34,6 +35,7 @@ from swarmlab.plugin import (
     Scores,
     TaskView,
 )
+from swarmlab.plugin.placing import place_on_node
 from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.scheduler import affinity
 from swarmlab.scheduling.scheduler.branches import BranchStep, NoteFunction
@@ -184,6 +186,22 @@ class SchedulerView(PlacementRules):
             return self.without_tasks(())._find_misfit(plan, 0)  # A new branch, so that no cache keeps this room.
         finally:
             self._root.skips_filters = False
+
+    def still_fits(self, plan: Plan) -> bool:
+        """Return whether a plan from another branch fits here: as a whole, or task by task if filters open nodes."""
+        if not self.why_infeasible(plan):
+            return True
+        if not self._root.host.hooks.filters or self.why_overbooked(plan):
+            return False
+        view = self
+        for placement in plan.placements:
+            group, left = self._root.groups[placement.group], placement.nodes.repeat(placement.counts).tolist()
+            while left:
+                allowed = view.node_capacity(replace(group, count=len(left)))[left] > 0
+                if not allowed.any():
+                    return False
+                view = view.after(place_on_node(group, left.pop(allowed.argmax())))
+        return True
 
     def _find_misfit(self, plan: Plan, start: int) -> str | None:
         """Return what of `plan` does not fit; placements before number `start` are known to fit."""

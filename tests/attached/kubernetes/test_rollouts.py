@@ -4,6 +4,7 @@ import pytest
 from attached.kubernetes.placer_harness import PlacerHarness, owned
 from attached.kubernetes.test_default_spread import nodes_of
 from kubernetes_builders import node, pod
+from swarmlab_strategies.kube import Kube
 
 
 def replica(app, version, number=0, memory="4Gi", **fields):
@@ -21,6 +22,12 @@ def roll(old, new, strategy="rebalance"):
 
 @pytest.mark.parametrize(("strategy", "wanted"), [("rebalance", "n1"), ("least-allocated", "n1"), ("kube", "n2")])
 def test_a_pod_does_not_avoid_its_predecessor(strategy, wanted):
+    assert roll([replica("web", "a", nodeName="n1")], [replica("web", "b")], strategy) == [wanted]
+
+
+@pytest.mark.parametrize(("members", "wanted"), [({"pod_spreading": "own"}, "n2"), ({}, "n1")])
+def test_a_declaration_makes_old_pods_count(members, wanted):
+    strategy = type("Mine", (Kube,), {"name": "mine", **members})
     assert roll([replica("web", "a", nodeName="n1")], [replica("web", "b")], strategy) == [wanted]
 
 

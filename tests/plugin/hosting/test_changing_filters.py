@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from swarmlab_strategies import STRATEGIES
 
-from swarmlab.plugin import Host, Placement, PluginError, Refusals, Strategy
+from swarmlab.plugin import Host, Placement, Plan, PluginError, Refusals, Strategy
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place
 
@@ -62,3 +62,12 @@ def test_no_task_gets_a_planned_node_that_the_filter_refuses(replicas):
 
     host = a_host(FirstTry, filter=lambda node: node.id == "n1")
     assert counts(place(host, NODES, a_service("web", replicas))) == [0, replicas, 0]
+
+
+@pytest.mark.parametrize(
+    ("planned", "fits"), [([0, 1, 1], True), ([1, 2, 2], True), ([1, 1, 0], False), ([3, 4, 4], False)]
+)
+def test_a_kept_plan_fits_if_the_filter_allows_its_tasks_in_turn(planned, fits):
+    view = place(a_host(filter=has_fewest), NODES, a_service("web", 1, cpus=1)).seen()
+    plan = Plan((Placement.of(view.group_of("web", sum(planned)).id, np.array(planned)),))
+    assert view.still_fits(plan) is fits

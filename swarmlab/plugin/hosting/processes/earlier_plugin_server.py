@@ -32,6 +32,8 @@ class EarlierPluginServer(PluginServer):
                 return read(target, "move_targets", arguments, Flags), ()
             case "_list_task_counts":
                 return {}
+            case "serial":
+                return target
             case "has_static_scorers":
                 return True
             case "guests" | "unreserved":

@@ -65,10 +65,14 @@ def without_mark(group: Group) -> Group:
     return replace(group, labels={key: value for key, value in group.labels.items() if key != _MARK})
 
 
+def read_pod_spreading(strategy: Strategy) -> str:
+    """Return `Strategy.pod_spreading`, unless it is only inherited."""
+    return strategy.pod_spreading if "pod_spreading" in vars(type(strategy)) else ""
+
+
 def needs_mark(pod: PodFilter, group: Group, table: BranchNodeTable, host: Host) -> bool:
     """Return whether the group's strategy keeps the default spreading of these pods only with the filter."""
-    strategy = host.registry.select(group).strategy
-    declared = strategy.pod_spreading if "pod_spreading" in vars(type(strategy)) else ""
+    declared = read_pod_spreading(host.registry.select(group).strategy)
     if declared in ("", "own"):
         return not declared
     if declared == "unscored" and (host.hooks.scorers or host.hooks.costs or _has_preferences(pod, table)):

@@ -136,7 +136,7 @@ class JobQueue:
         later = self._after_victims(round_changes.view)
         for job in [job for job in index.in_order() if job in index.held] if index.has_services else list(index.held):
             found = plans.get(job)
-            if found is None or later.why_infeasible(found.plan) or not can_start(index.tasks[job].values()):
+            if found is None or not later.still_fits(found.plan) or not can_start(index.tasks[job].values()):
                 self._release(job, round_changes)
                 continue
             later = later.after(found.plan)
@@ -167,7 +167,7 @@ class JobQueue:
         index, view = self.index, round_changes.view
         if any(task.status.state is not api.TaskState.PENDING for task in index.tasks[job].values()):
             return False
-        if any(index.stopping[task.id] == job for task in self._stopping(view)) or view.why_infeasible(found.plan):
+        if any(index.stopping[task.id] == job for task in self._stopping(view)) or not view.still_fits(found.plan):
             return False
         batches = index.batches(job)
         if index.has_services:

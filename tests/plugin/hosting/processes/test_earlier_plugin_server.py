@@ -4,6 +4,7 @@ import subprocess
 import sys
 from ast import literal_eval
 
+import pytest
 from fleet.earlier_release import PACKAGES, ROOT, unpack_release
 from test_plugin_process import HONEST
 
@@ -13,6 +14,11 @@ from swarmlab_strategies.binpack import BinPack
 class Packing(BinPack):
     name = "packing"
     order = Strategy.order  # Release 0.5 cannot read this result from a process.
+
+from swarmlab_strategies.best_fit import BestFit
+
+class Fitting(BestFit):
+    name, aim = "fitting", "pack"
 
 class Delegating(Roomiest):
     name = "delegating"
@@ -36,7 +42,7 @@ from swarmlab.plugin import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 process = PluginProcess(time.monotonic_ns)
-names = "Roomiest", "Careful", "Packing", "Delegating"
+names = "Roomiest", "Careful", "Packing", "Fitting", "Delegating"
 load = lambda: [Host.load(f"./honest.py:{name}", ["./reserved.py"], watch=process, strict=True) for name in names]
 
 def place(host):
@@ -69,7 +75,7 @@ def test_a_new_process_decides_as_the_earlier_one(tmp_path):
     assert done.returncode == 0, done.stderr
     before, restarted, reloaded = done.stdout.splitlines()
     assert before == restarted == reloaded
-    assert [(each["n0"], sum(each.values())) for each in literal_eval(before)] == [(0, 6)] * 4
+    assert [(each["n0"], sum(each.values())) for each in literal_eval(before)] == [(0, 6)] * 5
 
 
 PLAIN = """
@@ -90,8 +96,8 @@ nodes = [a_node("small"), a_node("large", cpus=9)]
 load = lambda: Host.load("./honest.py:Roomiest", ["./mine.py"], watch=process, strict=True)
 place = lambda host: print(SchedulerHarness(nodes, web, tasks_of(web, 5), host=host).on())
 place(host := load())
-os.rename("6ce3937f", "earlier")
-os.rename("present", "6ce3937f")
+os.rename("release", "earlier")
+os.rename("present", "release")
 process.close()
 place(host)
 place(load())
@@ -99,12 +105,26 @@ process.close()
 """
 
 
-def test_a_manager_of_release_0_6_keeps_its_plain_plugins(tmp_path):
-    release = unpack_release("6ce3937f", tmp_path)
+CACHING = """
+from swarmlab_strategies.first_fit import FirstFit
+from swarmlab_strategies.round_robin import RoundRobin
+
+class Roomiest(RoundRobin):
+    name = "roomiest"
+
+    def place(self, groups, view):
+        FirstFit().score(groups[0], view.nodes, view)
+        return super().place(groups, view)
+"""
+
+
+@pytest.mark.parametrize(("commit", "strategy"), [("6ce3937f", HONEST), ("b36327f6", CACHING)], ids=["0.6", "0.10"])
+def test_a_later_manager_keeps_its_plugins(commit, strategy, tmp_path):
+    release = unpack_release(commit, tmp_path).rename(tmp_path / "release")
     (tmp_path / "present").mkdir()
     for folder, package in PACKAGES.items():
         (tmp_path / "present" / package).symlink_to(ROOT / folder)
-    (tmp_path / "honest.py").write_text(HONEST)
+    (tmp_path / "honest.py").write_text(strategy)
     (tmp_path / "mine.py").write_text(PLAIN)
     words, environment = [sys.executable, "-c", LATER_MANAGER], {"PYTHONPATH": str(release)}
     done = subprocess.run(words, cwd=tmp_path, env=environment, capture_output=True, text=True)

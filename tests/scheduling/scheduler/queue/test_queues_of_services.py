@@ -373,7 +373,7 @@ from swarmlab.plugin import hookimpl
 @hookimpl
 def swarmlab_filter(task, node, cluster):
     has_leader = any(other.count(task.service) for other in cluster.nodes)
-    return task.service != "urgent" or node.name == "w1" or has_leader
+    return task.service != "urgent" or node.name == ("w2" if has_leader else "w1")
 """
 
 
@@ -383,8 +383,8 @@ def test_a_gang_starts_on_nodes_that_a_filter_opens_for_it(strategy, victims, tm
     (tmp_path / "in_turn.py").write_text(IN_TURN)
     cluster = JobCluster("priority", 2, 2, strategy=strategy, plugins=[str(tmp_path / "in_turn.py")])
     if victims:
-        cluster.submit("low", 500, tasks=victims, preemptible="true")
+        cluster.submit("low", 500, tasks=victims)
     cluster.submit("urgent", 100, tasks=2, gang="true", priority=10)
     cluster.run(20)
     assert cluster.states("urgent") == ["RUNNING"] * 2
-    assert cluster.stopped["low"] <= victims
+    assert len({task.node_id for task in cluster.tasks("urgent")}) == 2
