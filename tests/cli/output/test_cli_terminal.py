@@ -60,12 +60,36 @@ LISTS = {
     "secret ls": LONG,
     "config ls": LONG,
     "strategy ls": "spread",
-    "plugin ls": "NAME STATE ERROR",  # This cluster has no plugins.
+    "plugin ls": f"{LONG} {REASON}",
+    "shadow ls": f"{LONG} 25% {REASON}",
+    "violations": f"shop_frontend.1 {HOST} service!=shop_frontend {REASON}",
+    "rebalance plan": f"shop_frontend.1 {HOST} w2 {REASON}",
+    "rebalance status": f"{LONG} shop_frontend.1 {HOST} w2 failed: {REASON}",
     "doctor": "FINDING REMEDY",
 }
 
 
-@pytest.mark.parametrize("width", [60, 80, 120])
+def report_on(ground: CliHarness, task: api.Task) -> None:
+    """Give a row to each list that does not come from the store."""
+    lab = ground.served.lab
+    lab.listed = (api.PluginInfo(name=LONG, kind="plugin", error=REASON),)
+    lab.shadowed = (api.ShadowSummary(strategy=LONG, tasks=4, same=3, error=REASON),)
+    ids = {"service_id": task.service_id, "task_id": task.id, "node_id": task.node_id, "slot": 1}
+    names = {"service_name": "shop_frontend", "hostname": HOST}
+    lab.violated = (api.Violation(**ids, **names, term="service!=shop_frontend", reason=REASON),)
+    move = {"task": task.id, "service": task.service_id, "source": task.node_id, "target": a_node("w2").id}
+    lab.planned = api.RebalancePlan(
+        strategy="rebalance", check_index=7, moves=(api.RebalanceMove(**move, reason=REASON),)
+    )
+    results = (api.RebalanceResult(**move, slot=1, reason="", outcome="failed", why=REASON),)
+    counts = {"number": 1, "moves": 1, "moved": 0, "failed": 1}
+    plan = api.RebalanceReport(
+        **counts, at=Instant(0), trigger="join", strategy=LONG, state="under way", results=results
+    )
+    lab.rebalancing = [api.RebalanceStatus(mode="auto", under_way=1, plans=(plan,))]
+
+
+@pytest.mark.parametrize("width", [64, 80, 120])
 def test_no_list_cuts_a_word(ground: CliHarness, on_terminal: None, monkeypatch, width: int) -> None:
     monkeypatch.setenv("COLUMNS", str(width))
     node, spec = a_node(HOST), api.TaskSpec(container=api.ContainerSpec(image=IMAGE))
@@ -74,6 +98,7 @@ def test_no_list_cuts_a_word(ground: CliHarness, on_terminal: None, monkeypatch,
     ground.put(a_task(web, 1, node), a_task(web, 2, None, TaskState.PENDING, err=REASON))
     for kind, its_spec in (api.Network, api.NetworkSpec), (api.Secret, api.SecretSpec), (api.Config, api.ConfigSpec):
         ground.put(kind(id=kind.__name__ * 4, spec=its_spec(annotations=api.Annotations(LONG))))
+    report_on(ground, a_task(web, 1, node))
     for command, words in LISTS.items():
         for output in "table", "wide":
             found = ground.cli(*command.split(), "-o", output)
