@@ -139,28 +139,35 @@ def nodes_table(
     most = max((row.running for row in rows), default=0) or 1
     shown = max(1, room - HEAD)
     first = first_line(selected or 0, len(rows), shown)
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-    names = shorten_names((row.name for row in rows), 32 if wide else 16)
-    table.add_column("NODE", no_wrap=True)
-    table.add_column("STATUS", no_wrap=True)
-    for title in ("CPU", "MEMORY") if wide else ("RESERVED",):
-        table.add_column(title, no_wrap=True)
-    if usage:
-        table.add_column("USED", no_wrap=True)
-    table.add_column("TASKS", no_wrap=True)
-    table.add_column("", ratio=1)  # Without `no_wrap`, only this column gets narrower.
-    for number, row in enumerate(rows[first : first + shown], first):
-        shares = (row.cpu, row.memory) if wide else (row.reserved,)
-        cells = (
-            Text(names[row.name]),
+    titles = ["STATUS", *(["CPU", "MEMORY"] if wide else ["RESERVED"]), *(["USED"] if usage else []), "TASKS", ""]
+    states = [
+        (
             status_text(row.node, flapping=row.node.id in flapping),
-            *(_bar(share, f"{share:4.0%}") for share in shares),
+            *(_bar(share, f"{share:4.0%}") for share in ((row.cpu, row.memory) if wide else (row.reserved,))),
             *([usage_text(row.tasks, usage)] if usage else []),
             _bar(row.running / most, f"{row.running:3}", "cyan"),
             task_blocks(row.tasks, colour, ready=is_heard_from(row.node)),
         )
-        add_row(table, cells, selected=number == selected)
-    return table, min(shown, len(rows)) + HEAD, shown
+        for row in rows[first : first + shown]
+    ]
+    names = shorten_names((row.name for row in rows), max(32 if wide else 16, width - measure_columns(titles, states)))
+    table = create_table(["NODE", *titles], shrinking=[""])
+    for number, state in enumerate(states, first):
+        add_row(table, (Text(names[rows[number].name]), *state), selected=number == selected)
+    return table, len(states) + HEAD, shown
+
+
+def create_table(titles: Sequence[str], shrinking: Collection[str] = ()) -> Table:
+    """Return an empty table. If it is too wide, the `shrinking` columns get narrower."""
+    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
+    for title in titles:
+        table.add_column(title, no_wrap=title not in shrinking)
+    return table
+
+
+def measure_columns(titles: Sequence[str], rows: Sequence[Sequence[Text]]) -> int:
+    """Return the width of these columns, with the gap before each."""
+    return sum(3 + max(cell.cell_len for cell in column) for column in zip(map(Text, titles), *rows, strict=True))
 
 
 def usage_text(tasks: Sequence[api.Task], usage: Mapping[api.TaskId, api.TaskSample]) -> Text:
@@ -206,18 +213,17 @@ def services_table(view: Snapshot, rows: int, width: int) -> tuple[RenderableTyp
     if not services:
         return Text("no services yet", style="dim"), 1
     colour = colours(services)
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-    for title in ("SERVICE", "MODE", "RUNNING", "UPDATE"):
-        table.add_column(title, no_wrap=True)
+    titles = "MODE", "RUNNING", "UPDATE"
+    table = create_table(["SERVICE", *titles])
     shown = services[: min(rows, _SERVICE_ROWS)]
     states = [_service_state(view, service) for service in shown]
-    # Names get the room that the states leave: each column is at least as wide as "RUNNING", and has a gap.
-    used = sum(max(len("RUNNING"), *map(len, column)) + 3 for column in zip(*states, strict=True))
-    names = shorten_names((printable(api.name_of(service)) for service in services), max(16, width - used - 2))
+    used = len(f"{_RUNS} ") + measure_columns(titles, states)
+    names = shorten_names((printable(api.name_of(service)) for service in services), max(16, width - used))
     for service, state in zip(shown, states, strict=True):
         table.add_row(Text.assemble((f"{_RUNS} ", colour[service.id]), names[printable(api.name_of(service))]), *state)
     if len(services) > len(shown):
         table.add_row(f"and {len(services) - len(shown)} more", "", "", "")
+    table.width = Console(width=width).measure(table).maximum  # In a pipe, it may exceed the rest of the screen.
     return table, len(shown) + 2 + (len(services) > len(shown))
 
 

@@ -44,7 +44,8 @@ async def top(options: argparse.Namespace) -> None:
         if options.once:
             from swarmlab.cli.top.screen import render_screen
 
-            console.print(render_screen(poller.now(), TopState(is_kubernetes=poller.is_kubernetes), console).content)
+            screen = render_screen(poller.now(), TopState(is_kubernetes=poller.is_kubernetes), console)
+            console.print(screen.content, crop=False)
         else:
             await _show(client, poller, console)
 

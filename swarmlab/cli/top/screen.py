@@ -1,10 +1,10 @@
 """Screen of `top`: nodes with load and tasks, services, pending tasks, running moves, and keys."""
 
+import sys
 import textwrap
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from rich import box
 from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
@@ -17,10 +17,12 @@ from swarmlab.cli.run.live_view import (
     HEAD,
     NodeRow,
     add_row,
+    create_table,
     events_panel,
     first_line,
     heat,
     local_time,
+    measure_columns,
     nodes_table,
     pending_lines,
     services_table,
@@ -102,7 +104,8 @@ def render_screen(now: TopData, state: TopState, console: Console) -> RenderedSc
     rows = state.rows(now.view)
     # Nodes get at least half of the screen if they need it, services the rest.
     left = room - len(notes) - 1 - min(len(rows) + HEAD, room // 2)
-    services, service_lines = services_table(now.view, max(2, left - HEAD - 1), width)
+    line_width = width if console.is_terminal else sys.maxsize
+    services, service_lines = services_table(now.view, max(2, left - HEAD - 1), line_width)
     room -= service_lines + len(notes) + 1
     as_map = state.as_map if state.as_map is not None else len(rows) > 3 * room
     nodes, node_lines, shown = _nodes(now, state, rows, max(1, room), width, as_map=as_map)
@@ -150,21 +153,22 @@ def _tasks_table(
     error = textwrap.wrap(printable(tasks[place].status.err), width, break_on_hyphens=False, max_lines=room // 2)
     shown = max(1, room - HEAD - len(error))
     first = first_line(place, len(tasks), shown)
-    table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-    for title in ("TASK", "STATE", *(["USED"] if usage else []), "SINCE", "IMAGE", "ERROR"):
-        table.add_column(title, no_wrap=title not in ("IMAGE", "ERROR"))  # Only these two get narrower.
-    names = shorten_names((_task_name(task, node) for task in tasks), width * 2 // 5)
-    for number, task in enumerate(tasks[first : first + shown], first):
-        state_word = task.status.state.name.lower()
-        cells = (
-            Text(names[_task_name(task, node)]),
-            Text(state_word, style=state_style(state_word)),
+    titles = ["STATE", *(["USED"] if usage else []), "SINCE", "IMAGE", "ERROR"]
+    rows = [
+        (
+            Text(task.status.state.name.lower(), style=state_style(task.status.state.name.lower())),
             *([usage_text([task], usage)] if usage else []),
             Text(local_time(task.status.timestamp) if task.status.timestamp else ""),
             Text(printable(image_of(task.spec))),
             Text(printable(task.status.err), style="red"),
         )
-        add_row(table, cells, selected=number == place)
+        for task in tasks[first : first + shown]
+    ]
+    length = max(width * 2 // 5, width - measure_columns(titles, rows))
+    names = shorten_names((_task_name(task, node) for task in tasks), length)
+    table = create_table(["TASK", *titles], shrinking=["IMAGE", "ERROR"])
+    for number, cells in enumerate(rows, first):
+        add_row(table, (Text(names[_task_name(tasks[number], node)]), *cells), selected=number == place)
     return Group(table, *(Text(line, style="red") for line in error)), shown
 
 
@@ -240,10 +244,12 @@ def _map(
     """Return all nodes as cells: name, load as a block, number of tasks."""
     most = max(row.running for row in rows) or 1
     digits = len(str(most))
-    name = min(max(len(row.name) for row in rows), 16)
+    lines = max(1, room - 1)
+    name = max(len(row.name) for row in rows)
+    if (width + 2) // (name + digits + 5) * lines < len(rows):  # Whole names would hide nodes.
+        name = min(name, 16)
     names = shorten_names((row.name for row in rows), name)
     columns = max(1, (width + 2) // (name + digits + 5))
-    lines = max(1, room - 1)
     place = state.place(rows)
     first = first_line(place // columns, -(-len(rows) // columns), lines) * columns
     text = Text(no_wrap=True)

@@ -100,9 +100,27 @@ def test_long_names_are_cut_where_they_are_equal(pattern: str, short: str) -> No
     assert rows == [[short.format(n), "ready"] for n in range(3)]
     state = TopState()
     state.as_map = True
-    assert all(short.format(n) in drawn(now, state, 80, 24)[2] for n in range(3))
+    assert all(short.format(n) in drawn(now, state, 80, 10)[2] for n in range(3))
+    assert all(pattern.format(n) in "".join(drawn(now, state, 80, 24)) for n in range(3))
     state.node = nodes[0].id
     assert [line.split()[1] for line in drawn(now, state, 80, 24)[4:8]] == ["running"] * 4
+
+
+@pytest.mark.parametrize(("width", "length"), [(80, 36), (120, 62)])
+def test_a_name_that_just_fits_is_whole(width: int, length: int) -> None:
+    host = "h" * length
+    node, web, other = a_node(host), a_service("web"), a_service("s" * (width - 34))
+    view = apply(EMPTY, [[Create(one)] for one in (node, web, other, a_task(web, 1, node))], NOW, 7).snapshot
+    lines = drawn(TopData(view, "spread", None, ()), TopState(), width, 24)
+    assert re.fullmatch(f"{host} +ready .* web █", lines[4])
+    assert len(lines[4]) == len(lines[6]) == width
+    assert "…" not in "".join(lines)
+
+
+def test_a_pipe_gets_whole_services(ground: CliHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    ground.put(a_service("s" * 63))
+    assert f"█ {'s' * 63}   replicated   0/1" in ground.cli("top", "--once").out
 
 
 def test_long_names_and_errors_hide_no_state() -> None:
