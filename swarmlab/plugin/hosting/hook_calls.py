@@ -114,6 +114,11 @@ class HookCalls:
         """Hook implementations of the plugins in use, and their options."""
         return self.registry.hooks
 
+    @property
+    def is_unwatched(self) -> bool:
+        """Whether it simulates a workload, which any fault ends, and nobody traces its calls."""
+        return self.is_of_workload and self.caller.strict and self.caller.on_call is None
+
     def traits_of(self, strategy: Strategy) -> StrategyTraits:
         """Return the traits of a strategy with the plugins in use."""
         traits, hooks = self._traits, self.registry.hooks
@@ -203,10 +208,15 @@ class HookCalls:
 
     def _call_own_score(self, strategy: Strategy, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of a strategy. They never decide: they break the ties of the plugins."""
-        own = find_own_score(strategy)
-        assert own is not None, "the caller has checked that"
-        results = self._call_hooks([own], "score", partial(_check_scores, group, view), group, view)
-        return tuple([replace(scores, decides=False) for _, scores in results])
+        check = partial(_check_scores, group, view)
+        if self.is_unwatched and is_shipped(type(strategy)):  # It gets no notes, so the call needs no wrappers.
+            given = strategy.score(group, view.nodes, view)
+            scores = None if given is None else check(given, len(view.nodes), strategy.name)
+        else:
+            own = find_own_score(strategy)
+            assert own is not None, "the caller has checked that"
+            scores = dict(self._call_hooks([own], "score", check, group, view)).get(strategy.name)
+        return () if scores is None else (replace(scores, decides=False),)
 
     def cost(self, contents: NodeContents, view: ClusterView) -> Floats:
         """Return the sum of the plugins' costs for each candidate."""

@@ -348,7 +348,7 @@ class Host(HookCalls):
 
     def find_plain_traits(self) -> StrategyTraits | None:
         """Return the traits for all groups without labels, if a round may do without their plans; else None."""
-        if not (self.is_of_workload and self.caller.strict) or self.caller.on_call or self.registry.pools:
+        if not self.is_unwatched or self.registry.pools:
             return None
         traits = self.traits_of(self.registry.strategy)
         return traits if traits.is_separable and self.evaluator is NO_EVALUATION else None
@@ -409,7 +409,7 @@ class Host(HookCalls):
     def place_alone(self, strategy: Strategy, group: Group, view: StepwiseView) -> Sequence[Placement]:
         """Return what `place` would for one task, if the strategy `follows_order` and no term relates to the task."""
         work = partial(StepwisePlanner(self, strategy, is_trial=False).place_alone, group, view)
-        placement = self._call_strategy(strategy, work, "place", None)
+        placement = self.caller.call(work, strategy.name, "place", None)
         return () if placement is None else (placement,)
 
     def would_place(self, groups: Sequence[Group], view: ClusterView) -> Plan | None:
