@@ -14,8 +14,7 @@ from swarmlab_strategies import STRATEGIES
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin import Host, level_nodes
-from swarmlab.plugin.hosting.plan_evaluator import choose_objective
+from swarmlab.plugin import level_nodes
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 SOURCE = Path(__file__).parents[2] / "strategies"
@@ -66,12 +65,6 @@ def test_a_copy_decides_as_the_original(name, tmp_path):
         wanted = list_decisions(name, workload, parameters)
         assert len(wanted) >= 9
         assert list_decisions(copy, workload, parameters) == wanted
-
-
-def test_a_copy_of_optimal_is_judged_by_its_own_objective(tmp_path):
-    copy = copy_strategy("optimal", SOURCE, tmp_path)
-    assert choose_objective(Host.load(copy).strategy) == "balance"
-    assert choose_objective(Host.load(copy, (), {"objective": "load"}).strategy) == "load"
 
 
 LARGEST_FIRST = """

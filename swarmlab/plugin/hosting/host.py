@@ -409,7 +409,7 @@ class Host(HookCalls):
     def place_alone(self, strategy: Strategy, group: Group, view: StepwiseView) -> Sequence[Placement]:
         """Return what `place` would for one task, if the strategy `follows_order` and no term relates to the task."""
         work = partial(StepwisePlanner(self, strategy, is_trial=False).place_alone, group, view)
-        placement = self.caller.call(work, strategy.name, "place", None)
+        placement = self._call_strategy(strategy, work, "place", None)
         return () if placement is None else (placement,)
 
     def would_place(self, groups: Sequence[Group], view: ClusterView) -> Plan | None:

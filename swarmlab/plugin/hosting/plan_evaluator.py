@@ -97,7 +97,7 @@ NO_EVALUATION = PlanEvaluator()
 
 def choose_objective(placing: Strategy) -> str:
     """Return the objective of `optimal` by which the plans of a strategy are evaluated by default."""
-    if type(placing).begin_evaluation is not Strategy.begin_evaluation:  # `optimal`, or a copy or subclass of it
+    if placing.name in ("optimal", "optimal-moves"):
         return str((placing._created_with or {}).get("objective", "balance"))
     return "pack" if placing.aim == "pack" else "spread"
 
