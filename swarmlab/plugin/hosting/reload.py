@@ -97,7 +97,11 @@ def _switch_code(
             for load in old_loads:  # The next call would do it, but a hook has less time than an import.
                 host.caller.call_with_timeout(load, "plugins", "import", host.caller.limits.decision)
         except api.PluginError as second:
-            outcome = f"the old code no longer loads either: {second}"
+            cause = "" if second.message == error.message else f": {second}"
+            outcome = (
+                f"the old code no longer loads either{cause}. The cluster now places tasks without that code and its "
+                "filters: fix the cause, and run `swarmlab plugin reload` again"
+            )
         error.message += f"; {outcome}"  # In place, since its class decides the exit code.
         error.args = (f"{error}; {outcome}",)
         raise

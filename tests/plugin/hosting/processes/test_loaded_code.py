@@ -185,8 +185,9 @@ def test_a_syntax_error_or_a_missing_file_resets_nothing(running, file, text):
 
 def test_the_error_says_if_the_old_code_no_longer_loads(running):
     with running("assert V != '2'") as reload:
-        with pytest.raises(PluginError, match=r"old code no longer loads either: .*AssertionError"):
+        with pytest.raises(PluginError, match=r"no longer loads either.*without that code.*plugin reload") as caught:
             reload()
+        assert str(caught.value).count("AssertionError") == 1
         Path("version").write_text("3")
         reload()
 
