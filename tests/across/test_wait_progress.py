@@ -321,3 +321,14 @@ def test_a_larger_stack_is_polled_less_often(cluster, tmp_path, monkeypatch, ser
     monkeypatch.setattr(convergence, "asyncio", SimpleNamespace(sleep=sleep))
     cluster.type(write_stack(tmp_path, **{name: {} for name in services}))
     assert sleep.await_args_list[0].args == (period,)
+
+
+def test_the_later_runs_of_a_periodic_task_are_no_progress_but_may_start_slowly(cluster):
+    cluster.model("cron", "v1", prepare="2s", start="2s", run="3s")
+    cluster.type("service create --name cron --restart-delay 10s v1")
+    polls = []
+    for _ in range(20):
+        cluster.pass_time("1s")
+        polls.append(milestones.list_milestones(list(cluster.cluster.view.all(api.Task))))
+    assert len(set().union(*polls)) == 1
+    assert {duration for poll in polls for duration in poll.values()} == {0, 10 * api.MINUTE}

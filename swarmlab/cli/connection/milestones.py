@@ -52,16 +52,23 @@ def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
     """Return the milestones of the tasks that have not ended, and of completed jobs."""
     found: dict[Hashable, int] = {}
     failures_in_a_row, reruns = Counter[Hashable](), {task.id for task in _list_reruns(tasks)}
+    last_states: dict[Hashable, api.TaskState] = {}
     for task in reversed(newest_first(tasks)):
         step, state = _to_step(task), task.status.state
+        is_repeated = last_states.get(step) is api.TaskState.COMPLETE and task.job_iteration is None
+        last_states[step] = state
         if state in (api.TaskState.FAILED, api.TaskState.REJECTED):
             failures_in_a_row[step] += 1
             continue
         failures = failures_in_a_row.pop(step, 0)
         is_wanted = task.desired_state <= api.TaskState.COMPLETE
-        if task.id in reruns or (is_wanted and failures >= LOOP):
+        if is_wanted and is_repeated:
+            # Its start may take time, but its states are no progress: each run lets a poll catch other ones.
+            duration = _find_duration(task) if state in _STARTING else 0
+            found[task.service_id] = max(duration, found.get(task.service_id, 0))
+        elif task.id in reruns or (is_wanted and failures >= LOOP):
             continue
-        if is_wanted or state <= api.TaskState.RUNNING:
+        elif is_wanted or state <= api.TaskState.RUNNING:
             found[step, failures, state, is_wanted] = _find_duration(task)
     return found
 
