@@ -111,6 +111,8 @@ class ShadowCluster:
             return api.Delete(type(live), live.id) if own is not None else None
         if own is None:
             return api.Create(live)
+        if isinstance(live, api.Extension):
+            return None  # The shadow has created it first, and it is immutable.
         if isinstance(live, api.Service):
             if live.spec == own.spec:
                 return None  # The progress of an update is that of the own tasks.

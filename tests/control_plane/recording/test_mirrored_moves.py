@@ -82,3 +82,14 @@ def test_a_forecast_ends_beside_a_plugin_with_regular_plans(record, tmp_path):
     cluster = VirtualCluster(state, load_simulation_host("spread", [str(file)]), lambda *_: None)
     assert cluster.run_until_idle()
     assert cluster.elapsed < api.HOUR
+
+
+def test_a_shadow_keeps_an_extension_that_it_has_created_first(record):
+    recorder, clusters = record("spread"), ShadowClusters(["binpack"])
+    for frame in recorder.frames:
+        clusters.process(frame)
+    shadow, extension = clusters.shadows[0], api.Extension(id="both", annotations=api.Annotations("both"))
+    shadow.cluster.commit(api.Changes.atomic(api.Create(extension)))
+    change = api.Change(kind=api.ChangeKind.CREATED, object=extension)
+    shadow.apply(recorder.cluster.view, [change], recorder.frames[-1].at)
+    assert shadow.cluster.view.get(api.Extension, "both") is not None
