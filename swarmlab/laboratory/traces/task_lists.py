@@ -33,7 +33,7 @@ _WORK = "durat|burst|exec|runt|proc.*time|length|instr|cycle|wcet|cost|work|comp
 #: Parts of headers that are those of neither run times nor speeds.
 _OTHER_MEANING = re.compile(
     "deadline|priorit|period|weight|slack|wait|turnaround|response|price|energy|memory|bandwidth|network|worker"
-    "|executor|input|output|(^|[^a-z])(id|due|duedate|ddl|type|class|file|filesize|batch|ram|bw)($|[^a-z])"
+    "|queue.?len|executor|input|output|(^|[^a-z])(id|due|duedate|ddl|type|class|file|filesize|batch|ram|bw)($|[^a-z])"
 )
 _ARRIVAL = re.compile(r"arriv|submi|releas|creat|generat|timestamp|^(at|t|time|date|datetime)$")
 _CPUS, _SPEEDS = "cpu|core|proc", "mips|speed|rate|hz|flop|capacity"

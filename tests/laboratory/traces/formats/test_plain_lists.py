@@ -458,3 +458,8 @@ def test_rows_of_a_grid_may_end_with_a_separator() -> None:
     assert tasks("csv:t.csv?lifetime=*") == BAG * 6
     with pytest.raises(api.InvalidSpec, match=r"^(?!.*lifetime).*speed=COLUMN"):
         open_cluster("t.csv")
+
+
+def test_the_length_of_a_queue_is_not_proposed_as_run_time() -> None:
+    about = str(open_trace(save("name,arrival,cpus,cpu_burst,queue_length\na,0,1,5,3\nb,1,2,6,1")).about)
+    assert ("lifetime=cpu_burst" in about, "lifetime=queue_length" in about) == (True, False)
