@@ -213,8 +213,6 @@ class VirtualCluster(VirtualManager):
         self._sleeping: dict[api.NodeId, api.Instant | None] = {}
         #: Until then, a plugin may still bring up a machine without any other event.
         self.switching_until = state.now
-        #: Whether the hours of the machines are measured, so that the exact time of each end matters.
-        self.is_metered = False
         #: Called with a machine when it fails, which is before any commit shows that.
         self.on_power_loss: Callable[[api.NodeId], None] = lambda _: None
         #: Time until the managers notice that, and their reaction.
@@ -278,10 +276,7 @@ class VirtualCluster(VirtualManager):
         return self.scheduler.count_pending().total()
 
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
-        """Call `observe` with the first commit after this instant, before subscribers and components receive that.
-
-        A trace reports the ends of tasks just before the next scheduled event, so a further event would change its run.
-        """
+        """Call `observe` with the first commit after this instant, before subscribers and components receive that."""
         insort(self._observations, (at, observe), key=itemgetter(0))
 
     def subscribe(self, callback: Callable[[Committed], None]) -> None:
@@ -510,7 +505,7 @@ def found_virtual_cluster(
     on_record: Recorder,
     wrap_scheduler: Callable[[Component], Component] = lambda component: component,
     *,
-    exact: bool = False,
+    gathers: bool = False,
     settings: Mapping[str, str] | None = None,
     placing_host: Host | None = None,
 ) -> VirtualCluster:
@@ -518,8 +513,8 @@ def found_virtual_cluster(
 
     The random generators are those of the first manager of a `SimCluster` with the same seed, so both make the same
     choices. The scheduler keeps reasons only with `Host.explained_nodes`. Nobody requests moves, so there is a
-    rebalancer only if a strategy or plugin plans them, or with `settings` for it. If `exact`, a round follows each
-    commit at once, and tasks start and stop in no time.
+    rebalancer only if a strategy or plugin plans them, or with `settings` for it. Tasks start and stop in no time.
+    A round follows each commit at once, unless the scheduler `gathers` the commits of one instant.
     """
     rng = cache(lambda name: derived_rng(seed, f"manager@0/{name}"))
     store = Store(ImmediateProposer(), lambda: EPOCH, history=0)
@@ -533,10 +528,10 @@ def found_virtual_cluster(
     state = DecisionState(store.view, EPOCH, {})
     (placing_host or host).is_of_workload = True
     return VirtualCluster(
-        state._replace(debounce=api.Duration(0)) if exact else state,
+        state._replace(latency=api.Duration(0)) if gathers else state._replace(debounce=api.Duration(0)),
         host,
         on_record,
-        pace=api.Duration(0) if exact else STEP_DELAY,
+        pace=api.Duration(0),
         rng=rng,
         afresh=True,
         explains=bool(host.explained_nodes),

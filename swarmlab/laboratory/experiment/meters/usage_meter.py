@@ -130,7 +130,7 @@ class UsageMeter(Meter):
         step = self._usage.step
         interval = max(step, api.USAGE_PERIOD) if 0 < step <= _LONGEST_STEP else api.MINUTE
         self._history = cluster.host.usage_history = UsageHistory("workload", api.Duration(interval))
-        cluster.is_metered, cluster.on_power_loss = True, self._on_power_loss
+        cluster.on_power_loss = self._on_power_loss
         for owner in dict.fromkeys(task.service_id or task.id for task in cluster.view.tasks()):
             self._update_loads(owner, cluster.view)
         self._update_others()

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, ObservedCluster, find_settings
 from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualCluster, found_virtual_cluster
-from swarmlab.framework.component import Component, Effect, Event, Propose, TimerFired
+from swarmlab.framework.component import Component, Effect, Event, Propose
 from swarmlab.laboratory.experiment.meters.batch_results import WorkMeter
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter
@@ -31,6 +31,7 @@ from swarmlab.laboratory.experiment.power.power_meter import PowerMeter
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.notes import Note
+from swarmlab.laboratory.traces.trace import is_service
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
@@ -110,14 +111,14 @@ def create_player(
         metrics.complete(WorkMeter(trace, pool, pool_player.progress), PluginMeter(pool))
         return pool, pool_player, metrics
     settings = find_settings(run.parameters, host)
-    is_exact = bool(trace.jobs or trace.usage)
     cluster = found_virtual_cluster(
         run.decision_seed,
         host,
         nodes,
         on_record,
-        lambda scheduler: TimedComponent(scheduler, spans, debounces=not is_exact),
-        exact=is_exact,
+        lambda scheduler: TimedComponent(scheduler, spans),
+        # Services that arrive together get their tasks in several commits, one of each orchestrator.
+        gathers=not trace.jobs and any(map(is_service, trace.kinds)),
         settings=settings if can_move(host, settings) else None,
         placing_host=_load_platform_host(prepared.profile, host) if run.placer == "platform" else None,
     )
@@ -193,21 +194,15 @@ def _apply_profile(profile: PlatformProfile, cluster: VirtualCluster, metrics: R
 
 
 class TimedComponent:
-    """Wraps a component, and adds the nanoseconds of each step in which it decides to `spans`.
+    """Wraps a component, and adds the nanoseconds of each step in which it decides to `spans`."""
 
-    One that `debounces` decides only after timers.
-    """
-
-    def __init__(self, inner: Component, spans: list[int], *, debounces: bool = True) -> None:
-        self._debounces = debounces
+    def __init__(self, inner: Component, spans: list[int]) -> None:
         self._inner = inner
         self.name = inner.name
         self._spans = spans
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         """Call the component's `step`."""
-        if self._debounces and type(event) is not TimerFired:
-            return self._inner.step(event, now)
         begin = time.perf_counter_ns()
         effects = self._inner.step(event, now)
         if Propose in map(type, effects):

@@ -33,10 +33,6 @@ from swarmlab.scheduling.moves import is_move
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
 _UPDATED, _REMOVED = api.ChangeKind.UPDATED, api.ChangeKind.REMOVED
 
-#: While tasks without a job are pending, ends are reported at least this often.
-REPORT_PERIOD = api.SECOND
-#: Otherwise a rebalancer learns of them at most so many times.
-REPORTS = 10_000
 #: Time from the last arrival, machine event or start of a waiting task to the end of the time averages.
 AFTER = api.seconds(5)
 #: Limits for a queue whose timers go on for ever: turns while no end is in sight, and preemptions without any end.
@@ -116,8 +112,7 @@ class TracePlayer:
         self._pending = 0
         is_replicated = np.array([is_service(kind) and not is_global(kind) for kind in trace.kinds])[trace.kind]
         self._rejected_replicas = int((self._rejected & is_replicated & (trace.job == NO_JOB)).sum())
-        self._period = max(1, trace.span // REPORTS)
-        #: Time of the last arrival, machine event or reported end.
+        #: Time of the last arrival, machine event or end.
         self._last_change = api.after(control_plane.events.start, trace.span)
         #: The tasks that have run before the start, and so do not arrive.
         self._started: set[int] = set()
@@ -199,9 +194,8 @@ class TracePlayer:
         events = self._control_plane.events
         due = events.next_due()
         limit = until if due is None or due > until else due
-        has_ends = self._ends and self._ends[0][0] <= limit
-        if has_ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
-            self._end(report_time)
+        if self._ends and self._ends[0][0] <= limit:
+            self._end(self._ends[0][0])
             return True
         if due is None or due > until:
             return False
@@ -210,22 +204,6 @@ class TracePlayer:
             self._arrive()
             return True
         return events.step()
-
-    def _report_time(self, end: api.Instant, limit: api.Instant) -> api.Instant:
-        """Return when an end is reported. `limit`: time of the next event, which is not earlier.
-
-        With jobs, each end is reported at its time; also if run times or node hours are counted and no task is pending.
-        Otherwise, without pending tasks and rebalancing, no decision depends on it, and all ends are reported just
-        before the next event. With them, ends are reported at the next multiple of a period.
-        """
-        host = self._control_plane.host
-        if self._trace.jobs or ((host.reads_run_times or self._control_plane.is_metered) and not self._pending):
-            return end
-        if not (self._pending or self._control_plane.rebalancer is not None):
-            return limit
-        start = self._control_plane.events.start
-        period = min(self._period, REPORT_PERIOD) if self._pending else self._period
-        return api.after(start, api.Duration(-(-(end - start) // period) * period))
 
     @property
     def _elapsed(self) -> int:
@@ -411,18 +389,17 @@ class TracePlayer:
         self._last_start = self._elapsed
         self.progress.record_run(number, self._elapsed, lifetime)
 
-    def _end(self, until: api.Instant) -> None:
+    def _end(self, at: api.Instant) -> None:
         """Delete all tasks whose lifetime has ended. With jobs, arrivals of that instant are in the same commit."""
         events = self._control_plane.events
         ended: list[api.TaskId] = []
-        last = self._ends[0][0]
-        while self._ends and self._ends[0][0] <= until:
-            last, name = heapq.heappop(self._ends)
+        while self._ends and self._ends[0][0] == at:
+            _, name = heapq.heappop(self._ends)
             # A task that was lost continues under another id.
             if self._end_of.pop(name, None) is not None:
                 self._open_job_tasks -= self._forget(name) and bool(self.progress.times.is_work[task_number(name)])
                 ended.append(name)
-        events.now = max(events.now, last)
+        events.now = max(events.now, at)
         self._preemptions = 0 if ended else self._preemptions
         self._last_change = max(self._last_change, events.now)
         changes = api.Changes.each([api.Delete(api.Task, name) for name in ended])

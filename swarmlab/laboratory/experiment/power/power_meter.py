@@ -34,7 +34,6 @@ class PowerMeter(Meter):
         self.periods: list[NodePeriod] = []
         self._boots: list[api.Duration] = []
         self._has_mark = False
-        cluster.is_metered = True
         for task in filter(occupies_node, cluster.view.tasks()):
             self._reserve(task, 1)
         if usage:
