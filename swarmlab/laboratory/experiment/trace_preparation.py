@@ -1,6 +1,7 @@
 """Prepares a trace for its run: binds it to its machines, and finds what starts, what never can, and when it ends."""
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 import numpy as np
 from msgspec.structs import replace
@@ -12,10 +13,11 @@ from swarmlab.framework.component import derived_rng
 from swarmlab.laboratory.experiment.named_strategies import describe_ignored_labels
 from swarmlab.laboratory.experiment.platforms.profiles import PlatformProfile, choose_profile, places_as
 from swarmlab.laboratory.experiment.players.admission import find_rejected
+from swarmlab.laboratory.experiment.players.best_speeds import find_best_times
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.player import PreparedTrace
 from swarmlab.laboratory.experiment.players.started_tasks import find_started
-from swarmlab.laboratory.experiment.players.trace_objects import job_labels, node_of, task_spec, to_placed_job
+from swarmlab.laboratory.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.laboratory.experiment.players.trace_player import AFTER
 from swarmlab.laboratory.experiment.run_checks import check_times, check_trace, describe_idle_speeds
 from swarmlab.laboratory.experiment.run_notes import describe_unused_input
@@ -36,9 +38,9 @@ from swarmlab.laboratory.traces.machines import SLURM_SITE
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.sources import apply_transform
 from swarmlab.laboratory.traces.start_nodes import redeploy
-from swarmlab.laboratory.traces.task_jobs import AS_JOBS, TASK_LIST, TO_JOBS, is_task_list
+from swarmlab.laboratory.traces.task_jobs import AS_JOBS, TO_JOBS, is_task_list
 from swarmlab.laboratory.traces.trace import NO_JOB, SkippedRows, describe_late_start, report_notes
-from swarmlab.plugin import Host, JobNode
+from swarmlab.plugin import Host
 
 
 def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:
@@ -111,12 +113,15 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     needs_node = arrives.copy()
     needs_node[list(started)] = False
     rejected = find_rejected(trace, specs, needs_node, nodes, host)
-    fastest = replace(trace, lifetime=elastic.shortest_lifetimes(rejected.mask)) if elastic else trace
-    if host.hooks.speeds and TASK_LIST in trace.about and not elastic:
-        fastest = _with_best_speed(trace, rejected.mask, host)
-    end = _plan_duration(run, fastest, rejected.mask)
+    best_times = find_best_times(trace, nodes, host) if host.hooks.speeds else trace.lifetime
+    lifetimes = elastic.shortest_lifetimes(best_times, rejected.mask) if elastic else best_times
+    end = _plan_duration(run, replace(trace, lifetime=lifetimes), rejected.mask)
+    # With speeds, that is only an estimate: a job may be faster on several machines than on one.
+    instant = replace(trace, lifetime=np.minimum(lifetimes, 1))
+    earliest_end = _plan_duration(run, instant, rejected.mask) if host.hooks.speeds else end
     if not run.horizon:
-        end = _with_settling(end, run, trace, profile, has_start=bool(started))
+        settled = partial(_with_settling, run=run, trace=trace, profile=profile, has_start=bool(started))
+        end, earliest_end = settled(end), settled(earliest_end)
     check_times(run, end)
     start_notes = to_notes(NoteCode.DISPLACED, displaced)
     if started:
@@ -131,26 +136,8 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     texts += [*rejected.notes, *describe_unused_input(trace, arrives, host)]
     notes = [*notes, *to_notes(NoteCode.RUN, texts)]
     return PreparedTrace(
-        trace, specs, nodes, arrives, rejected.mask, end, notes, elastic, rejected.doubts, started, start_notes, profile
-    )._replace(rollouts=rollouts)
-
-
-def _with_best_speed(trace: Trace, rejected: NDArray[np.bool_], host: Host) -> Trace:
-    """Return a task list that ends no later than its run: only the longest job takes time, on its fastest machine.
-
-    A length in instructions can be a thousand times the run time, and an idle rest would dilute the means over time.
-    """
-    lengths = np.where(rejected | (trace.job == NO_JOB), 0, trace.lifetime)
-    longest = int(lengths.argmax())
-    if lengths[longest] <= 0:
-        return trace
-    job = trace.jobs[trace.job[longest]]
-    labels = job_labels(trace.kinds[trace.kind[longest]], job)
-    nodes = [JobNode(name=machine.name, labels=machine.labels, tasks=1) for machine in trace.machines]
-    speed = max(host.speed(to_placed_job(job, labels, [node], 1)) for node in nodes)
-    lifetimes = np.minimum(trace.lifetime, 0)
-    lifetimes[longest] = lengths[longest] / max(speed, 1)
-    return replace(trace, lifetime=lifetimes)
+        trace, specs, nodes, arrives, rejected.mask, best_times, end, earliest_end, notes, elastic, rejected.doubts
+    )._replace(started=started, start_notes=start_notes, profile=profile, rollouts=rollouts)
 
 
 def _with_settling(

@@ -114,9 +114,11 @@ class TraceRun:
     def _play_until_all_start(self) -> None:
         """Run until each task has started or never can. Only then is it known which start was the last."""
         for step in range(1, STEPS + 1):
-            self._player.run_until(api.Duration(self._prepared.end * step // STEPS))
+            self._player.run_until(api.Duration(self._prepared.earliest_end * step // STEPS))
             if step < STEPS and not self._counts_starts:
                 self._report_progress()
+        if self._prepared.earliest_end < self._prepared.end:
+            self._player.run_until_jobs_end(self._prepared.end)
         self._metrics.continue_sampling()
         if self._trace.jobs:
             self._player.run_until_jobs_end(self._run.horizon)

@@ -8,8 +8,6 @@ from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, Trace, amounts, wi
 
 #: The transform that a run applies to a task list.
 TO_JOBS = "jobs:per=task,request=1"
-#: Key in `Trace.about`: the jobs are those of a task list.
-TASK_LIST = "task_list"
 AS_JOBS = "Each task runs as a job of its own, and queues know its true run time"
 
 
@@ -30,12 +28,7 @@ def with_known_run_times(trace: Trace) -> Trace:
         times = np.maximum(trace.lifetime, 0).tolist()
         jobs = tuple(replace(job, requested=time) for job, time in zip(trace.jobs, times, strict=True))
         trace = with_note(replace(trace, jobs=jobs), AS_JOBS)
-    return _mark_task_list(trace)
-
-
-def _mark_task_list(trace: Trace) -> Trace:
-    """Return the trace with `TASK_LIST`."""
-    return replace(trace, about={**trace.about, TASK_LIST: True})
+    return trace
 
 
 def split_batches(trace: Trace) -> Trace:
@@ -44,4 +37,4 @@ def split_batches(trace: Trace) -> Trace:
         one_cpu = api.Resources(nano_cpus=10**9)
         trace = replace(trace, kinds=tuple(replace(kind, resources=one_cpu) for kind in trace.kinds))
     begins = (np.diff(trace.batch, prepend=-1) > 0) | (trace.job == NO_JOB)
-    return _mark_task_list(with_columns(trace, batch=np.cumsum(begins)))
+    return with_columns(trace, batch=np.cumsum(begins))

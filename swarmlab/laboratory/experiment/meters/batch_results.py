@@ -30,7 +30,7 @@ from swarmlab.laboratory.traces.trace import amounts
 
 
 class WorkMeter(Meter):
-    """Reads the starts and ends that the player has recorded."""
+    """Reads the starts and ends that the player has recorded. The lifetimes of `trace` are the best times."""
 
     period = Period.STARTS
 
@@ -40,7 +40,7 @@ class WorkMeter(Meter):
     def finish(self, result: RunResult) -> RunResult:
         trace, host, progress, now = self._trace, self._cluster.host, self._progress, result.ends[self.period]
         notes = [*list_queue_notes(host), *to_notes(NoteCode.RUN, host.failed_observers.values())]
-        progress.close_sizes(now)
+        progress.close(now, trace.lifetime)
         jobs, periods = job_results(trace, progress.times, now, progress.job_nodes)
         if waiting := count_waiting(trace, progress.times, now):
             has_ended = result.done < 1 or now == result.run.horizon

@@ -1,7 +1,7 @@
 """Metrics of batch work, and the result of each job and user.
 
 A job, or another batch of tasks that end, is one unit of work. Source of its slowdown: Feitelson et al., "Theory and
-Practice in Parallel Job Scheduling", JSSPP 1997.
+Practice in Parallel Job Scheduling", JSSPP 1997. The lifetimes of a trace here are those on the fastest machine.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -52,6 +52,9 @@ class TaskTimes(NamedTuple):
     cancelled: NDArray[np.int64]
     #: Not a column: {job: when it entered the queue, or None}. Other jobs did so at their arrival.
     eligible: dict[int, int | None]
+    #: At the end of the run: the time of its work at the speeds that it got, and its latest speed over its best one.
+    run_times: NDArray[np.int64]
+    pace: NDArray[np.float64]
 
     def waited_until(self, tasks: NDArray[np.intp], now: int) -> NDArray[np.int64]:
         """Return when each task counts as started if it does not run: at its cancellation, otherwise now."""
@@ -120,9 +123,9 @@ def job_metrics(
     durations, lost, undone = (
         np.bincount(trace.kind[tasks], weights=column[tasks], minlength=len(trace.kinds))
         for column in (
-            with_sizes(trace.lifetime, times.sizes, lambda one: one.used + (one.ahead or one.left * len(one.tasks))),
+            with_sizes(times.run_times, times.sizes, lambda one: one.used + (one.ahead or one.left * len(one.tasks))),
             with_sizes(times.lost, times.sizes, lambda one: one.held - one.used),
-            waiting_work(trace, times),
+            waiting_work(times),
         )
     )
     for name, sizes in kind_sizes(trace, capacity).items():
@@ -148,10 +151,10 @@ def _pending_metrics(trace: Trace, times: TaskTimes, warmup: api.Duration, now: 
     }
 
 
-def waiting_work(trace: Trace, times: TaskTimes) -> NDArray[np.int64]:
+def waiting_work(times: TaskTimes) -> NDArray[np.int64]:
     """Return the part of its lifetime that each task with an end still has to run if it waits; otherwise 0."""
-    done = np.clip(times.held - times.lost, 0, trace.lifetime)
-    return np.where(times.ends == NOT_STARTED, with_work_left(trace.lifetime - done, times.sizes), 0)
+    done = np.clip(times.held - times.lost, 0, times.run_times)
+    return np.where(times.ends == NOT_STARTED, with_work_left(times.run_times - done, times.sizes), 0)
 
 
 def kind_sizes(trace: Trace, capacity: Mapping[str, float]) -> dict[str, NDArray[np.float64]]:
@@ -221,7 +224,7 @@ def job_results(
     )
     is_running = np.minimum.reduceat(times.since[tasks], first) != NOT_STARTED  # Or it has ended.
     has_ended = (last <= now) & (np.minimum.reduceat(times.ends[tasks], first) != NOT_STARTED)
-    lifetimes = trace.lifetime[tasks]
+    lifetimes = times.run_times[tasks]
     counts = np.diff(first, append=len(tasks))
     resizes, mean_sizes = [0] * len(jobs), _share_equal(np.where(starts == NOT_STARTED, 0.0, counts))
     for place, history in times.sizes.items():

@@ -54,8 +54,9 @@ def unfinished_metrics(
 def _time_left(trace: Trace, times: TaskTimes, now: api.Duration, *, is_cut: bool) -> NDArray[np.int64]:
     """Return the running time of each task that counts as not done. That of a waiting task is at least 1."""
     is_waiting = np.where(times.is_work, times.ends, times.starts) == NOT_STARTED
-    ahead = with_work_left(np.clip(times.ends - now, 0, np.maximum(trace.lifetime, 1)), times.sizes) * is_cut
-    return np.where(is_waiting, np.maximum(waiting_work(trace, times), 1), ahead)
+    at_best = np.round((times.ends - now) * times.pace).astype(np.int64)
+    ahead = with_work_left(np.clip(at_best, 0, np.maximum(trace.lifetime, 1)), times.sizes) * is_cut
+    return np.where(is_waiting, np.maximum(waiting_work(times), 1), ahead)
 
 
 def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time: int, *, is_cut: bool) -> float:

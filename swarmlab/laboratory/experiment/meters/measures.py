@@ -45,7 +45,7 @@ _PRICES_OF_SIZES = {
 }
 #: Kinds of the metrics that improve if the same jobs hold their nodes for longer.
 _OF_HELD_NODES = frozenset(
-    {"allocation", "share", "packing", "fragmentation", "stranded", "imbalance", "peak", "fairness"}
+    {"use", "allocation", "share", "packing", "fragmentation", "stranded", "imbalance", "peak", "fairness"}
 )
 #: {kind: family}
 _FAMILIES = {

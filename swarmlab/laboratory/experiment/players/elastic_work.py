@@ -1,6 +1,7 @@
 """Elastic jobs during a run: their sizes, their speeds, and the cost of their resizes. Both players use it."""
 
 from collections.abc import Mapping, Sequence
+from functools import cache
 
 import numpy as np
 from msgspec.structs import replace
@@ -10,26 +11,23 @@ from swarmlab import api
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.meters.repacking import empty_view
 from swarmlab.laboratory.experiment.meters.size_history import SizeHistory
-from swarmlab.laboratory.experiment.players.trace_objects import job_labels, task_spec, to_placed_job
+from swarmlab.laboratory.experiment.players.trace_objects import fill_nodes, job_labels, to_placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.trace import LONGEST, with_columns
 from swarmlab.plugin import Host, JobNode
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits, SizeModel
-from swarmlab.scheduling.scheduler.columns.demand import to_group
 
 
 class ElasticJobs(SizeModel):
     """Limits and speeds of the elastic jobs of a trace. `tasks` has the tasks of each in the trace."""
 
     def __init__(self, trace: Trace, tasks: Mapping[int, range], nodes: Sequence[api.Node], host: Host) -> None:
-        self.trace, self.tasks, self._nodes, self._host = trace, tasks, nodes, host
+        self.trace, self.tasks, self._host = trace, tasks, host
         self._numbers = {trace.jobs[job].name: job for job in tasks}
-        self._empty = empty_view(nodes, (), host, EPOCH)
-        #: Cache: {kind: each node that has room for it, filled with its tasks}
-        self._full_nodes: dict[int, list[JobNode]] = {}
+        empty = empty_view(nodes, (), host, EPOCH)
+        self._fill_nodes = cache(lambda kind: fill_nodes(empty, nodes, trace.kinds[kind]))
 
     def limits(self, job: str) -> SizeLimits | None:
         if job not in self._numbers:
@@ -57,18 +55,6 @@ class ElasticJobs(SizeModel):
             nodes.append(node)
             left -= node.tasks
         return self._host.speed(to_placed_job(own, job_labels(self.trace.kinds[kind], own), nodes, len(tasks)))
-
-    def _fill_nodes(self, kind: int) -> list[JobNode]:
-        if kind not in self._full_nodes:
-            view, task = self._empty, api.Task(spec=task_spec(self.trace.kinds[kind]))
-            capacity = view.capacity(view.register_group(to_group(f"kind:{kind}", task, None, MOST_TASKS)))
-            room = dict(zip(view.nodes.ids, capacity.tolist(), strict=True))
-            self._full_nodes[kind] = [
-                JobNode(name=api.node_name(node), labels=node.spec.annotations.labels, tasks=room[node.id])
-                for node in self._nodes
-                if room[node.id]
-            ]
-        return self._full_nodes[kind]
 
     def shrink_oversized(self) -> tuple[Trace, list[str]]:
         """Return the trace and a note, after each job that fits only with fewer tasks has got the most that fit.
@@ -103,14 +89,13 @@ class ElasticJobs(SizeModel):
             self.speed(job.name, job.min_size) >= self.speed(job.name, job.min_size + 1) for job in jobs
         )
 
-    def shortest_lifetimes(self, rejected: NDArray[np.bool_]) -> NDArray[np.int64]:
-        """Return the lifetime of each task, at the largest size of its job if that is faster."""
-        lifetimes = self.trace.lifetime.copy()
+    def shortest_lifetimes(self, best_times: NDArray[np.int64], rejected: NDArray[np.bool_]) -> NDArray[np.int64]:
+        """Return the best time of each task, at the largest size of its job if that is faster."""
+        lifetimes = best_times.copy()
         for job, tasks in self.tasks.items():
-            if not rejected[tasks[0]]:
-                room = self._count_room(tasks)
-                speed = room and self.speed_when_alone(job, tasks, min(self.trace.jobs[job].max_size, room))
-                lifetimes[tasks.start : tasks.stop] = max(int(lifetimes[tasks[0]] / max(speed, 1)), 1)
+            if not rejected[tasks[0]] and (room := self._count_room(tasks)):
+                speed = self.speed_when_alone(job, tasks, min(self.trace.jobs[job].max_size, room))
+                lifetimes[tasks] = max(int(min(self.trace.lifetime[tasks[0]] / speed, best_times[tasks[0]])), 1)
         return lifetimes
 
 

@@ -6,6 +6,7 @@ from functools import partial
 from typing import NamedTuple, Protocol
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
@@ -69,8 +70,11 @@ class PreparedTrace(NamedTuple):
     #: Whether each task arrives within the run, and whether it can never start.
     arrives: NDArray[np.bool_]
     rejected: NDArray[np.bool_]
-    #: Planned duration of the run.
+    #: The lifetime of each task on its fastest machine.
+    best_times: NDArray[np.int64]
+    #: Planned duration of the run, and its duration if the jobs are ever so fast.
     end: api.Duration
+    earliest_end: api.Duration
     notes: Sequence[Note]
     elastic: ElasticJobs | None = None
     #: As in `RunResult`.
@@ -101,6 +105,7 @@ def create_player(
     `spans` gets the real nanoseconds of each decision. `watch` needs commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
+    at_best = replace(trace, lifetime=prepared.best_times)
     counts = np.bincount(trace.kind[prepared.arrives], minlength=len(prepared.specs)).astype(np.int64)
     has_meter = needs_meter(trace, host)
     if not watch and not has_meter and not trace.usage and not prepared.started and is_pool_run(run, trace, host):
@@ -108,7 +113,7 @@ def create_player(
         metrics = RunMetrics(run, pool, prepared.specs, counts, prepared.end, on_sample)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
         pool_player = play(run, pool, prepared.rejected, metrics, on_record, spans)
-        metrics.complete(WorkMeter(trace, pool, pool_player.progress), PluginMeter(pool))
+        metrics.complete(WorkMeter(at_best, pool, pool_player.progress), PluginMeter(pool))
         return pool, pool_player, metrics
     settings = find_settings(run.parameters, host)
     cluster = found_virtual_cluster(
@@ -152,7 +157,7 @@ def create_player(
         metrics.tasks.add_placements([(cluster.events.start, cluster.events.start)] * cluster.view.count(api.Task))
     usage = UsageMeter(trace, cluster, player, run.warmup, [node.id for node in nodes]) if trace.usage else None
     power = PowerMeter(cluster, run.warmup, usage) if has_meter else None
-    work, plugins = WorkMeter(trace, cluster, player.progress), PluginMeter(cluster, power.periods if power else ())
+    work, plugins = WorkMeter(at_best, cluster, player.progress), PluginMeter(cluster, power.periods if power else ())
     metrics.complete(usage, scene, work, power, plugins, read_shares=usage.read_node_shares if usage else None)
     if prepared.rollouts and prepared.started:
         from swarmlab.laboratory.experiment.platforms.opt_in import OptInRollouts

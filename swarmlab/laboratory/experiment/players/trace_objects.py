@@ -10,12 +10,15 @@ from swarmlab.api.images import NO_IMAGE
 from swarmlab.api.quantities import format_duration
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.traces import TaskKind, TraceJob, TraceMachine
+from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.machines import USUAL_LABELS
 from swarmlab.laboratory.traces.trace import is_global
 from swarmlab.plugin import JobNode, PlacedJob
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
 from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
+from swarmlab.scheduling.scheduler.columns.demand import to_group
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
 _PENDING = api.TaskStatus(state=api.TaskState.PENDING)
 
@@ -63,6 +66,14 @@ def to_placed_job(job: TraceJob, labels: Mapping[str, str], nodes: Sequence[JobN
         count=count,
         nodes=tuple(sorted(nodes, key=lambda node: node.name)),
     )
+
+
+def fill_nodes(view: SchedulerView, nodes: Sequence[api.Node], kind: TaskKind) -> list[JobNode]:
+    """Return each of the nodes that has room for such tasks, with as many as it can hold."""
+    group = to_group(f"kind:{kind}", api.Task(spec=task_spec(kind)), None, MOST_TASKS)
+    room = dict(zip(view.nodes.ids, view.capacity(view.register_group(group)).tolist(), strict=True))
+    usable = [node for node in nodes if room[node.id]]
+    return [JobNode(name=api.node_name(one), labels=one.spec.annotations.labels, tasks=room[one.id]) for one in usable]
 
 
 def task_spec(kind: TaskKind) -> api.TaskSpec:

@@ -43,6 +43,8 @@ class WorkProgress:
             {},
             unknown.copy(),
             {},
+            trace.lifetime.copy(),
+            np.ones(len(trace)),
         )
         #: Number of tasks with `is_work` that do not run yet or again.
         self.unstarted = int(is_work.sum())
@@ -90,16 +92,25 @@ class WorkProgress:
             self._remaining[task] += pause
             self.times.lost[task] += pause
 
-    def close_sizes(self, now: int) -> None:
-        """Complete the histories of the elastic jobs at the end of the run."""
-        for history in self.times.sizes.values():
+    def close(self, now: int, best_times: NDArray[np.int64]) -> None:
+        """Complete `times` at the end of the run. Work that is left counts with its time on the fastest machine."""
+        times, lifetimes = self.times, self._trace.lifetime
+        to_best = np.divide(best_times, lifetimes, out=np.ones(len(lifetimes)), where=lifetimes > 0)
+        speeds, pauses = np.ones(len(lifetimes)), np.zeros_like(lifetimes)
+        speeds[list(self._speeds)], pauses[list(self._pauses)] = [*self._speeds.values()], [*self._pauses.values()]
+        times.pace[:] = speeds * to_best
+        left = np.round((self._remaining - pauses) * to_best).astype(np.int64)
+        latest = np.where(times.ends == NOT_STARTED, pauses + left, times.ends - times.since)
+        has_speed = times.is_work & (self._trace.job != NO_JOB)
+        times.run_times[:] = np.where(has_speed, times.held + latest - times.lost, best_times)
+        for history in times.sizes.values():
             task = history.tasks[0]
-            since, end, pause = self.times.since.item(task), self.times.ends.item(task), self._pauses.get(task, 0)
-            history.left = self._remaining.item(task) - pause
+            since, end, pause = times.since.item(task), times.ends.item(task), pauses.item(task)
+            history.left, times.run_times[history.tasks] = left.item(task), best_times[task]
             if since != NOT_STARTED:
                 ran, ahead = min(end, now) - since, max(end - max(now, since + pause), 0)
                 history.add_period(since, ran, max(ran - pause, 0))
-                history.left, history.ahead = round(ahead * self._speeds.get(task, 1)), ahead * history.sizes[since]
+                history.left, history.ahead = round(ahead * times.pace[task]), ahead * history.sizes[since]
 
     def record_run(self, task: int, now: int, lifetime: int) -> None:
         """Record the start and the end of a task that runs for this time from now on."""
