@@ -97,7 +97,8 @@ def choose_aim(baseline: ArmAims, candidate: ArmAims, runs: RunMeasures, usual: 
     def create(found: Sequence[tuple[str, str]], source: Literal["declared", "assumed"]) -> Aim:
         names = tuple(dict.fromkeys(aim for _, aim in found))
         # An aim about the load says nothing about the jobs that wait for it.
-        kinds = {metric_info(name.partition(":")[0]).kind for name in names}
+        metrics = [name.partition(":")[0] for name in names]
+        kinds = {metric_info(name, runs.directions.get(name)).kind for name in metrics}
         is_about_load = not kinds.isdisjoint((*GENERAL_AIMS, *SHARES_OF_AIMS, "fragmentation"))
         return Aim(
             names=names,

@@ -74,6 +74,7 @@ class ComparisonRules(api.Value, frozen=True, kw_only=True):
     #: As in `RunResult`.
     directions: Mapping[str, str] = {}
     measured_by: Mapping[str, str] = {}
+    inferred: Mapping[str, str] = {}
 
     @property
     def named_metrics(self) -> list[str]:
@@ -271,8 +272,10 @@ class _MetricRoles:
         first = pairs[0][0]
         # Runs of another version may lack a metric, which then cannot be compared.
         shared = [name for name in first if all(name in metrics for pair in pairs for metrics in pair)]
-        self.shared, self._own = sorted(shared, key=lambda name: metric_info(name).order), rules.directions
-        runs = RunMeasures(self.shared, rules.directions, rules.measured_by)
+        self.shared = sorted(shared, key=lambda name: metric_info(name).order)
+        self.own = {**rules.inferred, **rules.directions}
+        # Only a declared direction makes a custom metric an aim.
+        runs = RunMeasures(self.shared, {name: rules.directions.get(name, "") for name in self.own}, rules.measured_by)
         #: {metric: the direction that the aim gives it; empty: its usual one}
         self._directions = {find_metric(one.name, first): one.better for one in rules.measures}
         #: The metrics with `_LEAST_SHARE`.
@@ -297,7 +300,7 @@ class _MetricRoles:
             # A further measure must not turn the same useful moves into a loss.
             general = _flatten([find_levels(name, runs) for name in _list_general_aims(aims, rules.aim)])
             self.side_effects = [name for name in general if name not in AVAILABILITY]
-        aim_levels += [[[name]] for name in hidden_prices(_flatten(aim_levels), pairs)]
+        aim_levels += [[[name]] for name in hidden_prices(_flatten(aim_levels) - self.own.keys(), pairs)]
         self.wanted = [*aim_levels, *harms]
         #: {metric: as `MetricChange.role`}
         self.roles = dict.fromkeys(prices, "price") | dict.fromkeys(_flatten(aim_levels), "aim")
@@ -305,7 +308,7 @@ class _MetricRoles:
 
     def find_measure(self, name: str) -> Measure | None:
         """Return the rule for a metric, if it has a direction. Raises InvalidSpec if a named one has none."""
-        info = metric_info(name, self._own.get(name))
+        info = metric_info(name, self.own.get(name))
         better = self._directions.get(name) or info.better
         if name in self._directions:
             require_direction(name, better)
@@ -400,9 +403,7 @@ def compare_arms(
     ):
         effects += measure_changes(pairs, family, seen, planned, error, rules.floor)
     effects += [measure_without_verdict(pairs, one) for one in roles.shared if not roles.find_measure(one)]
-    effects = [
-        replace(one, is_own=one.metric in rules.directions, role=roles.roles.get(one.metric, "")) for one in effects
-    ]
+    effects = [replace(one, is_own=one.metric in roles.own, role=roles.roles.get(one.metric, "")) for one in effects]
     ruling = roles.apply_rule(effects)
     effects = [replace(one, counts=one in ruling.judged or one.metric in gated) for one in effects]
     if gates := check_gates(pairs, rules.gates, seen, planned, error):

@@ -50,11 +50,9 @@ def prefer_plugin_metrics(old: RunResult, new: RunResult) -> tuple[RunResult, Ru
     """Return the runs without each built-in metric of availability whose name `swarmlab_metrics` uses in one."""
     for name in AVAILABILITY:
         is_own = [run.reasons is not None and name in run.reasons.plugin_metrics for run in (old, new)]
-        if all(is_own):
-            old = replace(old, directions={name: "", **old.directions})
-        elif is_own[0]:
+        if is_own == [True, False]:
             new = new.without_metric(name)
-        elif is_own[1]:
+        elif is_own == [False, True]:
             old = old.without_metric(name)
     return old, new
 

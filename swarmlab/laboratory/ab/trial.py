@@ -333,6 +333,7 @@ class Trial:
         _require_places(runs)
         if runs:
             rules = replace(rules, directions=runs[0][0].directions, measured_by=runs[0][1].measured_by)
+            rules = replace(rules, inferred={**runs[0][0].inferred, **runs[0][1].inferred})
         # A candidate has the same objective against all baselines.
         first, is_version = self.plan.arms[0], is_later_version(baseline, candidate)
         aims = _read_aims(first, candidate, [*self._runs.pairs(first.name, candidate.name).values()] or runs)

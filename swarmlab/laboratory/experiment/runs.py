@@ -325,6 +325,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     job_models: Mapping[str, str] | None = None
     #: {measure of a plugin: "lower", "higher" or ""}
     directions: Mapping[str, str] = field(default_factory=dict)
+    #: {custom metric of `swarmlab_metrics`: the direction that its name suggests, or ""}
+    inferred: Mapping[str, str] = field(default_factory=dict)
     #: {measure: its plugin}; empty in results of earlier versions.
     measured_by: Mapping[str, str] = field(default_factory=dict)
     #: None in results of earlier versions.
@@ -340,7 +342,7 @@ class RunResult(api.Value, frozen=True, kw_only=True):
 
     def describe(self, metric: str) -> MetricInfo:
         """Return the meaning of one of its metrics."""
-        return metric_info(metric, self.directions.get(metric))
+        return metric_info(metric, self.directions.get(metric, self.inferred.get(metric)))
 
     def with_metrics(self, metrics: Mapping[str, float]) -> "RunResult":
         """Return a copy with further metrics. NumPy's numbers become plain ones, which have another text form."""

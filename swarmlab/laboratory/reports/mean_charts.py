@@ -7,7 +7,6 @@ from typing import NamedTuple
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.intervals import margin_of_error
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.reports.chart import (
     INK,
     LINE_STYLES,
@@ -68,9 +67,10 @@ def choose_chart_metrics(comparisons: Sequence[Comparison]) -> list[str]:
         # This headline is about the objectives, as are the first rows of the table.
         rows = [metric for metric in choose_table_metrics(comparisons) if metric in deciding]
         deciding = [*gated, *rows] or deciding
+    families = {effect.metric: effect.info.family for one in comparisons for effect in one.effects}
     leaders: dict[str, str] = {}
     for metric in deciding:
-        leaders.setdefault(metric_info(metric).family, metric)
+        leaders.setdefault(families.get(metric, metric), metric)
     return list(dict.fromkeys([*leaders.values(), *deciding, *gated]))
 
 

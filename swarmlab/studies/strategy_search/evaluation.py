@@ -230,7 +230,8 @@ class Judge:
             if why := _describe_abandoned_jobs(one.result, other.result):
                 return failed(FailedRun(error=why), stage)
         metrics, new_metrics = ([judged.result.metrics for judged in runs] for runs in (old, new))
-        score = score_candidate(self._task.measures or default_measures(metrics), metrics, new_metrics)
+        measures = self._task.measures or default_measures(metrics)
+        score = score_candidate(measures, metrics, new_metrics, old[0].result.describe)
         feedback = describe_runs(score.parts, old, new, name_arms([self._task.baseline, self._candidate])[0].name)
         if score.combined >= EQUAL:
             score, objections = _check_gain(score, [(pairs[seed][0].result, pairs[seed][1].result) for seed in chosen])

@@ -1,6 +1,6 @@
 """Scores of a candidate against the baseline: one part for each judged metric, and their mean."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from statistics import fmean
 
 import numpy as np
@@ -9,6 +9,7 @@ from swarmlab import api
 from swarmlab.laboratory.ab.intervals import intervals
 from swarmlab.laboratory.experiment.meters.measures import (
     Measure,
+    MetricInfo,
     find_metric,
     has_jobs,
     measure_of,
@@ -68,7 +69,10 @@ def default_measures(baseline: Sequence[Mapping[str, float]]) -> tuple[Measure, 
 
 
 def score_candidate(
-    measures: Sequence[Measure], baseline: Sequence[Mapping[str, float]], candidate: Sequence[Mapping[str, float]]
+    measures: Sequence[Measure],
+    baseline: Sequence[Mapping[str, float]],
+    candidate: Sequence[Mapping[str, float]],
+    describe: Callable[[str], MetricInfo] = metric_info,
 ) -> CandidateScore:
     """Score the metrics of runs with the same seeds, in the same order.
 
@@ -78,10 +82,11 @@ def score_candidate(
         InvalidSpec: The runs have no such metric.
     """
     names = [find_metric(measure.name, baseline[0]) for measure in measures]
+    infos = [describe(name)._replace(better=measure.better) for measure, name in zip(measures, names, strict=True)]
     #: [arm, seed, metric]
     losses = np.array(
         [
-            [_losses(measure, name, old[name], new[name]) for measure, name in zip(measures, names, strict=True)]
+            [_losses(info, old[name], new[name]) for info, name in zip(infos, names, strict=True)]
             for old, new in zip(baseline, candidate, strict=True)
         ]
     ).transpose(2, 0, 1)
@@ -106,17 +111,17 @@ def score_candidate(
     )
 
 
-def _losses(measure: Measure, metric: str, baseline: float, candidate: float) -> tuple[float, float]:
+def _losses(info: MetricInfo, baseline: float, candidate: float) -> tuple[float, float]:
     """Return the losses of baseline and candidate at one seed, which are above 0.
 
     The loss is the metric itself if lower is better, and what is missing to 1 for shares such as the allocation. Other
     metrics have no best value: there, the other side's value is the loss.
     """
-    if measure.better == "higher":
-        if metric_info(metric).kind in _BEST_IS_ONE:
+    if info.better == "higher":
+        if info.kind in _BEST_IS_ONE:
             baseline, candidate = 1.0 - baseline, 1.0 - candidate
         else:
             baseline, candidate = candidate, baseline
-    softening = _SOFTENING * measure.floor or _SOFTENING_WITHOUT_FLOOR
+    softening = _SOFTENING * (info.floor or 0.0) or _SOFTENING_WITHOUT_FLOOR
     # No judged metric is negative, apart from rounding.
     return max(baseline, 0.0) + softening, max(candidate, 0.0) + softening

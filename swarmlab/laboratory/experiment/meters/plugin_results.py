@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
-from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved, metric_info
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.run_notes import list_plugin_notes
 from swarmlab.laboratory.experiment.runs import ArmAims, Run, RunResult
@@ -39,13 +39,15 @@ class PluginMeter(Meter):
         host, given = self._cluster.host, dict[str, float]()
         if host.usage_history:  # The view reads it lazily.
             host.usage_history.samples = self._usage
-        taken = set(filter(is_reserved, result.metrics))
+        taken, inferred = set(filter(is_reserved, result.metrics)), dict[str, str]()
         results = host.measure(result.jobs, result.periods, tuple(self._node_periods), self._view)
         for plugin, own in sorted(results, key=lambda pair: pair[0] != _POWER):
             if name := next(filter(taken.__contains__, own), None):
                 raise api.PluginError(plugin, "swarmlab_metrics", f"gave {name}, which exists; wanted another name")
             given |= own
-            taken.update(() if plugin == _POWER else own)
+            if plugin != _POWER:
+                taken.update(own)
+                inferred |= {name: "" if name in AVAILABILITY else metric_info(name).better for name in own}
         for name in given.keys() & AVAILABILITY:
             result = result.without_metric(name)
             result = replace(result, series={key: values for key, values in result.series.items() if key != name})
@@ -53,7 +55,9 @@ class PluginMeter(Meter):
             added = tuple(name for name in given if name not in result.metrics)
             hooks = tuple(host.plugin_notes.list_effective())
             result = replace(result, reasons=replace(result.reasons, plugin_metrics=added, effective_hooks=hooks))
-        result = replace(result, job_models=_hash_job_models(result.run, host), aims=_read_aims(host))
+        result = replace(
+            result, job_models=_hash_job_models(result.run, host), aims=_read_aims(host), inferred=inferred
+        )
         if host.slow_hooks:
             result = replace(result, slow_hooks=host.slow_hooks.describe(result.metrics["run_seconds"]))
         return result.with_metrics(given).with_notes(before=list_plugin_notes(host))
