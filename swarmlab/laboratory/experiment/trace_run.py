@@ -22,7 +22,7 @@ from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of, ne
 from swarmlab.laboratory.experiment.run_notes import describe_idle_end, describe_tariff, list_move_notes
 from swarmlab.laboratory.experiment.run_start import describe_end, describe_placeless, is_static
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.cluster_fit import describe_missing_load
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.trace import NO_JOB, is_service
@@ -137,7 +137,9 @@ class TraceRun:
 
     def _with_totals(self, result: RunResult, last_end: api.Duration) -> RunResult:
         result = replace(result, later_sha256=self._log.later_sha256 if self._has_totals else "")
-        result = self._metrics.finish(result, Period.TOTALS, max(last_end, self._metrics.end))
+        is_all_over = ENDLESS not in self._trace.lifetime and last_end > max(self._trace.at[-1], self._run.warmup)
+        end = last_end if is_all_over else max(last_end, self._metrics.end)
+        result = self._metrics.finish(result, Period.TOTALS, end)
         return result.with_notes(after=to_notes(NoteCode.RECORDED_WAIT, recorded_wait_notes(result)))
 
     def _read_result(self, done: float) -> RunResult:
