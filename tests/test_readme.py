@@ -22,6 +22,7 @@ def _files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for step in (*read_page(ROOT / "README.md"), *read_page(ROOT / "docs/guides/plugins.md")):
         if isinstance(step, DocFile):
+            Path(step.name).parent.mkdir(exist_ok=True)
             Path(step.name).write_text(step.text)
 
 

@@ -8,12 +8,13 @@ import pytest
 from command_line import run_command
 from docs.manual import ROOT
 
-from swarmlab.api import InvalidSpec
+from swarmlab.api import InvalidSpec, PluginError
 from swarmlab.laboratory.experiment.conditions import ExperimentInputs
 from swarmlab.laboratory.experiment.default_workloads import with_jobs_for_all
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
 from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.laboratory.python_run import run_workload
+from swarmlab.plugin import hookimpl
 
 HEAD = "arrival,cpus,lifetime"
 FAST = "2x1cpu/1GiB@speed=4"
@@ -204,3 +205,68 @@ def test_an_elastic_task_list_has_no_idle_rest(table):
     tasks = table(HEAD, "0,1,100") + " | jobs:per=task | elastic:max=4"
     result = run_workload(tasks, "1x4cpu/1GiB", plugins=["speed"], queue=ROOT / "examples/policies/equal_shares.py")
     assert result.at[-1] <= result.jobs[0].end_seconds == 25
+
+
+def run_jobs(table, rows, cluster, plugin="speed", **more):
+    workload = table("job,user,arrival,cpus,lifetime,count", *rows)
+    return run_workload(workload, cluster, plugins=[plugin], skip_estimates=True, **more)
+
+
+def test_the_fastest_machine_is_one_that_can_hold_the_job(table):
+    """Each wide job takes 100 s. The narrow one takes 10 s on the small machine."""
+    rows = "1,ann,0,2,1000,1", "2,ann,0,2,1000,1", "3,bob,1,1,1000,1"
+    result = run_jobs(table, rows, "1x2cpu/1GiB@speed=10+1x1cpu/1GiB@speed=100")
+    assert [user.slowdown_mean for user in result.users] == [1.5, 1]
+    assert [(one[0], *one[2:]) for one in result.classes if one.by == "length"] == [
+        ("jobs that run for up to 1 minute", 1, 0, 10, 0),
+        ("jobs that run for 1 to 10 minutes", 2, 100, 200, 0),
+    ]
+
+
+def test_unfinished_work_is_a_share_of_the_lengths(table):
+    """After 50 s, the machines have done 500 and 100 of 3,000."""
+    rows = [f"{job},,0,1,1000,1" for job in range(3)]
+    result = run_jobs(table, rows, "1x1cpu/1GiB@speed=10+1x1cpu/1GiB@speed=2", horizon="50s")
+    assert result.metrics["unfinished_work"] == pytest.approx(0.8)
+    assert sorted(job.run_seconds for job in result.jobs) == [100, 100, 500]
+
+
+@pytest.mark.parametrize("horizon", ["0", "35s"])
+def test_lost_work_is_a_share_of_the_time_run(table, horizon):
+    rows, stops = ("1,,0,1,1000,1", "2,,30,1,100,1"), {"preemption_cost": "1s", "checkpoint": "20s"}
+    workload = table("job,user,arrival,cpus,lifetime,count", *rows) + " | requests:1"
+    result = run_workload(workload, "1x1cpu/1GiB@speed=10", plugins=["speed"], queue="srtf", horizon=horizon, **stops)
+    assert [job.run_seconds for job in result.jobs] == [100, 10]
+    assert result.metrics["lost_work_cpu"] == pytest.approx(11 / 110)
+
+
+def test_a_fast_machine_makes_no_elastic_job_efficient(table):
+    workload = table("job,arrival,cpus,lifetime,min_size,max_size", "1,0,1,1000,1,4")
+    queue, square_root = ROOT / "examples/policies/equal_shares.py", {"speed.exponent": 0.5}
+    result = run_workload(workload, "1x4cpu/1GiB@speed=10", plugins=["speed"], queue=queue, parameters=square_root)
+    assert [result.metrics[name] for name in ("makespan_seconds", "size_efficiency", "use_cpu")] == [50, 0.5, 1]
+    assert (result.jobs[0].run_seconds, len(result.at)) == (100, 300)
+
+
+def test_a_run_ends_with_a_job_that_is_faster_than_on_any_single_machine(table):
+    @hookimpl
+    def swarmlab_speed(job):
+        return len(job.nodes)
+
+    result = run_jobs(table, ["1,,0,1,100,2"], "2x1cpu/1GiB", swarmlab_speed)
+    assert (result.ends["totals"], result.metrics["allocation_cpu"]) == (50e9, 1)
+
+
+def test_a_model_needs_no_speed_for_a_machine_that_stays_unused(table):
+    @hookimpl
+    def swarmlab_speed(job):
+        return float(job.nodes[0].labels["speed"])
+
+    def prefer_known(task, node):
+        return float("speed" in node.labels)
+
+    rows = ["1,,0,1,100,1"]
+    result = run_jobs(table, rows, f"1x1cpu/1GiB+{FAST}", swarmlab_speed, strategy=prefer_known)
+    assert (result.metrics["makespan_seconds"], result.metrics["slowdown_mean"]) == (25, 1)
+    with pytest.raises(PluginError, match="KeyError"):
+        run_jobs(table, rows, "1x1cpu/1GiB", swarmlab_speed)

@@ -38,7 +38,7 @@ def test_a_result_records_and_stores_its_periods(stuck, tmp_path):
     results.save(simulate(a_run(stuck, cluster=f"{NODE}@idle_watts=1")), tmp_path)
     result = results.load(tmp_path)
     seconds = {period: end / api.SECOND for period, end in result.ends.items()}
-    assert seconds == pytest.approx({"averages": 107.1, "starts": 36_031.05, "totals": 36_001.05})
+    assert seconds == {"averages": 105, "starts": 36_030, "totals": 36_000}
     assert (result.metrics["unplaced"], result.lower_bounds) == (0.2, ("makespan_seconds",))
 
 
@@ -76,9 +76,9 @@ def test_an_export_ends_with_the_averages(stuck, tmp_path):
     assert (tmp_path / "run.om").read_text().count("\nswarmlab_raft_leader") == 8
 
 
-def test_a_task_that_has_just_got_its_node_is_followed(table):
-    result = simulate(a_run(table(HEAD, "0,4.5,1,4,", "1,,1,4,")))
-    assert (result.metrics["unfinished"], result.ends["averages"]) == (0, api.seconds(11.6))
+def test_a_task_that_starts_just_after_the_planned_end_is_followed(table):
+    result = simulate(a_run(table(HEAD, "0,6.5,1,4,", "1,,1,4,")))
+    assert (result.metrics["unfinished"], result.ends["averages"]) == (0, api.seconds(11.5))
 
 
 def test_a_replica_that_fits_nowhere_is_not_followed(table):
@@ -173,9 +173,7 @@ def test_a_backlog_shows_progress_and_can_be_interrupted(table):
     assert result.metrics["unserved_time"] > 0
 
 
-@pytest.mark.parametrize(
-    ("horizon", "shown"), [("0", " 122.1"), ("200s", " 122.1"), ("90s", ">= 122"), ("9s", ">= 69")]
-)
+@pytest.mark.parametrize(("horizon", "shown"), [("0", " 120 "), ("200s", " 120 "), ("90s", ">= 120 "), ("9s", ">= 69")])
 def test_the_makespan_of_unfinished_work_is_marked(table, horizon, shown):
     workload = table(HEAD, "0,60,8,1,", "0,60,1,9,")
     report = run_command(["sim", "run", workload, "--cluster", NODE, "--horizon", horizon, "--skip-estimates"]).out
@@ -252,3 +250,20 @@ def test_a_plugin_keeps_the_name_of_a_later_metric(table, hook):
     for name in ("unplaced", "imbalance_cpu", "slowdown_mean"):
         with pytest.raises(api.PluginError, match=f"gave {name}, which exists"):
             measure(name)
+
+
+@pytest.mark.parametrize(
+    ("rows", "warmup", "end"), [((), 0, 2), (("0,,1,1,",), 0, 5), (("9,1,1,99,",), 0, 14), ((), 3, 5)]
+)
+def test_totals_end_with_the_last_task_unless_something_follows(table, rows, warmup, end):
+    run = a_run(table(HEAD, "0,2,1,1,", *rows), cluster=f"{NODE}@idle_watts=1", warmup=api.seconds(warmup))
+    assert simulate(run).ends["totals"] == api.seconds(end)
+
+
+def test_services_that_arrive_together_are_planned_together(table):
+    """If the replicas came first, they would leave no room for the agent on one node."""
+    size = "resources: {reservations: {cpus: '1'}}"
+    web, agent = (f"{{image: x, deploy: {{{mode}, {size}}}}}" for mode in ("replicas: 4", "mode: global"))
+    stack = table("services:", f"  web: {web}", f"  agent: {agent}", name="stack.yml")
+    metrics = simulate(a_run(stack, cluster="2x4cpu/8GiB", strategy="binpack")).metrics
+    assert (metrics["placed"], metrics["pending_seconds_p99"]) == (6, 0)

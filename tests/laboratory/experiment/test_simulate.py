@@ -106,7 +106,7 @@ def test_waiting_times_include_tasks_that_are_still_pending() -> None:
     trace = a_trace((full,), (0, 0, 20), (10, 0, 50), (30, 0, 50))
     outcome = run_trace(Run(workload="queue", strategy="spread", horizon=seconds(60)), trace, machines=1)
     waited = [outcome.metrics[f"pending_seconds_p{share}"] for share in (50, 99)]
-    assert waited == pytest.approx([11.1, 30.0], abs=0.1)
+    assert waited == [10, 30]
     assert (outcome.metrics["placed"], outcome.metrics["unplaced"]) == (2, pytest.approx(1 / 3))
 
 

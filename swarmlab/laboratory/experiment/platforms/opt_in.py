@@ -14,8 +14,7 @@ from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 
-#: The first rollout follows the arrival of the pods that were pending. Each has time for one scheduling round,
-#: and the reports of the machines, a second later, fall between two rounds.
+#: The first rollout follows the arrival of the pods that were pending. Each has time for one scheduling round.
 _FIRST, _EACH = api.seconds(2), api.seconds(0.15)
 
 

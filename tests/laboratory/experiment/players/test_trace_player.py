@@ -73,8 +73,8 @@ class ClusterAdapter:
 
     def __init__(self, cluster: SimCluster) -> None:
         self.cluster, self.events, self.host, self.ids = cluster, cluster.events, cluster.host, cluster.manager._ids
-        self.is_metered, self.switching_until = False, cluster.events.now
-        self.rebalancer, self.lost_after = None, seconds(15)
+        self.switching_until = cluster.events.now
+        self.lost_after = seconds(15)
 
     @property
     def view(self) -> Any:
@@ -110,13 +110,12 @@ def record_placements(placed: list[tuple[str, int, str, str]]) -> Callable[[Comm
 
 
 @pytest.mark.parametrize(("strategy", "seed"), [("binpack", 10), ("random", 5), ("rebalance", 4)])
-def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int) -> None:
     """It puts the same tasks on the same nodes in the same order, without messages, sessions and agents."""
-    # Usually a start takes a second in one cluster, and a random third of it in the other. These delays add up along
-    # tasks that wait for each other, until an end falls on the other side of an arrival. So both get almost none.
+    # The delays of a full cluster add up along tasks that wait for each other, until an end falls on the other side of
+    # an arrival. So it gets almost none.
     at_once = RandomDuration(median=Duration(0))
     tasks = ExecutorModel(default=TaskModel(prepare=at_once, start=at_once, stop=at_once))
-    monkeypatch.setattr("swarmlab.control_plane.virtual.virtual_cluster.STEP_DELAY", seconds(0.005))
     trace = a_trace(seed)
     cluster = SimCluster(
         SimClusterConfig(seed=3, tasks=tasks), Host.load(strategy, with_default_plugins(()), strict=True)
@@ -134,6 +133,7 @@ def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monk
         Host.load(strategy, with_default_plugins(()), strict=True),
         [Node(id=node.id, spec=node.spec, status=node.status, description=node.description) for node in nodes],
         lambda *_: None,
+        gathers=True,
     )
     control_plane.ids.setstate(cluster.manager._ids.getstate())
     # Both begin at the same time and with the same state.
