@@ -125,8 +125,8 @@ def swarmlab_power(
 def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
     """Return the speed of a simulated job on its nodes. At 0.5, it runs twice as long as in the workload.
 
-    It is called at each start and resize, and to estimate an elastic job at other sizes. The speeds of several plugins
-    are multiplied. The default is `job.size / job.count`.
+    It is called at each start and resize, and to estimate a job on other nodes or at other sizes. The speeds of several
+    plugins are multiplied. The default is `job.size / job.count`.
     """
 
 
