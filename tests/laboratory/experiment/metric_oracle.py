@@ -373,6 +373,8 @@ class Oracle:
         for at in sorted({end for _, end in spans} - {NEVER}):
             for service in {one.kind for one, end in spans if one.started <= end == at and not one.is_surplus}:
                 others = [one for one, end in spans if one.kind == service and one.started <= at < end]
+                # Within an instant, a replacement starts after the loss, and the new task of a move before it.
+                others = [one for one in others if one.started < at or one.is_move]
                 dead = [one for one in others if self._has_failed(one.node, at)]
                 spans = [span for span in spans if span[0] not in dead]
                 if self.run.warmup <= at <= self.end and service in self._list_replicated(at):

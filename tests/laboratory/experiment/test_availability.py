@@ -156,3 +156,19 @@ def test_a_plugin_keeps_the_names(run, hook, flag, means):
 @pytest.mark.parametrize("name", ["outages_avoided", "exposed_ports"])
 def test_a_similar_name_has_no_meaning(name):
     assert (metric_info(name).better, metric_info(name).text) == ("", name)
+
+
+@pytest.mark.parametrize(("order", "outages"), [("start-first", 0), ("stop-first", 1)])
+def test_moves_that_take_no_time_can_be_an_outage(run, order, outages):
+    labels = {"swarmlab.rebalance.max-unavailable": "2"}
+    deploy = {"replicas": 2, "labels": labels, "update_config": {"parallelism": 2, "order": order}}
+    hook = """rebalance(cluster):
+    first, second = sorted(cluster.nodes, key=lambda node: node.name)
+    return [task.move_to(second) for task in first.tasks]
+@hookimpl
+def swarmlab_score(task, node):
+    return float(node.name == "node-1")
+"""
+    command = "sim run --workload site.yml --cluster 2x4cpu/8GiB --platform swarmlab --horizon 20m --plugin ./mine.py"
+    metrics = run(command, {"services": {"web": {"image": "x", "deploy": deploy}}}, hook=hook)["metrics"]
+    assert (metrics["moves"], metrics["outages"]) == (2, outages)

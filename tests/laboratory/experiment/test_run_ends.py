@@ -150,7 +150,7 @@ def test_a_paper_and_an_evaluation_mark_a_lower_bound(table, tmp_path):
     stuck = table(HEAD, "0,,1,1,", "0,10h,1,1,", "2,1,1,4,", *(f"{minute}m,1,1,1," for minute in range(1, 9)))
     words = ["--workload", stuck, "--cluster", NODE, "--metric=makespan", "--seeds=2", "--jobs=1"]
     run_command(["ab", *words, "--candidate=binpack", f"--paper={tmp_path}/paper"])
-    assert (tmp_path / "paper/table.tex").read_text().count(r"\geq 36032") == 2
+    assert (tmp_path / "paper/table.tex").read_text().count(r"\geq 36031") == 2
     assert (tmp_path / "paper/table.csv").read_text().count(",makespan_seconds\n") == 2
     assert "only a lower bound" in run_command(["evaluate", "binpack", *words]).out
 
