@@ -263,7 +263,8 @@ def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore,
     if MAKESPAN in judged and any(run.is_lower_bound(MAKESPAN) for pair in pairs for run in pair):
         why = "Work is unfinished, so the makespan is only a lower bound, and gains do not count."
         return replace(score, combined=EQUAL, interval=None), [why]
-    for measure in parse_measures(name for name in hidden_prices(judged, metrics) if name not in judged):
+    built_in = judged - pairs[0][0].inferred.keys() - pairs[0][0].directions.keys()
+    for measure in parse_measures(name for name in hidden_prices(built_in, metrics) if name not in judged):
         price = score_candidate([measure], [old for old, _ in metrics], [new for _, new in metrics]).combined
         if price < _LOWEST_PRICE:
             cause = "sizes" if "size_mean" in effects else "running times"
