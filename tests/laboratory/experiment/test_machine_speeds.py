@@ -257,6 +257,15 @@ def test_a_run_ends_with_a_job_that_is_faster_than_on_any_single_machine(table):
     assert (result.ends["totals"], result.metrics["allocation_cpu"]) == (50e9, 1)
 
 
+def test_the_best_time_of_a_job_is_that_at_its_size(table):
+    @hookimpl
+    def swarmlab_speed(job):
+        return job.size
+
+    result = run_jobs(table, ["1,,0,1,100,2", "2,,0,1,100,2"], "1x2cpu/1GiB", swarmlab_speed)
+    assert result.metrics["slowdown_mean"] == 1.5
+
+
 def test_a_model_needs_no_speed_for_a_machine_that_stays_unused(table):
     @hookimpl
     def swarmlab_speed(job):

@@ -114,4 +114,4 @@ def test_long_runs_agree_with_the_formulas(tmp_path, model):
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory:
         for name, (*_, theory) in MODELS.items():
-            print(name, f"{theory:.2f}", *np.round(measure(Path(directory), name, 5000), 2))
+            print(name, f"{theory:.2f}", *np.round(measure(Path(directory), name, 4000), 2))

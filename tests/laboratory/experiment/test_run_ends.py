@@ -267,3 +267,13 @@ def test_services_that_arrive_together_are_planned_together(table):
     stack = table("services:", f"  web: {web}", f"  agent: {agent}", name="stack.yml")
     metrics = simulate(a_run(stack, cluster="2x4cpu/8GiB", strategy="binpack")).metrics
     assert (metrics["placed"], metrics["pending_seconds_p99"]) == (6, 0)
+
+
+def test_a_single_task_and_a_service_are_planned_together(table):
+    assigned = set()
+
+    def count(event):
+        assigned.add(sum(task.status.state is api.TaskState.ASSIGNED for task in event.view.tasks()))
+
+    simulate(a_run(table(HEAD, "0,,1,1,", "0,,2,1,web")), watch=lambda cluster, _: cluster.subscribe(count))
+    assert assigned == {0, 3}

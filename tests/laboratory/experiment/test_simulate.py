@@ -128,7 +128,7 @@ def test_machines_start_late_and_shrink() -> None:
         "restarts": 1,
         "unplaced": pytest.approx(1 / 3),
     }
-    assert outcome.metrics["pending_seconds_p50"] == pytest.approx(15.05, abs=0.02)
+    assert outcome.metrics["pending_seconds_p50"] == 15
     run = Run(workload="late", strategy="spread", horizon=seconds(100), warmup=seconds(70))
     host = Host.load("spread", with_default_plugins(()), strict=True)
     outcome = simulate_trace(run, trace, host)
