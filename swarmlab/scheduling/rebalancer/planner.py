@@ -29,7 +29,7 @@ from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
-#: Most calls of one proposer for a plan. It is called again if all its moves are refused, or half of a swap.
+#: Most calls of one proposer for a plan. It is called again if all its moves are refused, or a part of a chain.
 MOST_CALLS = 8
 #: The strategy that plans again, to show what a setting would gain. Others may be slow, or keep a state between calls.
 QUICK_STRATEGY = "rebalance"
@@ -206,9 +206,11 @@ class _PlanDraft:
         before, earlier = self.moves, self.accepted
         refused = self._add(first.moves, placing)
         for _ in range(MOST_CALLS - 1):
-            # Half of a swap may make the balance worse, and the next plan would undo it.
-            staying = {move.source for move in refused if api.to_reason(move.why).code != "budget"}
-            is_torn = proposer.aim == "spread" and any(move.to in staying for move in self.accepted[len(earlier) :])
+            # Half of a swap or of a chain may make the balance worse, and the next plan would undo it.
+            lost = [move for move in refused if api.to_reason(move.why).code != "budget"]
+            sources, targets = {move.source for move in lost}, {move.to for move in lost}
+            rest = self.accepted[len(earlier) :]
+            is_torn = proposer.aim == "spread" and any(move.to in sources or move.source in targets for move in rest)
             # Other moves in place of those that follow soon would be needless.
             refused = [move for move in refused if is_torn or move.why not in (ASLEEP, RESTING)]
             if (self.accepted != earlier and not is_torn) or not rules.add_refusals(refused, proposer.aim):
