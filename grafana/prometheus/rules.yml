@@ -126,7 +126,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: A node stays far below its share of the tasks
+          summary: A node stays far below its target load
           description: Single-replica services or bind mounts keep tasks on the other nodes. `swarmlab rebalance status` shows the command that lets them move, and its risk.
 
       - alert: SwarmlabPolicyDiffers

@@ -21,8 +21,8 @@ class MemoryLoad:
         mean = float(total.sum()) / known if known else 1 / UNKNOWN_SHARE
         #: Memory of each node. One that reports none counts as a mean one.
         self.size: Floats = total if known == len(total) else np.where(total > 0, total, mean)
-        #: A whole number, so that sums do not depend on their order.
-        self._unknown = float(max(1, int(mean * UNKNOWN_SHARE)))
+        #: What a task without a reservation takes. It is a whole number, so that sums do not depend on their order.
+        self.unknown = float(max(1, int(mean * UNKNOWN_SHARE)))
         #: Whether a plugin has samples of any node.
         self.is_measured = measures and view.usage_source == "plugin" and bool(view.usage().known.any())
         self._of_group: dict[str, float] = {}
@@ -33,7 +33,7 @@ class MemoryLoad:
         nodes = self._view.nodes
         if self.is_measured:
             return self._view.usage().memory_bytes.astype(np.float64)
-        used: Floats = nodes.unreserved * self._unknown + (nodes.memory_total - nodes.memory_free)
+        used: Floats = nodes.unreserved * self.unknown + (nodes.memory_total - nodes.memory_free)
         return used
 
     def sum_assumed(self, groups: Sequence[Group], counts: Sequence[int]) -> float:
@@ -42,12 +42,12 @@ class MemoryLoad:
         for group, count in zip(groups, counts, strict=True):
             if not group.reservation.memory_bytes:
                 tasks += count
-        return tasks * self._unknown
+        return tasks * self.unknown
 
     def of_task(self, group: Group) -> float:
         """Return what one task of the group's service takes."""
         found = self._of_group.get(group.id)
         if found is None:
             found = self._view.usage(group).need_memory_bytes if self.is_measured else group.reservation.memory_bytes
-            found = self._of_group[group.id] = float(found or (0.0 if self.is_measured else self._unknown))
+            found = self._of_group[group.id] = float(found or (0.0 if self.is_measured else self.unknown))
         return found

@@ -12,21 +12,17 @@ from .refusal_texts import format_count
 
 
 class MoveReasons:
-    """Reasons of the moves of a plan, service by service. The loads include the arrivals of earlier services."""
+    """Reasons of the moves of a plan, service by service. The loads are those before the first of these moves."""
 
     def __init__(self, nodes: NodeTable, memory: MemoryLoad, measured: MeasuredLoad | None) -> None:
         self._measured = measured
         self._names, self._memory, self._tasks = nodes.hostnames, memory, nodes.tasks.tolist()
-        #: {kind: (total, free) of each node}
-        self._amounts = {
-            kind: (total_resources(nodes, kind).tolist(), free_resources(nodes, kind).tolist())
-            for kind in ("cpu", "memory", *nodes.generic_kinds)
-        }
+        self._nodes = nodes
 
     def of(self, plan: ServicePlan, steps: Sequence[tuple[int, int]]) -> list[str]:
         """Return the reason of each move of a service, from its source and target."""
         numbers, names, name = plan.start.copy(), self._names, plan.service.name
-        needs = {kind: need for kind, need in needed_resources(plan.group).items() if need and kind in self._amounts}
+        needs = [kind for kind, need in needed_resources(plan.group).items() if need]
         reasons, rest = [], f"; {name} stays level" if plan.service.replicas > 1 else ""
         for source, target in steps:
             have, there = numbers.item(source), numbers.item(target)
@@ -42,10 +38,6 @@ class MoveReasons:
             else:
                 reasons.append(self._compare_loads(source, target, needs) + rest)
             numbers[source], numbers[target] = have - 1, there + 1
-        for _, target in steps:
-            self._tasks[target] += 1
-            for kind, need in needs.items():
-                self._amounts[kind][1][target] -= need
         return reasons
 
     def _compare_loads(self, source: int, target: int, kinds: Collection[str]) -> str:
@@ -57,9 +49,9 @@ class MoveReasons:
             widest = max(0, high - low)
             text = f"{old} uses {high} % of its memory, {new} {low} %" if high >= low else ""
         for kind in kinds:
-            total, free = self._amounts[kind]
+            total, free = total_resources(self._nodes, kind), free_resources(self._nodes, kind)
             if total[source] and total[target] and not (kind == "memory" and memory.is_measured):
-                high, low = (round(100 - 100 * free[at] / total[at]) for at in (source, target))
+                high, low = (round(100 - 100 * free.item(at) / total.item(at)) for at in (source, target))
                 if high - low > widest:
                     widest, text = high - low, f"{old} has {high} % of its {kind} reserved, {new} {low} %"
         if text:

@@ -657,7 +657,7 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     holders: tuple[str, ...] = ()
     #: Until then, single replicas wait, since nodes go and return in turn; None if they do not.
     turns_end: Instant | None = None
-    #: Which nodes stay far below their share of the tasks, and the command that would refill them; or empty.
+    #: Which nodes stay far below their target load, and the command that would refill them; or empty.
     advice: str = ""
     #: The same in parts. Managers before 0.8.0 send none.
     advice_note: RebalanceNote | None = None

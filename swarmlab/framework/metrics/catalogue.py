@@ -267,7 +267,7 @@ _DEFINITIONS = {
             unit="tasks",
         ),
         "swarmlab_rebalance_short_nodes": _series(
-            "Nodes far below their share of the tasks, which a setting of the rebalancer would refill", unit="nodes"
+            "Nodes far below their target load, which a setting of the rebalancer would refill", unit="nodes"
         ),
         "swarmlab_rebalance_budget_left_moves": _series(
             "Moves that the rebalancer may still make before it reaches the cluster's budget", unit="tasks"

@@ -1,4 +1,4 @@
-"""Finds the nodes that stay far below their share of the tasks, and the step of the owner that would refill them.
+"""Finds the nodes that stay far below their target load, and the step of the owner that would refill them.
 
 There are three steps, each for all services: to let single replicas move, to declare a folder as shared, and to accept
 unreadable images. What a step brings is not estimated. The plan is made again with it, and without the guards that time
@@ -7,18 +7,20 @@ alone ends.
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from itertools import combinations
 from pathlib import PurePosixPath
 from posixpath import normpath
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import ClusterView, Counts, Flags, Move, NodeTable, ReachableLoad, Trigger
+from swarmlab.plugin import Counts, Move, NodeTable, Trigger
+from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.registry import MOVER, MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.task_states import is_live
@@ -27,11 +29,10 @@ from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContex
 from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
 from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope
 from swarmlab.scheduling.scheduler.object_views import to_service_view
+from swarmlab.scheduling.scheduler.view import SchedulerView
 
-#: A node is short if it has at most this part of its share of the tasks.
+#: A node is short if it has at most this part of its target load.
 SHORT = 0.75
-#: A node is not short if its reserved share of a resource is so far above the median or the mean.
-FULLER = 0.2
 #: Steps are tried in clusters with at most so many tasks, since each takes a plan.
 MOST_TASKS = 500
 #: A suggested folder has the data of at least this part of the services that the commonest one has.
@@ -43,10 +44,11 @@ _SYSTEM += ("/var/lib/docker", "/var/log", "/var/run")
 
 
 class TrialResult(NamedTuple):
-    """The moves of a plan that is only tried, and `NodeTable.guests` after them."""
+    """The moves of a plan that is only tried, and the cluster after them."""
 
     moves: Sequence[Move]
     guests: Counts
+    view: SchedulerView
 
 
 class ShortNodes(NamedTuple):
@@ -56,7 +58,7 @@ class ShortNodes(NamedTuple):
     note: api.RebalanceNote | None = None
     #: All that the note suggests.
     step: PlanScope = EVERYTHING
-    #: The places of the nodes with few tasks to which no step brings one.
+    #: The places of the short nodes to which no step brings a task.
     unhelped: tuple[int, ...] = ()
 
 
@@ -67,49 +69,53 @@ class _Remedy(NamedTuple):
     shared: tuple[str, ...] = ()
 
 
-def find_shares(view: ClusterView, ready: Flags) -> Counts:
-    """Return the guests that each `ready` node should have: an equal part, or that of its memory if that is less.
+class Shortfall(NamedTuple):
+    """About how many tasks a node lacks, and its load beside its target."""
 
-    Each service is divided among the nodes that accept it. A node that a few large tasks fill has its share.
-    """
-    nodes = view.nodes
-    groups = (view.group_of(each.id) for each in view.services.values() if not each.is_node_bound)
-    sizes = np.array([ready, np.maximum(nodes.memory_total, 1) * ready], np.float64)
-    guests = np.array([nodes.guests, nodes.guests], np.float64)
-    targets = ReachableLoad(view, ready, groups).find_targets(guests, sizes, lambda _, at: (at, np.ones((2, len(at)))))
-    shares: Counts = (targets.shares * sizes).min(axis=0).round().astype(np.int32)
-    for total, free in (nodes.cpu_total, nodes.cpu_free), (nodes.memory_total, nodes.memory_free):
-        reserved = (total - free) / np.maximum(total, 1)
-        usual = min(np.median(reserved[ready]), reserved[ready].mean()) if ready.any() else 0.0
-        np.minimum(shares, nodes.guests, out=shares, where=reserved > usual + FULLER)
-    return shares
+    tasks: int = 0
+    figures: str = "no task"
 
 
-def find_low_nodes(nodes: NodeTable) -> Flags:
-    """Return the ready nodes with far fewer tasks than the fullest one. No other node is short."""
-    most = int(nodes.guests[nodes.ready].max(initial=0))
-    return nodes.ready & (nodes.guests <= min(SHORT * most, most - 2))
+@cache
+def _load_rebalance() -> Any:
+    return load_installed(shipped=True).strategies[MOVER][0]
 
 
-def format_state(names: Sequence[str], has: int, share: int) -> str:
-    """Return that these nodes stay short, with all their tasks and their whole share."""
-    state = f"underloaded with {api.count_of(has, 'task')} instead of about {share}" if has else "empty"
-    return f"{format_names(names)} stay{'s' if len(names) == 1 else ''} {state}"
+def find_shortfalls(view: SchedulerView, proposers: Sequence[MoveProposer]) -> dict[int, Shortfall]:
+    """Return the empty and the underloaded nodes, by place. Other proposers are judged by the load of `rebalance`."""
+    nodes, source, rebalance = view.nodes, proposers[0].source, _load_rebalance()
+    underloaded = rebalance.find_underloaded(source if isinstance(source, rebalance) else rebalance(), view, SHORT)
+    empty = np.flatnonzero(nodes.ready & (nodes.guests == 0) & (nodes.guests > 1).any()).tolist()
+    return {at: Shortfall(*underloaded.get(at, ())) for at in sorted({*empty, *underloaded})}
+
+
+def format_state(nodes: NodeTable, places: Sequence[int], shortfalls: Mapping[int, Shortfall]) -> str:
+    """Return that the nodes at these places stay short, with the figures of the first ones."""
+    figures = dict(sorted((nodes.hostnames[at], shortfalls[at].figures) for at in places))
+    texts = [f"{text} ({name})" if len(places) > 1 else text for name, text in figures.items()]
+    state = f"underloaded with {format_names(texts, 3)}" if nodes.guests[places].any() else "empty"
+    return f"{format_names([*figures])} stay{'s' if len(places) == 1 else ''} {state}"
 
 
 def find_short_nodes(
-    view: ClusterView, context: VettingContext, plan: Callable[[VettingContext], TrialResult], form: str
+    view: SchedulerView,
+    context: VettingContext,
+    proposers: Sequence[MoveProposer],
+    plan: Callable[[VettingContext], TrialResult],
+    form: str,
 ) -> ShortNodes:
     """Return the nodes that a step would refill.
 
     Args:
         view: The cluster after the moves of the last plan.
         context: That of the last plan.
+        proposers: Those of the last plan.
         plan: Makes a plan.
         form: How the owner takes a step: "flags" of a simulation, "set" or "apply".
     """
-    nodes, is_low = view.nodes, find_low_nodes(view.nodes)
-    if not is_low.any() or nodes.tasks.sum() > MOST_TASKS or not (steps := _list_steps(context)):
+    nodes = view.nodes
+    steps = _list_steps(context) if nodes.tasks.sum() <= MOST_TASKS else []
+    if not steps or not (short := find_shortfalls(view, proposers)):
         return ShortNodes()
     state = context.state
     state = replace(state, made=(), turns_end=0, settings=replace(state.settings, min_age=0))
@@ -121,11 +127,11 @@ def find_short_nodes(
         return plan(PlanScope(allow=step.allow, shared=step.shared).widen(later))
 
     best = try_step(steps[-1]).guests
-    unhelped = tuple(np.flatnonzero(is_low & (best <= nodes.guests)).tolist())
-    if not (is_low & (best > nodes.guests)).any():
+    unhelped = tuple(at for at in short if best[at] <= nodes.guests[at])
+    if len(unhelped) == len(short):
         return ShortNodes(unhelped=unhelped)
-    has = try_step(_Remedy()).guests
-    places = np.flatnonzero(is_low & (best > has) & (has <= SHORT * (best + 1))).tolist()
+    _, has, unaided = try_step(_Remedy())
+    places = [at for at in find_shortfalls(unaided, proposers) if at in short and best[at] > has[at]]
     if not places:
         return ShortNodes(unhelped=unhelped)
     gains = {step: int((try_step(step).guests - has)[places].sum()) for step in steps}
@@ -136,10 +142,7 @@ def find_short_nodes(
     if needs_more or not chosen:
         chosen.append(next(step for step in steps if gains[step] >= gains[steps[-1]]))
     texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
-    names = sorted(nodes.hostnames[at] for at in places)
-    share = max(int(best[places].sum()), int(find_shares(view, nodes.ready)[places].sum()))
-    shortage = format_state(names, int(has[places].sum()), share)
-    note = api.RebalanceNote.of("short-node", shortage, *join_parts(texts))
+    note = api.RebalanceNote.of("short-node", format_state(nodes, places, short), *join_parts(texts))
     return ShortNodes(tuple(places), note, PlanScope(allow=chosen[-1].allow, shared=chosen[-1].shared), unhelped)
 
 

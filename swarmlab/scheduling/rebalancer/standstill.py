@@ -9,7 +9,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import WINDOW, Counts, Flags, Group, Move, Refusals, Trigger
+from swarmlab.plugin import WINDOW, Flags, Group, Move, Refusals, Trigger
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA, SHARED_FLAG
 from swarmlab.plugin.nodes import OVERLOADED
@@ -22,9 +22,9 @@ from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_p
 from swarmlab.scheduling.rebalancer.short_nodes import (
     MOST_TASKS,
     SHORT,
+    Shortfall,
     ShortNodes,
-    find_low_nodes,
-    find_shares,
+    find_shortfalls,
     format_state,
 )
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
@@ -100,28 +100,25 @@ class StandstillNotes:
         return nodes.ready & to_usable_flags(nodes.ids, find_unusable_nodes(self._view))
 
     @cached_property
-    def _shares(self) -> Counts:
-        return find_shares(self._view, self._usable)
+    def _short(self) -> dict[int, Shortfall]:
+        return find_shortfalls(self._view, self._proposers)
 
     def _list_short(self) -> list[int]:
-        """Return the nodes that are far below their share, by name. Those that no service may use come last."""
-        nodes, guests = self._view.nodes, self._view.nodes.guests
-        is_short = nodes.ready & (guests == 0) & (guests > 1).any()
-        if (find_low_nodes(nodes) & ~is_short).any():
-            is_short |= nodes.ready & (guests <= np.minimum(SHORT * self._shares, self._shares - 2))
-        names = nodes.hostnames if is_short.any() else ()
-        return sorted(np.flatnonzero(is_short).tolist(), key=lambda at: (not self._usable[at], names[at]))
+        """Return the nodes that are empty or lack several tasks, by name. Those that no service may use come last."""
+        nodes = self._view.nodes
+        short = (at for at, lack in self._short.items() if lack.tasks > 1 or not nodes.guests[at])
+        return sorted(short, key=lambda at: (not self._usable[at], nodes.hostnames[at]))
 
     def find_blocked(self) -> ShortNodes:
         """Return the emptiest short node if owners could lift an obstacle. That is for clusters above `MOST_TASKS`."""
         nodes = self._view.nodes
-        if not (short := [at for at in self._list_short() if self._shares[at] > 1]):
+        if not (short := [at for at in self._list_short() if self._short[at].tasks > 1]):
             return ShortNodes()
-        at = min(short, key=lambda place: nodes.guests[place] / self._shares[place])
+        at = min(short, key=lambda place: nodes.guests[place] / self._short[place].tasks)
         why, blocked = self._explain_short(at, is_unhelped=False)
-        if blocked < min(self._shares[at] - nodes.guests[at], MOST_TRIES / 2):  # It counts only the tried moves.
+        if blocked < min(self._short[at].tasks, MOST_TRIES / 2):  # It counts only the tried moves.
             return ShortNodes()
-        state = format_state([nodes.hostnames[at]], nodes.guests[at], self._shares[at])
+        state = format_state(nodes, [at], self._short)
         limit = f"; above {MOST_TASKS} tasks, only 'swarmlab rebalance plan' shows what a permission would gain"
         return ShortNodes((at,), api.RebalanceNote.of("short-node", state, *why, limit))
 
@@ -144,7 +141,7 @@ class StandstillNotes:
         # Spreading a service brings each node an equal part of its surplus.
         spread = sum(surplus[move] for move in harmless if self._view.services[move.service].replicas > 1)
         refilled = nodes.guests[at] + spread // self._usable.sum()
-        is_needless = ONE_REPLICA in short.step.allow and refilled >= SHORT * self._shares[at]
+        is_needless = ONE_REPLICA in short.step.allow and refilled >= SHORT * (nodes.guests[at] + self._short[at].tasks)
         step = () if spread and is_needless else note.parts
         clauses = self._join(larger, surplus), step, self._join(smaller, surplus)
         note = api.RebalanceNote.of(note.code, note.state, *join_parts(filter(None, clauses)))
@@ -153,8 +150,8 @@ class StandstillNotes:
     def _find_surplus(self, at: int) -> dict[Move, int]:
         """Return {a move of each service on fuller nodes: how many more of its tasks these have than this node}."""
         nodes = self._view.nodes
-        fuller = (-nodes.guests).argsort(kind="stable")[: np.count_nonzero(nodes.guests > nodes.guests[at] + 1)]
-        moves = {move.service: move for move in reversed([*self._list_moves(fuller.tolist())])}
+        fuller = [place for place in (-nodes.guests).argsort(kind="stable").tolist() if place not in self._short]
+        moves = {move.service: move for move in reversed([*self._list_moves(fuller)])}
         surplus = {}
         for service, move in moves.items():
             counts = nodes.tasks_of(service)
@@ -184,7 +181,7 @@ class StandstillNotes:
             blocked[why] = tasks
         for why, places in found.items():
             if why:
-                state = format_state([names[at] for at in places], guests[places].sum(), self._shares[places].sum())
+                state = format_state(nodes, places, self._short)
                 yield replace(api.RebalanceNote.of("short-node", state, *why), blocked_tasks=blocked[why])
         if any(found) and (further := short[MOST_NOTES:]):
             state = "short" if guests[further].any() else "empty"

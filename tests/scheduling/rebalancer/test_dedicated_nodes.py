@@ -16,7 +16,6 @@ from swarmlab.laboratory import run_scenario
 from swarmlab.plugin import Host, RunningProblem, TaskState, Trigger
 from swarmlab.scheduling.rebalancer.notes import explain_failure
 from swarmlab.scheduling.rebalancer.planner import find_advice
-from swarmlab.scheduling.rebalancer.short_nodes import find_shares
 from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
@@ -147,10 +146,10 @@ def test_global_services_do_not_pass_for_the_load_of_an_empty_node(agents, count
 
 
 @pytest.mark.parametrize("cpus", [[6] * 5, [8, 8, 2]], ids=["most nodes", "below the mean"])
-def test_a_node_that_a_database_fills_has_its_share_of_the_tasks(cpus):
+def test_a_node_that_a_database_fills_is_not_underloaded(cpus):
     databases = [each for n, size in enumerate(cpus) for each in running(f"db{n}", [f"data{n}"], size)]
     view = SchedulerHarness(pool("app", [8] * 4), pool("data", [8] * len(cpus)), pairs(12), databases).seen()
-    assert find_shares(view, view.nodes.ready)[4:].tolist() == [1] * len(cpus)
+    assert [at for at in Rebalance().find_underloaded(view, 0.75) if at >= 4] == []
 
 
 def test_the_parts_of_a_group_keep_its_price():

@@ -21,7 +21,6 @@ from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.rules import JUST_DEPLOYED, SlotRules
 from swarmlab.scheduling.rebalancer.late_failures import has_ended_by_itself
 from swarmlab.scheduling.rebalancer.planner import find_advice
-from swarmlab.scheduling.rebalancer.short_nodes import TrialResult, find_short_nodes
 from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
 from swarmlab.testing import a_node, a_service
 from tests.plugin.hook_builders import a_host, place
@@ -80,18 +79,8 @@ def test_the_note_has_both_steps_if_only_together_they_bring_a_task():
     cluster = start()
     for name in cluster.entries:
         mount(cluster, name, f"/srv/nas/{name}")
-    context = cluster.manager._rebalancer.term.context(cluster.events.now)
-    guests, ready = np.array([9, 9, 5]), np.ones(3, bool)
-    nodes = SimpleNamespace(guests=guests, tasks=guests, ready=ready, hostnames="abc")
-    nodes.cpu_total = nodes.cpu_free = nodes.memory_total = nodes.memory_free = 1 * ready
-
-    def plan(wider):
-        has_both = bool(wider.state.settings.allow and wider.state.settings.shared)
-        return TrialResult((), guests + has_both * np.array([-1, 0, 1]))
-
-    assert "allow=one-replica shared=/srv/nas' would move 1 task there" in str(
-        find_short_nodes(SimpleNamespace(nodes=nodes, services={}), context, plan, "set").note
-    )
+    reboot(cluster, "w3")
+    assert advise(cluster).startswith("w3 stays empty: 'swarmlab rebalance set allow=one-replica shared=/srv/nas' ")
 
 
 @pytest.mark.quick

@@ -28,7 +28,7 @@ def write_notes(replicas, later, short):
     context = cluster.manager._rebalancer.term.context(cluster.events.now)
     view = create_view(context, host, SlotRules(context))
     kept = [SimpleNamespace(service=service, reason="it is kept") for service in view.services]
-    planner = SimpleNamespace(name="mine", aim="spread")
+    planner = SimpleNamespace(name="mine", aim="spread", source=None)
     notes = StandstillNotes(view, context, [planner], SimpleNamespace(refused=(), kept=kept))
     return [str(note) for note in notes.write(short, reads_usage=False)]
 
