@@ -24,7 +24,7 @@ from swarmlab import api
 from swarmlab.attached.kubernetes.pod_index import PodFacts, PodIndex
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.scheduling.rebalancer.guards.rules import is_closed
+from swarmlab.scheduling.rebalancer.guards.rules import why_closed
 from swarmlab.scheduling.rebalancer.state import load_state
 from swarmlab.scheduling.scheduler import filters
 from swarmlab.scheduling.scheduler.view import SchedulerView
@@ -127,5 +127,5 @@ def find_way_back(view: SchedulerView, uid: str, move: Move) -> api.NodeId | Non
     order = np.lexsort((nodes.tasks_of(task.service_id), np.arange(len(nodes)) != nodes.index(move.source)))
     candidates = (view.snapshot.node(nodes.ids[at]) for at in order[allowed[order]].tolist())
     return next(
-        (node.id for node in candidates if node is not None and node.id not in closed and not is_closed(node)), None
+        (node.id for node in candidates if node is not None and node.id not in closed and not why_closed(node)), None
     )

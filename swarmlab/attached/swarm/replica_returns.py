@@ -41,7 +41,7 @@ from swarmlab.scheduling.rebalancer.guards.bystanders import (
     find_displaced,
     find_misplaced_sibling,
 )
-from swarmlab.scheduling.rebalancer.guards.rules import is_closed
+from swarmlab.scheduling.rebalancer.guards.rules import why_closed
 from swarmlab.scheduling.rebalancer.late_failures import find_finished_jobs
 from swarmlab.scheduling.rebalancer.state import load_state
 
@@ -182,7 +182,7 @@ def _prepare_rollback(view: Snapshot, move: Move, reading: ServiceReading, now: 
 def _find_barred(view: Snapshot, move: Move) -> set[api.NodeId]:
     """Return the nodes that must not get the replica of this move."""
     failed = {move.to, *(each.target for each in load_state(view).failures if each.service == move.service)}
-    return {node.id for node in view.nodes() if node.id != move.source and (node.id in failed or is_closed(node))}
+    return {node.id for node in view.nodes() if node.id != move.source and (node.id in failed or why_closed(node))}
 
 
 def _is_undecided(moves: Collection[Move], reading: ServiceReading) -> bool:

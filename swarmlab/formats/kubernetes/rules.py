@@ -24,6 +24,9 @@ from swarmlab.formats.kubernetes.objects import (
 
 #: Label of a service that holds its `PodRules`, and label of a node that holds its `NodeTraits`.
 POD_LABEL, NODE_LABEL = "swarmlab.kube.pod", "swarmlab.kube.node"
+#: With these, Karpenter and the cluster autoscaler mark the nodes that they remove.
+_REMOVAL_TAINTS = {"karpenter.sh/disrupted", "karpenter.sh/disruption"}
+_REMOVAL_TAINTS |= {"ToBeDeletedByClusterAutoscaler", "DeletionCandidateOfClusterAutoscaler"}
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 #: Label that each namespace has, with its name.
 NAMESPACE_NAME = "kubernetes.io/metadata.name"
@@ -55,6 +58,12 @@ class NodeTraits(KubernetesValue, frozen=True, kw_only=True):
     is_cordoned: bool = False
     #: Of its kubelet; empty if unknown.
     version: str = ""
+    is_deleted: bool = False
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether the node is being taken out of service."""
+        return self.is_cordoned or self.is_deleted or any(taint.key in _REMOVAL_TAINTS for taint in self.taints)
 
 
 class NodeRules(KubernetesValue, frozen=True, kw_only=True):

@@ -92,6 +92,7 @@ def _node_labels(node: KubernetesNode) -> dict[str, str]:
         labels=own,
         taints=node.spec.taints,
         is_cordoned=node.spec.unschedulable,
+        is_deleted=bool(node.metadata.deletion_timestamp),
         version=node.status.node_info.kubelet_version,
     )
     labels[NODE_LABEL] = to_label(traits)

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from swarmlab import api
-from swarmlab.formats.kubernetes.rules import node_traits
+from swarmlab.formats.kubernetes.rules import NodeTraits, node_traits
 
 #: Status of a simulated machine that was switched off. It is not DOWN, which would count as a loss.
 SWITCHED_OFF = api.NodeStatus(state=api.NodeState.UNKNOWN, message="switched off")
@@ -21,8 +21,11 @@ def is_asleep(node: api.Node | None) -> bool:
 
 def shown_availability(node: api.Node) -> api.Availability:
     """Return the availability. A cordoned node of Kubernetes is paused; the store has it active for some pods."""
+    return api.Availability.PAUSE if read_traits(node).is_cordoned else node.spec.availability
+
+
+def read_traits(node: api.Node) -> NodeTraits:
+    """Return the traits of a node of Kubernetes. Those of any other node are empty, and have no name."""
     with suppress(api.InvalidSpec):  # A user has written the label. The scheduler reports that.
-        traits = node_traits(node)
-        if traits is not None and traits.is_cordoned:
-            return api.Availability.PAUSE
-    return node.spec.availability
+        return node_traits(node) or NodeTraits()
+    return NodeTraits()

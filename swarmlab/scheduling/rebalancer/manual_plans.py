@@ -24,7 +24,7 @@ from swarmlab.scheduling.rebalancer.empty_nodes import (
     write_paused_note,
 )
 from swarmlab.scheduling.rebalancer.guards.mount_order import write_mount_order_note
-from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, SlotRules, is_closed
+from swarmlab.scheduling.rebalancer.guards.rules import UNREADABLE_IMAGE, SlotRules, why_closed
 from swarmlab.scheduling.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
 from swarmlab.scheduling.rebalancer.planner import QUICK_STRATEGY, join_names, plan_moves
 from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer
@@ -124,7 +124,7 @@ class ManualPlans(Struct, eq=False):
             why = "; ".join(_differences(wanted, plan, view))
             raise api.OutOfSequence(f"the plan is stale, and nothing was done: {why}")
         for node in filter(None, map(view.node, scope.empty if plan.moves and term.mode == AUTO else ())):
-            if is_open(node) and not is_closed(node):
+            if is_open(node) and not why_closed(node):
                 name, remedy = api.node_name(node), format_pause(view, node)
                 raise api.Precondition(f"automatic moves would fill {name} again; type {remedy} first")
         return plan

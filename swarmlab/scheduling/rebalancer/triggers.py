@@ -6,9 +6,9 @@ Triggers that come while a plan is pending are merged into one. It has the kind 
 from collections.abc import Iterable
 
 from swarmlab import api
-from swarmlab.formats.kubernetes.rules import NODE_LABEL, NodeTraits, parse_label
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Trigger
+from swarmlab.scheduling.facts.node_availability import read_traits
 from swarmlab.scheduling.facts.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
@@ -229,21 +229,10 @@ def _stage(task: object) -> tuple[bool, bool] | None:
     return is_active(task), task.status.state == api.TaskState.RUNNING
 
 
-def _traits(node: api.Node) -> NodeTraits | None:
-    """Return the traits of a node of Kubernetes; None for any other, also if a user has given it such a label."""
-    text = node.spec.annotations.labels.get(NODE_LABEL)
-    try:
-        return None if text is None else parse_label(text, NodeTraits, NODE_LABEL)
-    except api.InvalidSpec:
-        return None
-
-
 def _has_lost_taint(old: api.Node, new: api.Node) -> bool:
-    before, after = _traits(old), _traits(new)
-    if before is None or after is None:
-        return False
-    is_uncordoned = before.is_cordoned and not after.is_cordoned
-    return is_uncordoned or any(taint.is_hard and taint not in after.taints for taint in before.taints)
+    before, after = read_traits(old), read_traits(new)
+    is_reopened = before.is_leaving and not after.is_leaving
+    return is_reopened or any(taint.is_hard and taint not in after.taints for taint in before.taints)
 
 
 def _network_limits(node: api.Node) -> set[object]:
@@ -253,7 +242,7 @@ def _network_limits(node: api.Node) -> set[object]:
 
 
 def _labels(node: api.Node) -> tuple[object, object]:
-    if (traits := _traits(node)) is not None:
+    if (traits := read_traits(node)).name:
         # Its labels in the store also change with each image that it pulls, and with each taint that it gets.
         return traits.labels, {}
     engine = node.description.engine if node.description is not None else None

@@ -3,7 +3,7 @@
 import pytest
 from attached.kubernetes.move_cases import AFTER, DISTURBANCES, LONG, budget, check_tidy, uneven
 from attached.kubernetes.move_harness import MoveHarness
-from kubernetes_builders import deployment
+from kubernetes_builders import deployment, node
 
 from swarmlab import api
 
@@ -113,3 +113,40 @@ def test_a_restart_with_the_state_file_ends_with_the_fewest_moves(stride: int) -
         check_tidy(harness)
         assert harness.model.serving("web") == harness.model.serving("api") == {"n1": 2, "n2": 2, "n3": 2}, steps
         assert len(harness.model.evicted) == 4, steps
+
+
+def tainted(key: str, effect: str = "NoSchedule") -> dict:
+    return {"spec": {"taints": [{"key": key, "effect": effect}]}}
+
+
+@pytest.mark.parametrize(
+    ("patch", "is_target"),
+    [
+        (RETURNS["cordon"][0], False),
+        ({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}, False),
+        (tainted("karpenter.sh/disrupted"), False),
+        (tainted("karpenter.sh/disruption"), False),
+        (tainted("ToBeDeletedByClusterAutoscaler"), False),
+        (tainted("DeletionCandidateOfClusterAutoscaler", "PreferNoSchedule"), False),
+        (tainted("spot"), True),
+    ],
+)
+def test_no_move_goes_to_a_leaving_node_whatever_the_pod_tolerates(patch: dict, is_target: bool) -> None:
+    harness = uneven(replicas=6, tolerations=[{"operator": "Exists"}])
+    harness.model.create(node("n4"))
+    harness.model.patch("Node", "n4", patch)
+    harness.start()
+    harness.run(10)
+    for plan in harness.plan(), harness.plan(empty=("n1",)):
+        assert ("n4" in {move.target for move in plan.moves}) == is_target
+
+
+def test_a_node_returns_when_the_autoscaler_keeps_it() -> None:
+    harness = uneven()
+    harness.model.patch("Node", "n3", tainted("DeletionCandidateOfClusterAutoscaler", "PreferNoSchedule"))
+    harness.start({"mode": "auto"})
+    harness.run(LONG)
+    assert not harness.handled
+    harness.model.patch("Node", "n3", RETURNS["taint"][1])
+    harness.run(30)
+    assert harness.model.serving() == AFTER

@@ -42,6 +42,7 @@ from swarmlab.plugin.move_rules import (
     split_list,
 )
 from swarmlab.scheduling.facts.mounts import find_engine_socket, find_shared_writes
+from swarmlab.scheduling.facts.node_availability import read_traits
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, ended_at, has_stopped, tasks_at
 from swarmlab.scheduling.moves import (
     MAX_UNAVAILABLE,
@@ -394,8 +395,8 @@ class SlotRules(MoveRules):
 
     def check_target(self, service: api.ServiceId, node: api.Node) -> api.Reason | None:
         """Return why the node takes no move of the service; None if it does."""
-        if is_closed(node):
-            return api.Reason("target", "the target has the label {}=never", (self.POLICY,))
+        if why := why_closed(node):
+            return api.Reason("target", "the target has {}", (why,))
         if node.id in self._context.emptied:
             return api.Reason("target", "the target is being emptied")
         if node.id in self._arrived:
@@ -416,10 +417,10 @@ class SlotRules(MoveRules):
     def closed_nodes(self, nodes: NodeTable) -> "ClosedNodes | None":
         """Return `check_target` as a filter of the strategy's view; None if it refuses no node."""
         table = self._snapshot.table(api.Node)
-        labelled = self._facts.get("closed nodes", lambda: [node.id for node in table.rows() if is_closed(node)], table)
+        closed = self._facts.get("closed nodes", lambda: [*filter(why_closed, table.rows())], table)
         is_docker = any(self.is_moved_by_docker(service.id) for service in self._snapshot.services())
         fragile = [node.id for node in self._snapshot.nodes() if self._find_bystander(node.id)] if is_docker else []
-        if not (labelled or self._arrived or self._failures or self._faulty or fragile):
+        if not (closed or self._arrived or self._failures or self._faulty or fragile):
             return None
 
         def check_arrivals(service: api.ServiceId) -> dict[api.NodeId, api.Reason]:
@@ -429,7 +430,7 @@ class SlotRules(MoveRules):
                 if (why := self._check_arrival(service, node))
             }
 
-        return ClosedNodes(nodes, labelled, self._arrived, self._failures, check_arrivals)
+        return ClosedNodes(nodes, closed, self._arrived, self._failures, check_arrivals)
 
     def _ago(self, at: api.Instant) -> str:
         elapsed = api.between(at, self._now)
@@ -442,16 +443,15 @@ class ClosedNodes:
     def __init__(
         self,
         nodes: NodeTable,
-        labelled: Collection[api.NodeId],
+        closed: Collection[api.Node],
         arrived: Collection[api.NodeId],
         failures: Mapping[api.ServiceId, Collection[api.NodeId]],
         check_arrivals: Callable[[api.ServiceId], Mapping[api.NodeId, api.Reason]],
     ) -> None:
         self._nodes, self._failures, self._check_arrivals = nodes, failures, check_arrivals
-        self._for_all = [
-            *self._refuse(labelled, f"the label {MoveRules.POLICY}=never", "node"),
-            *self._refuse(arrived, "return-wait is not over"),
-        ]
+        self._for_all = self._refuse(arrived, "return-wait is not over")
+        for why in dict.fromkeys(map(why_closed, closed)):
+            self._for_all += self._refuse([node.id for node in closed if why_closed(node) == why], why, "node")
 
     def __call__(self, group: Group) -> list[Refusals]:
         reason = "a move has failed ('swarmlab rebalance resume' allows another)"
@@ -477,9 +477,11 @@ def move_parallelism(service: api.Service, view: Snapshot) -> int:
     return 0 if update is None else update.parallelism or int(bool(update.delay))
 
 
-def is_closed(node: api.Node) -> bool:
-    """Return whether the node's label keeps moves away."""
-    return node.spec.annotations.labels.get(MoveRules.POLICY) == "never"
+def why_closed(node: api.Node) -> str:
+    """Return what keeps all moves from the node, whatever a pod tolerates; empty if nothing does."""
+    if node.spec.annotations.labels.get(MoveRules.POLICY) == "never":
+        return f"the label {MoveRules.POLICY}=never"
+    return "a cordon or a mark for removal" if read_traits(node).is_leaving else ""
 
 
 def runs_containers(node: api.Node | None) -> bool:
