@@ -15,8 +15,8 @@ PROBE_TIME = api.SECOND
 
 RENEWED_LOGIN = api.Reason(
     "policy",
-    "its registry login was renewed after its tasks started, so Docker would replace tasks on any node; they can move "
-    "after its next deployment, or after 'docker service update --force SERVICE'",
+    "its registry login was renewed, or the Engine was upgraded to 25 or later, after its tasks started, so Docker "
+    "would replace tasks on any node; they can move after a deployment, or 'docker service update --force SERVICE'",
 )
 
 

@@ -477,7 +477,7 @@ def test_the_login_is_tested_although_a_rollback_has_deleted_the_previous_spec()
     attached = AttachedHarness(swarm, {"mode": "auto"})
     attached.run(30)
     assert swarm.stops == []
-    assert "login was renewed" in attached.core.rebalance_status().failures[0].why
+    assert "login was renewed, or the Engine was upgraded" in attached.core.rebalance_status().failures[0].why
 
 
 @pytest.mark.parametrize("seed", range(12))
