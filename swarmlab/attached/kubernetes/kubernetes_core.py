@@ -15,6 +15,7 @@ from swarmlab.attached.kubernetes.placer import PodPlacer, RefreshPods
 from swarmlab.attached.kubernetes.pod_mover import PodMover
 from swarmlab.control_plane.node import Ports
 from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
+from swarmlab.formats.kubernetes.resources import find_unlisted, list_allocatable
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
 from swarmlab.formats.kubernetes.workloads import find_unmodelled
 from swarmlab.framework.component import Component, Event, effect_handler
@@ -112,11 +113,13 @@ class KubernetesCore(AttachedCore):
     def begin(self, changes: ClusterChanges) -> None:
         """Start the components, with the lists that were loaded."""
         self.become_leader()
+        self._placer.allocatable |= list_allocatable(changes.nodes.values())
         self.report(_to_event(changes))
 
     def follow(self, changes: ClusterChanges) -> None:
         """Commit the changes, and then place the pods that are offered."""
         self._scheduler.is_following = True
+        self._placer.allocatable |= list_allocatable(changes.nodes.values())
         if changes.pods:
             self.report(_to_event(changes))
         self._commit(changes)
@@ -186,7 +189,9 @@ class KubernetesCore(AttachedCore):
         """Return the status with what the components know."""
         placer, gated, unbound = self._placer, self._waiting(BY_HINT), self._waiting(BY_BINDING)
         unbound.sort(key=age_key)
-        unmodelled = [(pod_name(pod), ", ".join(features)) for pod in unbound if (features := find_unmodelled(pod))]
+        features = {pod_name(pod): find_unlisted(pod, placer.allocatable) for pod in (*unbound, *gated)}
+        features |= {pod_name(pod): [*found] for pod in unbound if (found := find_unmodelled(pod))}
+        unmodelled = [(name, ", ".join(found)) for name, found in features.items() if found]
         return replace(
             status,
             is_acting=self.is_acting,

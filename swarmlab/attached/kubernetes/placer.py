@@ -30,6 +30,7 @@ from swarmlab.attached.kubernetes.mirror import PodRole, age_key, pod_name
 from swarmlab.attached.kubernetes.placing_writes import HELD, PendingNote, to_decision_request, to_note_request
 from swarmlab.attached.kubernetes.write_queue import PodWrite, WriteQueue, is_refusal
 from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.resources import find_unlisted
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
 from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG
 from swarmlab.formats.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
@@ -75,6 +76,8 @@ class PodPlacer:
         self._keeps_holds = keeps_holds
         self._scheduler, self._host, self._is_claimed, self._deadline = scheduler, host, is_claimed, deadline
         self._view = EMPTY
+        #: The resources that any node has listed so far.
+        self.allocatable: set[str] = set()
         self._acting = ActingChanged(is_acting=False)
         self.pods: dict[str, AskingPod] = {}
         #: Ordered sets: waiting pods that the admission does not have yet, and bindings that are not answered.
@@ -283,6 +286,7 @@ class PodPlacer:
         why = task.status.err
         if not why:
             return
+        why = "; swarmlab does not model ".join((why, *find_unlisted(asking.pod, self.allocatable)))
         self._admission.remove(task.id)
         service, code = self._view.service(task.service_id), self._scheduler.pending_code(task.id)
         assert service is not None, "the mirror commits a task with its service"

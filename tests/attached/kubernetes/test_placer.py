@@ -577,3 +577,15 @@ def test_a_pod_beyond_its_quota_is_waiting_also_if_some_nodes_are_too_small():
     cluster.create(*pods("web", 2, labels={"swarmlab.team": "a"}, **BINDING))
     cluster.settle()
     assert cluster.condition("web-2")[0] == "Waiting"
+
+
+@pytest.mark.parametrize("way", [BINDING, GATED])
+@pytest.mark.parametrize(("listed", "wanted", "is_named"), [(0, 2, True), (1, 2, False), (0, 0, False)])
+def test_a_resource_that_no_node_lists_may_be_of_a_device_class(way, listed, wanted, is_named):
+    train = pod("train", cpu=9, labels=gang(1), resources={"example.com/gpu": wanted, "hugepages-2Mi": 1}, **way)
+    cluster = PlacerHarness(node("n1", resources={"example.com/gpu": listed} if listed else {}), train)
+    cluster.settle(70)
+    message = cluster.pods["train"]["metadata"]["annotations"][HELD] if way is GATED else cluster.condition("train")[1]
+    what = "example.com/gpu if a DeviceClass provides it (no node lists it)"
+    assert message.endswith(f"; swarmlab does not model {what}") == is_named
+    assert cluster.status.unmodelled == ({"default/train": what} if is_named else {})

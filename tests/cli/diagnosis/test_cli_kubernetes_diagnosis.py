@@ -76,6 +76,7 @@ def test_all_is_well(status: api.KubernetesStatus) -> None:
             "2 pods left the gate without a hint, at the deadline of 30s",
         ),
         (replace(ACTING, unmodelled={"a/db": "volumes"}), "unmodelled", WARNING, "can judge volumes: a/db"),
+        (replace(ACTING, unmodelled={"a/db": "a DeviceClass"}), "unmodelled", WARNING, "out of any gang"),
         (replace(READING, open_hints=("a/w0",)), "hints", WARNING, "a/w0: 'swarmlab attach --kube' removes"),
         (replace(ACTING, unreadable={"pod a/w0": "why"}), "server", WARNING, "'kubectl get pod w0 --namespace a -o"),
         (replace(READING, lacking={"a/deployment/w": "quota"}), "created", ERROR, "a/deployment/w: quota"),

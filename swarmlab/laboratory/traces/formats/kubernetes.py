@@ -25,7 +25,15 @@ from swarmlab.formats.kubernetes.pod_terms import (
     pinned_rules,
     to_pod_rules,
 )
-from swarmlab.formats.kubernetes.resources import ALIBABA, is_gpu, node_resources, requested_names, to_kind
+from swarmlab.formats.kubernetes.resources import (
+    ALIBABA,
+    find_unlisted,
+    is_gpu,
+    list_allocatable,
+    node_resources,
+    requested_names,
+    to_kind,
+)
 from swarmlab.formats.kubernetes.rules import HOSTNAME, POD_LABEL, REPLICA_LABELS, PodRules, to_label, to_label_name
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, NODE_BOUND
 from swarmlab.formats.kubernetes.workloads import (
@@ -201,6 +209,9 @@ def _note_unmodelled(
         report.note(f"pods with {NAMESPACE_TERMS}, which are not among the objects ({remedy}): {number:,}")
     for what, number in sorted(unmodelled.items()):
         report.note(f"pods whose first node is chosen without regard to their {what}: {number:,}")
+    allocatable = list_allocatable(objects.nodes)
+    for what in sorted({what for pod in pods if objects.nodes for what in find_unlisted(pod, allocatable)}):
+        report.note(f"swarmlab does not model {what}, so the pods that request it fit nowhere")
     for name, number in sorted(objects.unknown_fields.items()):
         report.note(f"pods whose field spec.{name} is left out, since Kubernetes 1.34 does not have it: {number:,}")
     unnamed = sum(HOSTNAME not in node.metadata.labels for node in objects.nodes)

@@ -412,3 +412,10 @@ def test_a_dump_has_the_pods_of_all_namespaces(tmp_path: Path, ending: str, name
         write(f"{name}/pods", "Pod", {"metadata": {"name": "web", "namespace": name}, "spec": spec})
     trace = open_trace(str(tmp_path))
     assert (len(trace), len(trace.machines)) == (namespaces, 1)
+
+
+@pytest.mark.parametrize(("offers", "has_note"), [([""], True), (["", "a.io/gpu=1"], False), ([], False)])
+def test_a_resource_that_no_node_lists_has_a_note(tmp_path: Path, offers: list[str], has_note: bool) -> None:
+    nodes = [a_kube_node(f"n{at}", more=more) for at, more in enumerate(offers)]
+    trace = imported(tmp_path, *nodes, a_pod("train", requests="a.io/gpu=1"))
+    assert ("does not model a.io/gpu if a DeviceClass" in str(trace.about.get("notes"))) == has_note
