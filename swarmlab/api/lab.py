@@ -663,3 +663,5 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     advice_note: RebalanceNote | None = None
     #: Why an attached cluster does not store the settings and pauses; empty if it does.
     storage_error: str = ""
+    #: {node that has just joined or returned: when automatic moves may use it}
+    arrived: Mapping[NodeId, Instant] = field(default_factory=dict)

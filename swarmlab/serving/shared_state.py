@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.edges.disk.directory import replace_file
-from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL, format_settings
+from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL, show_settings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, configure_start, load_state, state_changes
 from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.serving.state_entries import (
@@ -295,7 +295,7 @@ class SharedState:
         current = ("paused", "holders", "halted", "failures", "turns_end", "moving", "storage_error")
         fields = {name: getattr(own, name) for name in current}
         shown = running[process].status
-        return replace(shown, mode=settings.mode or shown.mode, settings=format_settings(settings), **fields)
+        return replace(shown, mode=settings.mode or shown.mode, settings=show_settings(settings), **fields)
 
 
 def _read_base(file: Path | None) -> dict[str, str]:

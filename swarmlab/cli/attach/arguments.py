@@ -38,7 +38,7 @@ def attach_arguments(parser: Parser) -> None:
     parser.value(
         "--return-wait",
         "DURATION",
-        "delay before automatic moves use a node that has joined or rejoined (default 0s)",
+        "delay before automatic moves use a node that has joined or rejoined (default 0s; new Kubernetes nodes: 10m)",
         span,
     )
     add_allowances(parser)

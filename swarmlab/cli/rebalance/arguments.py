@@ -142,7 +142,8 @@ def set_arguments(parser: Parser) -> None:
                       the new task starts first unless it can write to shared storage. unknown-image moves tasks whose
                       image cannot be inspected (none)
       shared          directories and volumes on storage that all nodes share, such as /mnt/nfs (none)
-      return-wait     delay before automatic moves use a node that has joined or rejoined (0s)
+      return-wait     delay before automatic moves use a node that has joined or rejoined (empty);
+                      if empty, 10m for a new Kubernetes node, and otherwise 0s
     """
     add_connection(parser)
     add_kube(parser, beside_arguments=True)

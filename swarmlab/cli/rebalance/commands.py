@@ -609,6 +609,8 @@ def _show_status(found: api.RebalanceStatus, names: ObjectNames, *, wide: bool) 
     if found.turns_end is not None:
         until = format_instant(found.turns_end)[:19]
         rows["waiting"] = f"single replicas until {until}Z, because nodes are restarting in turn"
+    if waits := ", ".join(f"{names[node]} until {format_instant(at)[:19]}Z" for node, at in found.arrived.items()):
+        rows["arrived"] = f"no automatic move to {waits}; 'swarmlab rebalance set return-wait=0s' ends the wait"
     if found.storage_error:
         rows["warning"] = f"{_NOT_SHARED}: {found.storage_error}"
     if found.advice:

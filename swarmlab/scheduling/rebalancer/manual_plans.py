@@ -29,7 +29,7 @@ from swarmlab.scheduling.rebalancer.plan_execution import FAILED, MOVED, PlanExe
 from swarmlab.scheduling.rebalancer.planner import QUICK_STRATEGY, join_names, plan_moves
 from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.room import MAKE_ROOM, find_waiting, plan_room
-from swarmlab.scheduling.rebalancer.settings import AUTO, format_settings
+from swarmlab.scheduling.rebalancer.settings import AUTO, show_settings
 from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS
 from swarmlab.scheduling.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
@@ -151,7 +151,7 @@ class ManualPlans(Struct, eq=False):
             paused=state.paused,
             holders=tuple(state.pauses.held),
             halted=state.halted,
-            settings=format_settings(state.settings),
+            settings=show_settings(state.settings),
             budgets=MoveBudget(state.made, state.settings, now).usage(),
             suspects=nodes.flapping,
             flapping=tuple(api.FlappingNode(node, nodes.released_at(node)) for node in nodes.flapping),
@@ -164,6 +164,7 @@ class ManualPlans(Struct, eq=False):
             moving=term.executor.is_busy,
             unknown_images=self._find_unknown_images(now),
             turns_end=state.turns_end if now < state.turns_end else None,
+            arrived=nodes.arrived if term.is_automatic else {},
             advice=str(advice or ""),
             advice_note=advice,
         )

@@ -12,6 +12,8 @@ from swarmlab.api.quantities import format_duration, parse_duration
 from swarmlab.plugin.move_rules import JOBS, NODE_ADDRESS, ONE_REPLICA, UNKNOWN_IMAGE, VOLUMES, MoveRules, split_list
 
 DAY = api.Duration(24 * api.HOUR)
+#: A node of Kubernetes is usually added for certain pods. Automatic moves leave them so long to arrive.
+NEW_NODE_WAIT = api.Duration(10 * api.MINUTE)
 AUTO, TRIAL, PLAN = "auto", "trial", "plan"
 _CLOCK = re.compile(r"([01][0-9]|2[0-3]):([0-5][0-9])")
 _SHARED = re.compile(r"/+[^/].*|[a-zA-Z0-9][a-zA-Z0-9_.-]*")
@@ -53,8 +55,9 @@ class RebalancerSettings(api.Value, frozen=True, kw_only=True):
     shared: str = ""
     #: Automatic plans move only services with the label `swarmlab.rebalance=auto`.
     only_labelled: bool = False
-    #: Automatic plans move no task to a node for this long after it has joined or returned.
-    return_wait: api.Duration = api.Duration(0)
+    #: Automatic plans move no task to a node for this long after it has joined or returned. None: no wait, except
+    #: for `NEW_NODE_WAIT`.
+    return_wait: api.Duration | None = None
 
     def find_mode(self, *, has_proposers: bool) -> str:
         """Return the mode. If it is not set, it is "auto" if a strategy or plugin moves tasks."""
@@ -196,7 +199,10 @@ _KINDS: Mapping[str, _SettingFormat] = {
     **{name: _SettingFormat(_flag, lambda flag: str(flag).lower()) for name in ("make-room", "only-labelled")},
     "allow": _SettingFormat(_checked(_check_allowances), str),
     "shared": _SettingFormat(_checked(_check_shared), str),
-    "return-wait": _SettingFormat(_duration(api.Duration(0)), format_duration),
+    "return-wait": _SettingFormat(
+        lambda text: _duration(api.Duration(0))(text) if text else None,
+        lambda wait: "" if wait is None else format_duration(wait),
+    ),
 }
 #: Names of all settings, in the order in which they are shown.
 KEYS = tuple(_KINDS)
@@ -225,3 +231,8 @@ def with_settings(settings: RebalancerSettings, given: Mapping[str, str]) -> Reb
 def format_settings(settings: RebalancerSettings) -> dict[str, str]:
     """Return {setting: its value as text}, as `with_settings` reads it."""
     return {key: kind.format(getattr(settings, key.replace("-", "_"))) for key, kind in _KINDS.items()}
+
+
+def show_settings(settings: RebalancerSettings) -> dict[str, str]:
+    """Return the settings for a status, in which `return-wait` is always a duration: that of a node that returns."""
+    return format_settings(replace(settings, return_wait=settings.return_wait or 0))

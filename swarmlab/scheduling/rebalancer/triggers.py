@@ -10,7 +10,7 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Trigger
 from swarmlab.scheduling.facts.node_availability import read_traits
 from swarmlab.scheduling.facts.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
-from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
+from swarmlab.scheduling.rebalancer.settings import NEW_NODE_WAIT, RebalancerSettings
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 
 
@@ -46,13 +46,20 @@ class NodeArrivals:
             for node in flapping
             if node in self._known
         }
+        #: Nodes of Kubernetes that were added, and whose first wait is not over.
+        self._added = {node.id for node in view.nodes() if read_traits(node).name and _is_new(node, view, now)}
         #: {node whose `return_wait` is not over: (when it arrived, "join" or "return")}. The last change of a node
         #: before this term may have been its return.
         self._arrived: dict[api.NodeId, tuple[api.Instant, str]] = {
             node.id: (at, "return")
-            for node in (view.nodes() if settings.return_wait else ())
-            if node.id in self._schedulable and now < (at := node.meta.updated_at or now) + settings.return_wait
+            for node in view.nodes()
+            if (wait := self._wait_of(node.id))
+            if node.id in self._schedulable and now < (at := node.meta.updated_at or now) + wait
         }
+
+    def _wait_of(self, node: api.NodeId) -> api.Duration:
+        wait = self.settings.return_wait
+        return api.Duration(NEW_NODE_WAIT * (node in self._added)) if wait is None else wait
 
     def apply_change(self, change: api.Change, now: api.Instant) -> None:
         """Track one change of a node."""
@@ -61,6 +68,11 @@ class NodeArrivals:
         if (lost_at := self.losses.apply_change(change)) is not None:
             self._on_loss(node.id, lost_at)
         there = change.kind != api.ChangeKind.REMOVED and api.node_takes_tasks(node)
+        was_cordoned = isinstance(change.old, api.Node) and read_traits(change.old).is_cordoned
+        if change.kind == api.ChangeKind.CREATED and read_traits(node).name:
+            self._added.add(node.id)
+        elif node.id in self._schedulable and (not there or was_cordoned):
+            self._added.discard(node.id)  # From now on, it can only return.
         if there and node.id not in self._schedulable:
             self._on_schedulable(node.id, now)
         elif there and isinstance(change.old, api.Node) and _has_lost_taint(change.old, node):
@@ -85,20 +97,20 @@ class NodeArrivals:
     def _on_schedulable(self, node: api.NodeId, now: api.Instant, kind: str = "") -> None:
         self._schedulable.add(node)
         kind = kind or ("return" if node in self._known else "join")
-        if self.settings.return_wait:
+        if wait := self._wait_of(node):
             self._arrived[node] = now, kind
         if node in self._flapping:
             self._flapping[node] = api.after(now, self.settings.stable)
-        elif not self.settings.return_wait:
+        elif not wait:
             self._pending[node] = kind
         self._known.add(node)
 
     def release_stable_nodes(self, now: api.Instant) -> None:
         """Turn flapping nodes that were stable for long enough into arrivals, and nodes whose wait is over."""
-        for node, (since, kind) in list(self._arrived.items()):
-            if api.after(since, self.settings.return_wait) <= now:
-                del self._arrived[node]
-                self._pending[node] = kind
+        for node, end in self.arrived.items():
+            if end <= now:
+                _, self._pending[node] = self._arrived.pop(node)
+                self._added.discard(node)
         for node, at in list(self._flapping.items()):
             if at is not None and at <= now:
                 del self._flapping[node]
@@ -115,9 +127,9 @@ class NodeArrivals:
         return tuple(sorted(self._flapping))
 
     @property
-    def arrived(self) -> tuple[api.NodeId, ...]:
-        """Nodes whose `return_wait` is not over, sorted."""
-        return tuple(sorted(self._arrived))
+    def arrived(self) -> dict[api.NodeId, api.Instant]:
+        """{node whose wait is not over: its end}, sorted."""
+        return {node: api.after(since, self._wait_of(node)) for node, (since, _) in sorted(self._arrived.items())}
 
     def released_at(self, node: api.NodeId) -> api.Instant | None:
         """Return when a flapping node is released if it stays schedulable; None while it is away."""
@@ -126,8 +138,7 @@ class NodeArrivals:
     @property
     def next_release_time(self) -> api.Instant | None:
         """The time at which the next flapping or waiting node is released."""
-        waits = (api.after(since, self.settings.return_wait) for since, _ in self._arrived.values())
-        return min((at for at in (*self._flapping.values(), *waits) if at is not None), default=None)
+        return min((at for at in (*self._flapping.values(), *self.arrived.values()) if at is not None), default=None)
 
     def pop_pending(self) -> dict[api.NodeId, str]:
         """Return the arrivals as {node: "join" or "return"}, and clear them."""
@@ -227,6 +238,13 @@ def _stage(task: object) -> tuple[bool, bool] | None:
     if not (isinstance(task, api.Task) and occupies_node(task)):
         return None
     return is_active(task), task.status.state == api.TaskState.RUNNING
+
+
+def _is_new(node: api.Node, view: Snapshot, now: api.Instant) -> bool:
+    """Return whether the node was just added to a cluster in use, or is a simulated one that starts later."""
+    created = node.meta.created_at or 0
+    is_young = now < created + NEW_NODE_WAIT and any((task.meta.created_at or now) < created for task in view.tasks())
+    return is_young or node.status == api.NodeStatus(state=api.NodeState.UNKNOWN)
 
 
 def _has_lost_taint(old: api.Node, new: api.Node) -> bool:

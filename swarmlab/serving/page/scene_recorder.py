@@ -90,7 +90,7 @@ class SceneRecorder:
         self._panel = StrategyPanel(strategy=strategy, rule=rule, start=self._places(), states=states)
         self._verdict = _VerdictTracker(self.history)
         self._troubles = TroubleTracker(self.history, start)
-        self._arrivals = NodeArrivals(view, (), RebalancerSettings(stable=STABLE), start)
+        self._arrivals = NodeArrivals(view, (), RebalancerSettings(stable=STABLE, return_wait=api.Duration(0)), start)
         #: The first second of the scene, and the states of nodes at that time.
         self._first = 0.0
         self._first_states = {node: state for node, state in self.history.states.items() if state != "ready"}

@@ -150,3 +150,51 @@ def test_a_node_returns_when_the_autoscaler_keeps_it() -> None:
     harness.model.patch("Node", "n3", RETURNS["taint"][1])
     harness.run(30)
     assert harness.model.serving() == AFTER
+
+
+def joining(settings: dict[str, str] | None = None, **spec: object) -> MoveHarness:
+    """Return a balanced cluster under `--auto`, 30 seconds after n4 was added."""
+    harness = uneven(replicas=4)
+    harness.start({"mode": "auto", **(settings or {})})
+    harness.run(LONG)
+    harness.model.create(node("n4", **spec))
+    harness.run(30)
+    return harness
+
+
+@pytest.mark.parametrize("event", ["", "startup taint", "restart"])
+def test_a_new_node_is_left_alone_for_ten_minutes(event: str) -> None:
+    harness = joining(taints=[_TAINT] * (event == "startup taint"))
+    harness.model.patch("Node", "n4", RETURNS["taint"][1] | {"metadata": {"labels": {"disk": "ssd"}}})
+    left = 600 if event == "startup taint" else 570
+    end = harness.model.now + api.seconds(left)
+    if event == "restart":
+        harness.kill()
+        harness.start({"mode": "auto"})
+    harness.run(left - 5)
+    assert harness.process.core.rebalance_status().arrived == {"n4": pytest.approx(end, abs=api.SECOND)}
+    assert (harness.model.serving()["n4"], len(harness.plan().moves)) == (0, 1)
+    harness.run(30)
+    assert harness.model.serving()["n4"] == 1
+    for patch in RETURNS["taint"]:
+        harness.model.patch("Node", "n4", patch)
+        harness.run(1)
+    assert not harness.process.core.rebalance_status().arrived
+
+
+@pytest.mark.parametrize("way", ["cordon", "ready"])
+def test_a_new_node_that_returns_is_refilled_at_once(way: str) -> None:
+    harness = joining()
+    for patch in RETURNS[way]:
+        harness.model.patch("Node", "n4", patch)
+        harness.run(30)
+    assert harness.model.serving()["n4"] == 1
+
+
+@pytest.mark.parametrize(("wait", "pods"), [("0s", [1, 1]), ("1m", [0, 1]), ("", [0, 0])])
+def test_an_explicit_wait_wins(wait: str, pods: list[int]) -> None:
+    harness = joining({"return-wait": wait})
+    early = harness.model.serving()["n4"]
+    harness.run(60)
+    assert [early, harness.model.serving()["n4"]] == pods
+    assert harness.process.core.rebalance_status().settings["return-wait"] == (wait or "0s")
