@@ -15,7 +15,7 @@ from swarmlab.attached.kubernetes.placer import PodPlacer, RefreshPods
 from swarmlab.attached.kubernetes.pod_mover import PodMover
 from swarmlab.control_plane.node import Ports
 from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.formats.kubernetes.resources import find_unlisted, list_allocatable
+from swarmlab.formats.kubernetes.resources import find_unlisted
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
 from swarmlab.formats.kubernetes.workloads import find_unmodelled
 from swarmlab.framework.component import Component, Event, effect_handler
@@ -113,13 +113,12 @@ class KubernetesCore(AttachedCore):
     def begin(self, changes: ClusterChanges) -> None:
         """Start the components, with the lists that were loaded."""
         self.become_leader()
-        self._placer.allocatable |= list_allocatable(changes.nodes.values())
+        self._placer.allocatable = self._mirror.allocatable
         self.report(_to_event(changes))
 
     def follow(self, changes: ClusterChanges) -> None:
         """Commit the changes, and then place the pods that are offered."""
         self._scheduler.is_following = True
-        self._placer.allocatable |= list_allocatable(changes.nodes.values())
         if changes.pods:
             self.report(_to_event(changes))
         self._commit(changes)

@@ -66,6 +66,8 @@ class KubernetesMirror:
         self._unbound: dict[str, Pod] = {}
         #: {uid: NAMESPACE/NAME} of the pods that a move has released.
         self.released: dict[str, str] = {}
+        #: The resources that any node has listed so far.
+        self.allocatable: set[str] = set()
 
     def commit(
         self, nodes: Mapping[str, KubernetesNode | None], pods: Mapping[str, Pod | None], new_roles: Iterable[str] = ()
@@ -101,6 +103,7 @@ class KubernetesMirror:
     def _node_change(self, name: str, node: KubernetesNode | None) -> api.Change | None:
         view = self._store.view
         if node is not None:
+            self.allocatable.update(node.status.allocatable)
             created = to_instant(node.metadata.creation_timestamp)
             return to_change(view, replace(to_node(node), meta=api.Meta(created_at=created, updated_at=created)))
         old = view.node(api.NodeId(name))

@@ -76,7 +76,7 @@ class PodPlacer:
         self._keeps_holds = keeps_holds
         self._scheduler, self._host, self._is_claimed, self._deadline = scheduler, host, is_claimed, deadline
         self._view = EMPTY
-        #: The resources that any node has listed so far.
+        #: That of the mirror.
         self.allocatable: set[str] = set()
         self._acting = ActingChanged(is_acting=False)
         self.pods: dict[str, AskingPod] = {}

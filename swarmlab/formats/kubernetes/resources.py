@@ -5,7 +5,7 @@ Source: `k8s.io/component-helpers/resource`, and the defaults that the API serve
 
 import math
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from fractions import Fraction
 
 from msgspec.structs import replace
@@ -124,11 +124,6 @@ def requested_names(spec: PodSpec) -> list[str]:
     """Return the resources that a pod names anywhere, sorted."""
     parts = (spec.resources, *(container.resources for container in spec.all_containers))
     return sorted({name for part in parts for name in (*part.requests, *part.limits)}.union(spec.overhead))
-
-
-def list_allocatable(nodes: Iterable[KubernetesNode | None]) -> set[str]:
-    """Return the resources that any of the nodes lists."""
-    return {name for node in filter(None, nodes) for name in node.status.allocatable}
 
 
 def find_unlisted(pod: Pod, allocatable: Collection[str]) -> list[str]:

@@ -29,7 +29,6 @@ from swarmlab.formats.kubernetes.resources import (
     ALIBABA,
     find_unlisted,
     is_gpu,
-    list_allocatable,
     node_resources,
     requested_names,
     to_kind,
@@ -209,7 +208,7 @@ def _note_unmodelled(
         report.note(f"pods with {NAMESPACE_TERMS}, which are not among the objects ({remedy}): {number:,}")
     for what, number in sorted(unmodelled.items()):
         report.note(f"pods whose first node is chosen without regard to their {what}: {number:,}")
-    allocatable = list_allocatable(objects.nodes)
+    allocatable = {name for node in objects.nodes for name in node.status.allocatable}
     for what in sorted({what for pod in pods if objects.nodes for what in find_unlisted(pod, allocatable)}):
         report.note(f"swarmlab does not model {what}, so the pods that request it fit nowhere")
     for name, number in sorted(objects.unknown_fields.items()):
