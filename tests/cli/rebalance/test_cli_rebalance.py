@@ -9,6 +9,7 @@ import pytest
 from cli_harness import CliHarness, a_node, a_service, a_task
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.api import (
     Instant,
     NodeId,
@@ -22,6 +23,7 @@ from swarmlab.api import (
     ServiceId,
 )
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.rebalance.commands import _show_status
 from swarmlab.edges.grpc.authorisation import rule_of
 from swarmlab.scheduling.rebalancer import load_state
 
@@ -314,3 +316,8 @@ def test_every_verb_has_a_help(ground: CliHarness, verb: str) -> None:
 def test_followers_forward_the_calls(method: str) -> None:
     """As for `Explain`, the leader answers them."""
     assert rule_of(f"/swarmlab.lab.v1.Lab/{method}") == rule_of("/swarmlab.lab.v1.Lab/Explain")
+
+
+def test_the_status_says_until_when_a_node_waits(capsys: pytest.CaptureFixture[str]) -> None:
+    _show_status(api.RebalanceStatus(mode="auto", arrived={"id": 10 * api.MINUTE}), {"id": "n4"}, wide=False)
+    assert "n4 until 1970-01-01T00:10:00Z; 'swarmlab rebalance set return-wait=0s'" in capsys.readouterr().out

@@ -281,3 +281,26 @@ def test_a_new_leader_waits_for_samples_before_it_moves_by_usage():
     assert cluster.moves == 0
     cluster.wait(0.5)
     assert cluster.counts("web") == [1, 1]
+
+
+def test_the_rest_of_a_chain_is_not_made_alone():
+    """A task of `search` would go back from a to b, which `no-return` refuses, and one of `web` from b to c."""
+    cluster = LongCluster(Host.load("rebalance", strict=True))
+    pools = {"a": ["ssd"], "b": ["ssd", "edge"], "c": ["edge"], "d": ["ssd"]}
+
+    def pin(name, node, gib, replicas=1):
+        cluster.deploy(name, replicas=replicas, memory=f"{gib}GiB", constraints=(f"node.hostname=={node}",))
+
+    for (node, labels), gib in zip(pools.items(), (12, 2.5, 4.5, 6), strict=True):
+        cluster.join(node, memory="32GiB", labels=dict.fromkeys(labels, "yes"))
+        pin(f"on-{node}", node, gib)
+    cluster.wait(1)
+    cluster.deploy("search", replicas=2, memory="6GiB", constraints=("node.labels.ssd==yes",))
+    cluster.wait(0.2)
+    cluster.deploy("web", replicas=5, memory="1536MiB", constraints=("node.labels.edge==yes",))
+    cluster.wait(1)
+    for on_a in (0, 1):
+        pin("on-a", "a", 12, on_a)
+        pin("import", "b", 8, 1 - on_a)
+        cluster.wait(16)
+    assert not cluster.state.halted
