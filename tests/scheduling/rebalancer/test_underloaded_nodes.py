@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from msgspec.structs import replace
 from scheduling.rebalancer.test_dedicated_nodes import plan, pool, running
 from swarmlab_strategies.rebalance import Rebalance
 
@@ -43,7 +44,12 @@ def test_tasks_count_if_nothing_is_reserved():
 
 def test_generic_resources_count_where_they_exist():
     nodes = [a_node("n0", generic="fpga=8"), a_node("n1", generic="fpga=8"), a_node("n2")]
-    services = running("a", on(7, 1), generic="fpga=1"), running("b", on(0, 6, 7))
+    service, *tasks = running("a", on(7, 1), generic="fpga=1")
+    given = service.spec.task.resources.reservations.generic
+    services = (
+        [service, *(replace(task, assigned_generic_resources=given) for task in tasks)],
+        running("b", on(0, 6, 7)),
+    )
     assert find(nodes, *services) == {1: (3, "its fpga load at 12 % instead of about 50 %")}
 
 
