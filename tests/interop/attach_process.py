@@ -53,7 +53,7 @@ class AttachProcess:
             if failure is None:
                 self.process.terminate()
                 assert self.process.wait(PATIENCE_SECONDS) in (0, -signal.SIGKILL), self.log
-                assert "Traceback" not in self.log, self.log
+                assert "Traceback (most" not in self.log, self.log
         finally:
             self.kill()
 
