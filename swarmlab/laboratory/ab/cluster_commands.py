@@ -316,7 +316,7 @@ def _list_setting_flags(settings: Mapping[str, str]) -> Iterator[str]:
             yield from (f"--{key}", value)
     if settings.get("only-labelled") == "true":
         yield "--only-labelled"
-    if "return-wait" in settings:
+    if settings.get("return-wait"):
         yield from ("--return-wait", settings["return-wait"])
 
 

@@ -197,4 +197,4 @@ def test_an_explicit_wait_wins(wait: str, pods: list[int]) -> None:
     early = harness.model.serving()["n4"]
     harness.run(60)
     assert [early, harness.model.serving()["n4"]] == pods
-    assert harness.process.core.rebalance_status().settings["return-wait"] == (wait or "0s")
+    assert harness.process.core.rebalance_status().settings["return-wait"] == wait

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab.api import MINUTE, Duration, Instant, InvalidSpec
-from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_settings, with_settings
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_settings, show_settings, with_settings
 
 
 def test_settings_are_read_as_they_are_shown() -> None:
@@ -48,3 +48,8 @@ def test_hours_of_the_day(hours: str, minute: int, is_open: bool, opens: int | N
     assert settings.is_open(now) is is_open
     if opens is not None:
         assert settings.next_opening(now) == opens * MINUTE
+
+
+@pytest.mark.parametrize(("given", "shown"), [("", "0s"), ("4m", "4m")])
+def test_the_status_of_a_swarm_has_return_wait_as_a_duration(given: str, shown: str) -> None:
+    assert show_settings(with_settings(RebalancerSettings(), {"return-wait": given}), None)["return-wait"] == shown
