@@ -174,7 +174,8 @@ def _unmodelled(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     for pod, what in sorted(status.unmodelled.items()):
         pods[what].append(pod)
     remedy = f"give them the gate {_GATE} instead of 'schedulerName: swarmlab', {watchdog.AFTER_WATCHDOG}"
-    remedy += "; for a DeviceClass, also take them out of any gang, queue or quota" * ("DeviceClass" in "".join(pods))
+    if any("DeviceClass" in what for what in pods):
+        remedy += "; for a DeviceClass, also take them out of any gang, queue or quota"
     return [
         problem(f"pods are not bound, since only kube-scheduler can judge {what}: {some_names(names)}", remedy)
         for what, names in pods.items()

@@ -58,8 +58,8 @@ class NodeArrivals:
         }
 
     def _wait_of(self, node: api.NodeId) -> api.Duration:
-        wait = self.settings.return_wait
-        return api.Duration(NEW_NODE_WAIT * (node in self._added)) if wait is None else wait
+        default = NEW_NODE_WAIT if node in self._added else api.Duration(0)
+        return default if self.settings.return_wait is None else self.settings.return_wait
 
     def apply_change(self, change: api.Change, now: api.Instant) -> None:
         """Track one change of a node."""

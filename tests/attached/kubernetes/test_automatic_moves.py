@@ -164,7 +164,7 @@ def joining(settings: dict[str, str] | None = None, **spec: object) -> MoveHarne
 
 @pytest.mark.parametrize("event", ["", "startup taint", "restart"])
 def test_a_new_node_is_left_alone_for_ten_minutes(event: str) -> None:
-    harness = joining(taints=[_TAINT] * (event == "startup taint"))
+    harness = joining(taints=[_TAINT] if event == "startup taint" else [])
     harness.model.patch("Node", "n4", RETURNS["taint"][1] | {"metadata": {"labels": {"disk": "ssd"}}})
     left = 600 if event == "startup taint" else 570
     end = harness.model.now + api.seconds(left)

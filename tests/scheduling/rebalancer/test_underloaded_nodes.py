@@ -84,7 +84,7 @@ def test_usage_decides_if_the_strategy_balances_it(tmp_path, usage, count, cpus,
         "usage": f"at,service,cpus,memory 0,web,1,1MiB 0,late,{cpus},1MiB",
     }
     notes = simulate(tmp_path, LATE_NODE | tables, horizon="1h", parameters={"usage": usage}).held_back.standstill_notes
-    assert [note.state for note in notes] == [f"b stays underloaded with {figures}"] * bool(figures)
+    assert [note.state for note in notes] == ([f"b stays underloaded with {figures}"] if figures else [])
 
 
 @pytest.mark.parametrize(
