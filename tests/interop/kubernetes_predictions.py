@@ -85,7 +85,7 @@ def _follow_the_report(plane: KubernetesPlane, nodes: list[dict], apps: list[dic
     plane.wait_for_pods(sum(app["spec"]["replicas"] for app in apps))
     returned = nodes[-1]["metadata"]["name"]
     set_cordon(plane, returned, False)
-    report = _compare(plane, *flags)
+    report = _compare(plane, "-o", "wide", *flags)
     predicted = {name: int(count) for name, count in re.findall(r"(n\d) (\d+)", re.search("at the end: .*", report)[0])}
     with AttachProcess(plane, *shlex.split(re.search("swarmlab attach --kube(.*)", report)[1])) as attach:
         _paste(plane, report, attach.environment)

@@ -316,7 +316,7 @@ def the_right_that_openshift_demands_lets_pods_move(plane: KubernetesPlane) -> N
     plane.apply_manifest()
     plane.create(node("n1"), node("n2", unschedulable=True), safe_deployment("web", 3))
     account = plane.service_account("swarmlab", "swarmlab")
-    with AttachProcess(plane, "--auto", kubeconfig=account).without_min_age() as attach:
+    with AttachProcess(plane, "--auto", "--return-wait=0s", kubeconfig=account).without_min_age() as attach:
         wait_for_counts(plane, "web", 3)
         set_cordon(plane, "n2", False)
         wait_until(lambda: find_events(attach, "rebalance-done"), lambda: attach.log, 0.2)
