@@ -198,3 +198,22 @@ def test_an_explicit_wait_wins(wait: str, pods: list[int]) -> None:
     harness.run(60)
     assert [early, harness.model.serving()["n4"]] == pods
     assert harness.process.core.rebalance_status().settings["return-wait"] == wait
+
+
+@pytest.mark.parametrize("way", ["cordon", "taint"])
+def test_a_node_that_stays_closed_has_not_returned(way: str) -> None:
+    harness = uneven()
+    harness.model.patch("Node", "n3", RETURNS[way][0])
+    harness.start({"mode": "auto", "return-wait": "30s"})
+    harness.run(60)
+    harness.model.patch("Node", "n3", {"metadata": {"labels": {"disk": "ssd"}}})
+    harness.run(1)
+    assert not harness.process.core.rebalance_status().arrived
+
+
+def test_a_node_that_an_autoscaler_removes_can_be_emptied_without_a_cordon() -> None:
+    harness = returning()
+    harness.run(LONG)
+    harness.model.patch("Node", "n3", tainted("DeletionCandidateOfClusterAutoscaler", "PreferNoSchedule"))
+    harness.run(1)
+    assert len(harness.apply(empty=("n3",)).moves) == 4

@@ -8,7 +8,8 @@ from scheduling.rebalancer.test_dedicated_nodes import plan, pool, running
 from swarmlab_strategies.rebalance import Rebalance
 
 from swarmlab.laboratory import run_workload
-from swarmlab.testing import SchedulerHarness, a_node
+from swarmlab.plugin import TaskState
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 AGENTS = [running(f"agent{n}", ["n0", "n1"], 1, mode="global") for n in range(6)]
 
@@ -51,6 +52,13 @@ def test_generic_resources_count_where_they_exist():
         running("b", on(0, 6, 7)),
     )
     assert find(nodes, *services) == {1: (3, "its fpga load at 12 % instead of about 50 %")}
+
+
+def test_the_figures_are_those_of_the_widest_gap():
+    agent = a_service("agent", mode="global", cpus=6)
+    agents = [a_task(f"agent.{node}", agent, node=node, state=TaskState.RUNNING) for node in on(1, 1)]
+    found = find(pool("n", [10, 10]), [agent, *agents], running("a", on(7, 1)))
+    assert found == {1: (3, "1 task instead of about 4")}
 
 
 def test_a_reason_has_the_loads_before_the_plan():
