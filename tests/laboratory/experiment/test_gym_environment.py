@@ -57,7 +57,7 @@ def test_a_saved_policy_gives_the_same_run_as_in_training(environment, tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("metric", "sign"), [("nodes_used:lower", -1), ("fairness_cpu", 1), ("pending_seconds_p99", -1)]
+    ("metric", "sign"), [("nodes_used:lower", -1), ("fairness_cpu", 1), ("completion_seconds_p99", -1)]
 )
 def test_rewards_add_up_to_the_metric(metric, sign):
     with gymnasium.make("swarmlab/Placement-v0", metric=metric, **SETTING).unwrapped as environment:

@@ -5,10 +5,12 @@ import random
 from importlib import import_module
 
 import pytest
+from msgspec.structs import replace
 from swarmlab_strategies.binpack import BinPack
 
 from swarmlab.laboratory import compare, run_workload
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY, ESTIMATES
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import hookimpl
 
 FORMS = ("tasks", "services", "jobs", "gangs", "elastic")
@@ -96,6 +98,8 @@ def read_figures(result, size=1):
 @pytest.mark.parametrize("seed", SEEDS)
 def test_irrelevant_details_change_nothing(table, seed):
     usual = play(table, seed)
+    with_outputs = simulate(replace(usual.run, scene=True, samples=True, reasons=True))
+    assert (read_figures(with_outputs), with_outputs.log_sha256) == (read_figures(usual), usual.log_sha256)
     for what, change in CHANGES.items():
         other = play(table, seed, **change)
         assert read_figures(other, change.get("size", 1)) == pytest.approx(read_figures(usual)), what
