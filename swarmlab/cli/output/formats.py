@@ -169,10 +169,11 @@ def _fields(kind: type[msgspec.Struct]) -> tuple[tuple[str, str, Callable[[objec
 
 def _converter(hint: object) -> Callable[[Any], Any]:
     """Return the converter of a field. Maps are sorted; an empty one becomes None, so that it is omitted."""
+    if get_origin(hint) is Mapping:
+        convert = format_instant if api.Instant in get_args(hint) else plain
+        return lambda value: {key: convert(value[key]) for key in sorted(value)} or None
     if api.Instant in (hint, *get_args(hint)):
         return lambda value: None if value is None else format_instant(value)
-    if get_origin(hint) is Mapping:
-        return lambda value: {key: plain(value[key]) for key in sorted(value)} or None
     return plain
 
 

@@ -23,6 +23,7 @@ from swarmlab.api import (
     ServiceId,
 )
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.output.formats import plain
 from swarmlab.cli.rebalance.commands import _show_status
 from swarmlab.edges.grpc.authorisation import rule_of
 from swarmlab.scheduling.rebalancer import load_state
@@ -319,5 +320,7 @@ def test_followers_forward_the_calls(method: str) -> None:
 
 
 def test_the_status_says_until_when_a_node_waits(capsys: pytest.CaptureFixture[str]) -> None:
-    _show_status(api.RebalanceStatus(mode="auto", arrived={"id": 10 * api.MINUTE}), {"id": "n4"}, wide=False)
+    status = api.RebalanceStatus(mode="auto", arrived={"id": 10 * api.MINUTE})
+    assert plain(status)["arrived"] == {"id": "1970-01-01T00:10:00.000000000Z"}
+    _show_status(status, {"id": "n4"}, wide=False)
     assert "n4 until 1970-01-01T00:10:00Z; 'swarmlab rebalance set return-wait=0s'" in capsys.readouterr().out
