@@ -85,7 +85,7 @@ class RealHarmStage:
         self._is_running = False
         self.invariants = HarmInvariants()
         account = plane.service_account("swarmlab", "swarmlab")
-        self.attach = AttachProcess(plane, "--auto", kubeconfig=account, python=python)
+        self.attach = AttachProcess(plane, "--auto", "--return-wait=0s", kubeconfig=account, python=python)
         #: The output of the processes that have ended.
         self.log = ""
         plane.kubelets.hold(start=self._cannot_start)

@@ -38,7 +38,7 @@ class ModelHarmStage:
             self._model.delete("Pod", name)
 
     def start(self) -> None:
-        self.harness.start({"mode": "auto"})
+        self.harness.start({"mode": "auto", "return-wait": "0s"})
 
     def kill(self) -> None:
         if self.harness.processes:
