@@ -41,6 +41,8 @@ from swarmlab.laboratory.traces.start_nodes import redeploy
 from swarmlab.laboratory.traces.task_jobs import AS_JOBS, TO_JOBS, is_task_list
 from swarmlab.laboratory.traces.trace import NO_JOB, SkippedRows, describe_late_start, report_notes
 from swarmlab.plugin import Host
+from swarmlab.scheduling.facts.node_availability import NOT_ADDED
+from swarmlab.scheduling.rebalancer.settings import NEW_NODE_WAIT
 
 
 def prepare_trace(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> PreparedTrace:
@@ -99,6 +101,9 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     specs = [task_spec(kind) for kind in trace.kinds]
     is_real = run.placer and trace.start is not None and trace.start.has_machines
     nodes = _to_nodes(trace.machines, trace.events, None if is_real else run.decision_seed)
+    if profile.has_pods and (later := {node.id for node in nodes if node.status.state == NOT_ADDED.state}):
+        nodes = [replace(node, status=NOT_ADDED) if node.id in later else node for node in nodes]
+        profile = profile._replace(settling=api.Duration(profile.settling + NEW_NODE_WAIT))
     elastic = ElasticJobs(trace, tasks, nodes, host) if (tasks := find_elastic_jobs(trace)) else None
     if elastic:
         shrunk, shrink_notes = elastic.shrink_oversized()

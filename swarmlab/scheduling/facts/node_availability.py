@@ -8,6 +8,8 @@ from swarmlab.formats.kubernetes.rules import NodeTraits, node_traits
 #: Status of a simulated machine that was switched off. It is not DOWN, which would count as a loss.
 SWITCHED_OFF = api.NodeStatus(state=api.NodeState.UNKNOWN, message="switched off")
 BOOTING = api.NodeStatus(state=api.NodeState.UNKNOWN, message="booting")
+#: Status of a simulated node of Kubernetes that is added later.
+NOT_ADDED = api.NodeStatus(state=api.NodeState.UNKNOWN, message="not added yet")
 
 
 def is_asleep(node: api.Node | None) -> bool:

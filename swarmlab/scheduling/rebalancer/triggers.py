@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Trigger
-from swarmlab.scheduling.facts.node_availability import read_traits
+from swarmlab.scheduling.facts.node_availability import NOT_ADDED, read_traits
 from swarmlab.scheduling.facts.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
 from swarmlab.scheduling.rebalancer.settings import NEW_NODE_WAIT, RebalancerSettings
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
@@ -47,7 +47,7 @@ class NodeArrivals:
             if node in self._known
         }
         #: Nodes of Kubernetes that were added, and whose first wait is not over.
-        self._added = {node.id for node in view.nodes() if read_traits(node).name and _is_new(node, view, now)}
+        self._added = {node.id for node in view.nodes() if _is_new(node, view, now)}
         #: {node whose `return_wait` is not over: (when it arrived, "join" or "return")}. The last change of a node
         #: before this term may have been its return.
         self._arrived: dict[api.NodeId, tuple[api.Instant, str]] = {
@@ -244,7 +244,7 @@ def _is_new(node: api.Node, view: Snapshot, now: api.Instant) -> bool:
     """Return whether the node was just added to a cluster in use, or is a simulated one that starts later."""
     created = node.meta.created_at or 0
     is_young = now < created + NEW_NODE_WAIT and any((task.meta.created_at or now) < created for task in view.tasks())
-    return is_young or node.status == api.NodeStatus(state=api.NodeState.UNKNOWN)
+    return (is_young and bool(read_traits(node).name)) or node.status == NOT_ADDED
 
 
 def _has_lost_taint(old: api.Node, new: api.Node) -> bool:

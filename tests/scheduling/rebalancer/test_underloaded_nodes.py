@@ -101,11 +101,10 @@ def test_usage_decides_if_the_strategy_balances_it(tmp_path, usage, count, cpus,
         ("kubernetes", "", "10m", 0),
         ("kubernetes", "", "13m", 2),
         ("kubernetes", "0,b,stop ", "3m", 2),
+        ("kubernetes", "", "0", 2),
         ("", "", "3m", 2),
     ],
 )
 def test_only_a_new_node_of_simulated_kubernetes_waits(tmp_path, platform, events, horizon, moves):
     tables = {"tasks": "arrival,count,service 0,4,web", "events": f"at,machine,event {events}1m,b,start"}
-    if platform:
-        tables["machines"] = 'name,cpus,memory,labels a,10,8GiB, b,10,8GiB,swarmlab.kube.node={"name":"b"}'
     assert simulate(tmp_path, LATE_NODE | tables, platform=platform, horizon=horizon).metrics["moves"] == moves
