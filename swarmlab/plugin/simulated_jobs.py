@@ -72,7 +72,7 @@ class JobResult(NamedTuple):
     preemptions: int
     #: Run time added by restarts and preemptions: their cost, and the work since the last checkpoint.
     lost_seconds: float = 0.0
-    #: Its run time at the speeds that it got, without stops; None if it has no end.
+    #: Run time without stops, at the speeds that it got; at its best speed if elastic or unstarted. None if endless.
     run_seconds: float | None = None
     #: Time from its arrival to its first start; None if it has not started.
     wait_seconds: float | None = None

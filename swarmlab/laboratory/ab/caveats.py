@@ -39,6 +39,13 @@ _WATCHED = (
 _UNTIL_A_START = ("wait", "waiting", "pending")
 
 
+def list_prices(metrics: Iterable[str], pairs: RunPairs) -> list[str]:
+    """Return the `hidden_prices` of those metrics that are built in."""
+    built_in = set(metrics).difference(*(old.custom for old, _ in pairs))
+    has_speeds = any(run.has_speeds for pair in pairs for run in pair)
+    return hidden_prices(built_in, [(old.metrics, new.metrics) for old, new in pairs], has_speeds=has_speeds)
+
+
 def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
     """Return a clause for each kind of large loss. They state means of these runs, and are no tests."""
     if comparison.undone and comparison.verdict == WORSE:
@@ -51,8 +58,7 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
     losses += [cost for cost in comparison.availability_costs[:1] if not (cost.counts and cost.verdict == WORSE)]
     if comparison.gates:
         gated = (one.effect.metric for one in comparison.gate_figures)
-        metrics = [(old.metrics, new.metrics) for old, new in pairs]
-        prices = [effects[name] for name in hidden_prices(gated, metrics) if name in effects]
+        prices = [effects[name] for name in list_prices(gated, pairs) if name in effects]
         losses += [
             price
             for price in prices

@@ -75,6 +75,7 @@ class ComparisonRules(api.Value, frozen=True, kw_only=True):
     directions: Mapping[str, str] = {}
     measured_by: Mapping[str, str] = {}
     inferred: Mapping[str, str] = {}
+    has_speeds: bool = False
 
     @property
     def named_metrics(self) -> list[str]:
@@ -300,7 +301,8 @@ class _MetricRoles:
             # A further measure must not turn the same useful moves into a loss.
             general = _flatten([find_levels(name, runs) for name in _list_general_aims(aims, rules.aim)])
             self.side_effects = [name for name in general if name not in AVAILABILITY]
-        aim_levels += [[[name]] for name in hidden_prices(_flatten(aim_levels) - self.own.keys(), pairs)]
+        built_in = _flatten(aim_levels) - self.own.keys()
+        aim_levels += [[[name]] for name in hidden_prices(built_in, pairs, has_speeds=rules.has_speeds)]
         self.wanted = [*aim_levels, *harms]
         #: {metric: as `MetricChange.role`}
         self.roles = dict.fromkeys(prices, "price") | dict.fromkeys(_flatten(aim_levels), "aim")

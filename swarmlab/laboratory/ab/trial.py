@@ -333,7 +333,8 @@ class Trial:
         _require_places(runs)
         if runs:
             rules = replace(rules, directions=runs[0][0].directions, measured_by=runs[0][1].measured_by)
-            rules = replace(rules, inferred={**runs[0][0].inferred, **runs[0][1].inferred})
+            rules = replace(rules, inferred=runs[0][0].custom | runs[0][1].custom)
+            rules = replace(rules, has_speeds=any(run.has_speeds for pair in runs for run in pair))
         # A candidate has the same objective against all baselines.
         first, is_version = self.plan.arms[0], is_later_version(baseline, candidate)
         aims = _read_aims(first, candidate, [*self._runs.pairs(first.name, candidate.name).values()] or runs)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
-from swarmlab.laboratory.experiment.meters.measures import MAKESPAN, MetricInfo, metric_info
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, MAKESPAN, MetricInfo, metric_info
 from swarmlab.laboratory.traces.notes import ABOUT_INPUT, ABOUT_PLACEMENT, ABOUT_PLUGINS, Note, select_texts
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
@@ -325,8 +325,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     job_models: Mapping[str, str] | None = None
     #: {measure of a plugin: "lower", "higher" or ""}
     directions: Mapping[str, str] = field(default_factory=dict)
-    #: {custom metric of `swarmlab_metrics`: the direction that its name suggests, or ""}
-    inferred: Mapping[str, str] = field(default_factory=dict)
+    #: The custom metrics of `swarmlab_metrics`, whose names suggest their directions.
+    inferred: tuple[str, ...] = ()
     #: {measure: its plugin}; empty in results of earlier versions.
     measured_by: Mapping[str, str] = field(default_factory=dict)
     #: None in results of earlier versions.
@@ -339,10 +339,19 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     has_slow_estimates: bool = False
     #: Likewise, a sentence for each filter or score that has slowed it down, with the line that prevents a shortcut.
     slow_hooks: tuple[str, ...] = ()
+    #: Whether a plugin has given a job another speed than 1.
+    has_speeds: bool = False
+
+    @property
+    def custom(self) -> dict[str, str]:
+        """{custom metric: its direction}, also in results from before 0.11.0, which lack `inferred`."""
+        added = self.reasons.plugin_metrics if self.reasons else ()
+        names = self.inferred or [name for name in added if name not in ("energy_kwh", "power_cost")]
+        return {name: "" if name in AVAILABILITY else metric_info(name).better for name in names} | {**self.directions}
 
     def describe(self, metric: str) -> MetricInfo:
         """Return the meaning of one of its metrics."""
-        return metric_info(metric, self.directions.get(metric, self.inferred.get(metric)))
+        return metric_info(metric, self.custom.get(metric))
 
     def with_metrics(self, metrics: Mapping[str, float]) -> "RunResult":
         """Return a copy with further metrics. NumPy's numbers become plain ones, which have another text form."""

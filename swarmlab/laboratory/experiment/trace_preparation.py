@@ -118,20 +118,20 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     needs_node = arrives.copy()
     needs_node[list(started)] = False
     rejected = find_rejected(trace, specs, needs_node, nodes, host)
-    best_times = find_best_times(trace, nodes, host) if host.hooks.speeds else trace.lifetime
+    best_times, texts = find_best_times(trace, nodes, host) if host.hooks.speeds else (trace.lifetime, [])
     lifetimes = elastic.shortest_lifetimes(best_times, rejected.mask) if elastic else best_times
     end = _plan_duration(run, replace(trace, lifetime=lifetimes), rejected.mask)
     # With speeds, that is only an estimate: a job may be faster on several machines than on one.
     instant = replace(trace, lifetime=np.minimum(lifetimes, 1))
     earliest_end = _plan_duration(run, instant, rejected.mask) if host.hooks.speeds else end
+    settled = partial(_with_settling, run=run, trace=trace, profile=profile, has_start=bool(started))
+    last_event = settled(api.Duration(trace.at.item(-1)))
     if not run.horizon:
-        settled = partial(_with_settling, run=run, trace=trace, profile=profile, has_start=bool(started))
         end, earliest_end = settled(end), settled(earliest_end)
     check_times(run, end)
     start_notes = to_notes(NoteCode.DISPLACED, displaced)
     if started:
         start_notes.insert(0, Note(NoteCode.START, describe_start(trace, started)))
-    texts = []
     if elastic and elastic.is_size_ignored(rejected.mask | ~arrives):
         texts.append("No elastic job gets faster with a further task: does swarmlab_speed read job.size?")
     if run.placer == "platform" and not run.reasons and not places_as(profile, run, host):
@@ -142,7 +142,7 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
     notes = [*notes, *to_notes(NoteCode.RUN, texts)]
     return PreparedTrace(
         trace, specs, nodes, arrives, rejected.mask, best_times, end, earliest_end, notes, elastic, rejected.doubts
-    )._replace(started=started, start_notes=start_notes, profile=profile, rollouts=rollouts)
+    )._replace(started=started, start_notes=start_notes, profile=profile, rollouts=rollouts, last_event=last_event)
 
 
 def _with_settling(

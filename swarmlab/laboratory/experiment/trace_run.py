@@ -137,9 +137,9 @@ class TraceRun:
 
     def _with_totals(self, result: RunResult, last_end: api.Duration) -> RunResult:
         result = replace(result, later_sha256=self._log.later_sha256 if self._has_totals else "")
-        is_all_over = ENDLESS not in self._trace.lifetime and last_end > max(self._trace.at[-1], self._run.warmup)
-        end = last_end if is_all_over else max(last_end, self._metrics.end)
-        result = self._metrics.finish(result, Period.TOTALS, end)
+        end = max(last_end, min(self._prepared.last_event, self._metrics.end))
+        is_all_over = ENDLESS not in self._trace.lifetime and end > self._run.warmup
+        result = self._metrics.finish(result, Period.TOTALS, end if is_all_over else max(end, self._metrics.end))
         return result.with_notes(after=to_notes(NoteCode.RECORDED_WAIT, recorded_wait_notes(result)))
 
     def _read_result(self, done: float) -> RunResult:
@@ -196,6 +196,7 @@ class TraceRun:
             doubts=tuple(prepared.doubts),
             unmodelled=(*prepared.unmodelled, *self._host.unmodelled),
             has_outages=any(event.event == "stop" for event in trace.events),
+            has_speeds=bool(self._host.hooks.speeds) and any(one != 1 for one in self._player.progress.speeds.values()),
             rejected_jobs=tuple(trace.jobs[job].name for job in rejected if job != NO_JOB),
         )
 

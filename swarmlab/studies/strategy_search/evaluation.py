@@ -9,7 +9,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.ab.caveats import RunPairs, find_caveats
+from swarmlab.laboratory.ab.caveats import RunPairs, find_caveats, list_prices
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.metric_changes import WORSE
 from swarmlab.laboratory.ab.summary import describe_change
@@ -23,7 +23,6 @@ from swarmlab.laboratory.experiment.meters.measures import (
     UNDONE_FLOOR,
     UNDONE_WORK,
     Measure,
-    hidden_prices,
     parse_measures,
 )
 from swarmlab.laboratory.experiment.run_host import list_specs
@@ -230,7 +229,7 @@ class Judge:
             if why := _describe_abandoned_jobs(one.result, other.result):
                 return failed(FailedRun(error=why), stage)
         metrics, new_metrics = ([judged.result.metrics for judged in runs] for runs in (old, new))
-        measures = self._task.measures or default_measures(metrics)
+        measures = self._task.measures or default_measures(metrics, old[0].result.custom)
         score = score_candidate(measures, metrics, new_metrics, old[0].result.describe)
         feedback = describe_runs(score.parts, old, new, name_arms([self._task.baseline, self._candidate])[0].name)
         if score.combined >= EQUAL:
@@ -246,7 +245,7 @@ class Judge:
 def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore, list[str]]:
     """Return a score below the baseline's if undone work or sizes pay for the gain, and what `ab` would object."""
     metrics = [(one.metrics, other.metrics) for one, other in pairs]
-    rules = ComparisonRules(measures=parse_measures(["unplaced"]))
+    rules = ComparisonRules(measures=parse_measures(["unplaced"]), inferred=pairs[0][0].custom)
     comparison = compare_arms("", metrics, seen=[len(pairs)], planned=len(pairs), rules=rules)
     effects = {effect.metric: effect for effect in comparison.effects}
     undone = comparison.undone if comparison.verdict == WORSE else ()
@@ -263,8 +262,7 @@ def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore,
     if MAKESPAN in judged and any(run.is_lower_bound(MAKESPAN) for pair in pairs for run in pair):
         why = "Work is unfinished, so the makespan is only a lower bound, and gains do not count."
         return replace(score, combined=EQUAL, interval=None), [why]
-    built_in = judged - pairs[0][0].inferred.keys() - pairs[0][0].directions.keys()
-    for measure in parse_measures(name for name in hidden_prices(built_in, metrics) if name not in judged):
+    for measure in parse_measures(name for name in list_prices(judged, pairs) if name not in judged):
         price = score_candidate([measure], [old for old, _ in metrics], [new for _, new in metrics]).combined
         if price < _LOWEST_PRICE:
             cause = "sizes" if "size_mean" in effects else "running times"

@@ -1,6 +1,6 @@
 """Scores of a candidate against the baseline: one part for each judged metric, and their mean."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from statistics import fmean
 
 import numpy as np
@@ -53,7 +53,7 @@ class CandidateScore(api.Value, frozen=True, kw_only=True):
     interval: tuple[float, float] | None
 
 
-def default_measures(baseline: Sequence[Mapping[str, float]]) -> tuple[Measure, ...]:
+def default_measures(baseline: Sequence[Mapping[str, float]], custom: Collection[str] = ()) -> tuple[Measure, ...]:
     """Return what every strategy should do well: place tasks soon, use full capacity, and leave them where they are.
 
     Allocation and fragmentation count for the scarcest resource only, the one with the highest allocation under the
@@ -61,9 +61,9 @@ def default_measures(baseline: Sequence[Mapping[str, float]]) -> tuple[Measure, 
     """
     if has_jobs(baseline[0]):
         return parse_measures(JOB_DEFAULTS)
-    allocations = [name for name in baseline[0] if metric_info(name).kind == "allocation"]
+    allocations = [name for name in baseline[0] if metric_info(name).kind == "allocation" and name not in custom]
     scarcest = metric_info(max(allocations, key=lambda name: fmean(metrics[name] for metrics in baseline))).resource
-    names = [name if name in baseline[0] else f"{name}_{scarcest}" for name in DEFAULT_METRICS]
+    names = [name if name in baseline[0] and name not in custom else f"{name}_{scarcest}" for name in DEFAULT_METRICS]
     # Only scenarios have expectations, and so the metric `unmet`.
     return tuple(measure for name in names if name in baseline[0] and (measure := measure_of(name)) is not None)
 

@@ -165,9 +165,10 @@ class Oracle:
         self.end = self._find_end_of_averages()
         last = max((task.end for task in self.tasks if task.end != NEVER), default=0)
         self.end_of_totals = self.end if run.horizon else max(self.end, last)
-        is_finite = all(task.lifetime != NEVER for task in tasks) and not all(task.job for task in tasks)
-        if is_finite and not run.horizon and last > max(tasks[-1].arrival, run.warmup):
-            self.end_of_totals = last
+        changes = [] if trace.usage else [event.at for event in trace.events]
+        last_event = max(last, tasks[-1].arrival, *changes)
+        if all(task.lifetime != NEVER for task in tasks) and not run.horizon and last_event > run.warmup:
+            self.end_of_totals = last_event
         #: When work that has no end counts as started. A queue or a plugin that switches nodes has its own timers.
         self.given_up = self.end
         if run.queue or "sleep" in run.plugins:

@@ -91,7 +91,7 @@ def test_the_time_on_an_excluded_node_is_no_pending_time(run):
     site["events"].append({"at": "15m", "expect": {"at-rest": True}})
     metrics = run("sim run", site)["metrics"]
     assert (metrics["placed"], metrics["unfinished"], metrics["unmet"]) == (3, 0, 0)
-    assert metrics["pending_seconds_p99"] < 3
+    assert metrics["pending_seconds_p99"] == 1.05
 
 
 def test_a_partner_that_is_removed_after_its_move_excuses_nothing(run):

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from swarmlab_strategies.binpack import BinPack
 
 from swarmlab.laboratory import compare, run_workload
+from swarmlab.laboratory.ab.caveats import list_prices
+from swarmlab.laboratory.experiment.execution import results
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY, ESTIMATES
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import hookimpl
@@ -46,8 +48,9 @@ def play(table, seed, *, column="", order=1, prefix="a", pace=1, size=1, origin=
             row |= {"min_size": 1, "max_size": 3}
         rows.append({column: "x"} | row if column else row)
         at += rng.randint(1, 80) / 8
+    watts = f"idle_watts={50 * size}"
     machines = [
-        f"{prefix}{number},{rng.choice([2, 4]) * size},{8 * size}GiB,{rng.choice([0.5, 1, 4]) * pace}"
+        f"{prefix}{number},{rng.choice([2, 4]) * size},{8 * size}GiB,{rng.choice([0.5, 1, 4]) * pace},{watts}"
         for number in range(rng.randint(2, 3))
     ]
     strategy = rng.choice(["spread", "binpack"])
@@ -57,9 +60,9 @@ def play(table, seed, *, column="", order=1, prefix="a", pace=1, size=1, origin=
     workload = table(*(",".join(map(str, [*cells][::order])) for cells in (rows[0], *map(dict.values, rows))))
     return run_workload(
         workload + rng.choice(["", "", " | failures:mtbf=2m,mttr=20s,span=2m"]),
-        table("name,cpus,memory,speed", *machines, name="nodes.csv"),
+        table("name,cpus,memory,speed,labels", *machines, name="nodes.csv"),
         strategy,
-        plugins=[*plugins, "speed", "power"] if has_jobs else plugins,
+        plugins=[*plugins, "speed", "power"] if has_jobs else [*plugins, "power"],
         queue=rng.choice(["", "fcfs"]) if has_jobs else "",
         checkpoint="20s" if has_jobs else "0",
         horizon=rng.choice(["0", "0", "60s"]),
@@ -116,9 +119,23 @@ def test_a_user_column_changes_no_time(table, seed):
     times = []
     for head, cell in (("", ""), (",user", ",ann")):
         tasks = table(f"task,arrival,duration,cpus{head}", *(row + cell for row in rows))
-        metrics = run_workload(tasks, "2x2cpu/1GiB", skip_estimates=True).metrics
-        times.append([metrics[name] for name in ("makespan_seconds", "completion_seconds_mean", "use_cpu")])
-    assert times[0] == times[1]
+        metrics = run_workload(tasks, "2x2cpu/1GiB@idle_watts=100", plugins=["power"], skip_estimates=True).metrics
+        times.append(
+            [metrics[name] for name in ("makespan_seconds", "completion_seconds_mean", "use_cpu", "energy_kwh")]
+        )
+    assert times[0] == pytest.approx(times[1], rel=1e-12)
+
+
+@pytest.mark.parametrize("failures", ["", " | failures:mtbf=20m,mttr=20s,span=2h"])
+@pytest.mark.parametrize("rows", [["a,0,1,2"], ["a,0,1,20", "too_large,50,9,1"]])
+def test_a_user_column_changes_no_total(table, rows, failures):
+    totals = []
+    for head, cell in (("", ""), (",user", ",ann")):
+        tasks = table(f"task,arrival,cpus,duration{head}", *(row + cell for row in rows)) + failures
+        result = run_workload(tasks, "1x1cpu/1GiB@idle_watts=100", plugins=["power"], skip_estimates=True)
+        totals.append((result.ends["totals"], result.metrics["energy_kwh"]))
+    assert totals[0] == totals[1]
+    assert (totals[0][1] > 0.17) == bool(failures)
 
 
 def compare_by(table, name, metric, arm="mine"):
@@ -141,11 +158,23 @@ def test_the_names_of_a_custom_metric_and_of_an_arm_select_only_its_direction(ta
     assert not compare_by(table, "moves_to_drain", ())[1]["counts"]
 
 
-def test_a_run_describes_custom_metrics_as_such(table):
+def test_a_run_describes_custom_metrics_as_such(table, tmp_path):
     @hookimpl
     def swarmlab_metrics():
         return {"wait_short": 1, "outages": 1}
 
     result = run_workload(table("duration", "5"), "1x1cpu/1GiB@idle_watts=1", plugins=[swarmlab_metrics, "power"])
-    found = [result.describe(name)[:3] for name in ("wait_short", "outages", "energy_kwh")]
-    assert found == [("lower", None, "wait_short"), ("", None, "outages"), ("lower", 0, "energy")]
+    results.save(result, tmp_path / "saved")
+    reasons = simulate(replace(result.run, plugins=("power",), reasons=True)).reasons
+    reasons = replace(reasons, plugin_metrics=(*reasons.plugin_metrics, "wait_short", "outages"))
+    of_earlier_release = replace(result, inferred=(), reasons=reasons)
+    for one in (result, results.load(tmp_path / "saved"), of_earlier_release):
+        found = [one.describe(name)[:3] for name in ("wait_short", "outages", "energy_kwh")]
+        assert found == [("lower", None, "wait_short"), ("", None, "outages"), ("lower", 0, "energy")]
+
+
+def test_the_name_of_a_custom_metric_has_no_price(table):
+    old = run_workload(table("job,duration", "a,5"), "1x1cpu/1GiB", skip_estimates=True)
+    pairs = [(replace(old, inferred=("allocation_foo",)), old.with_metrics({"completion_seconds_mean": 9}))]
+    assert list_prices(["allocation_cpu"], pairs) == ["completion_seconds_mean"]
+    assert not list_prices(["allocation_foo"], pairs)

@@ -253,8 +253,8 @@ def test_a_run_ends_with_a_job_that_is_faster_than_on_any_single_machine(table):
     def swarmlab_speed(job):
         return len(job.nodes)
 
-    result = run_jobs(table, ["1,,0,1,100,2"], "2x1cpu/1GiB", swarmlab_speed)
-    assert (result.ends["totals"], result.metrics["allocation_cpu"]) == (50e9, 1)
+    result = run_jobs(table, ["1,,0,1,100,2"], "2x2cpu/1GiB", swarmlab_speed)
+    assert (result.ends["totals"], result.metrics["allocation_cpu"]) == (50e9, 0.5)
 
 
 def test_the_best_time_of_a_job_is_that_at_its_size(table):
@@ -279,3 +279,46 @@ def test_a_model_needs_no_speed_for_a_machine_that_stays_unused(table):
     assert (result.metrics["makespan_seconds"], result.metrics["slowdown_mean"]) == (25, 1)
     with pytest.raises(PluginError, match="KeyError"):
         run_jobs(table, rows, "1x1cpu/1GiB", swarmlab_speed)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "best"),
+    [
+        ("1x1cpu/1GiB@speed=10+1x4cpu/1GiB@speed=1", 1000),
+        ("4x1cpu/1GiB@speed=1+1x2cpu/1GiB@speed=10+2x1cpu/1GiB@speed=5", 200),
+        ("1x1cpu/1GiB@speed=10,rack=a+4x1cpu/1GiB@speed=2,rack=b", 500),
+    ],
+)
+def test_the_best_time_of_a_gang_needs_room_for_all_its_tasks(table, cluster, best):
+    metrics = run_jobs(table, ["1,,0,1,1000,4"], cluster).metrics
+    assert metrics["slowdown_mean"] == metrics["makespan_seconds"] / best
+
+
+def test_each_job_has_its_own_fastest_machine(table):
+    @hookimpl
+    def swarmlab_speed(job):
+        return 10 if job.name == job.nodes[0].labels["suits"] else 1
+
+    def prefer_b(task, node):
+        return float(node.labels["suits"] == "b")
+
+    rows, cluster = ["a,,0,1,1000,1", "b,,1,1,1000,1"], "1x1cpu/1GiB@suits=a+1x1cpu/1GiB@suits=b"
+    assert run_jobs(table, rows, cluster, swarmlab_speed, strategy=prefer_b).metrics["slowdown_mean"] == 10
+
+
+def test_a_note_names_a_job_without_a_best_speed(table):
+    @hookimpl
+    def swarmlab_speed(job):
+        return {2: 4}[len(job.nodes)]
+
+    result = run_jobs(table, ["wide,,0,1,100,2"], "2x2cpu/1GiB", swarmlab_speed)
+    assert any("first for job wide" in note for note in result.notes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("speed", "code"), [(1, 0), (2, 1)])
+def test_utilization_has_a_price_only_with_speeds(table, speed, code):
+    jobs = table("job,arrival,cpus,lifetime", "a,0,1,100", "b,10,1,5", "c,11,1,5", "d,12,1,5", "e,500,1,5")
+    queues = "--baseline-queue srtf --candidate-queue fcfs --preemption-cost 1s"
+    words = f"--cluster 1x1cpu/1GiB@speed={speed} --plugin speed {queues} --metric use_cpu --seeds 2".split()
+    assert run_command(["ab", "--workload", f"{jobs} | requests:1", *words]).code == code

@@ -253,7 +253,7 @@ def test_a_plugin_keeps_the_name_of_a_later_metric(table, hook):
 
 
 @pytest.mark.parametrize(
-    ("rows", "warmup", "end"), [((), 0, 2), (("0,,1,1,",), 0, 5), (("9,1,1,99,",), 0, 14), ((), 3, 5)]
+    ("rows", "warmup", "end"), [((), 0, 2), (("0,,1,1,",), 0, 5), (("9,1,1,99,",), 0, 9), ((), 3, 5)]
 )
 def test_totals_end_with_the_last_task_unless_something_follows(table, rows, warmup, end):
     run = a_run(table(HEAD, "0,2,1,1,", *rows), cluster=f"{NODE}@idle_watts=1", warmup=api.seconds(warmup))

@@ -217,7 +217,7 @@ def test_the_hook_beside_a_strategy_must_be_loaded():
 
 def test_the_last_task_waits_for_its_boot(table):
     metrics = simulate(a_run(table("arrival,lifetime,cpus", "0,10,1", "600,10,1"), idle=0)).metrics
-    assert (metrics["unplaced"], round(metrics["pending_seconds_p99"])) == (0, 120)
+    assert (metrics["unplaced"], metrics["pending_seconds_p99"]) == (0, 120)
 
 
 def test_services_that_start_just_before_the_end_do_not_win():

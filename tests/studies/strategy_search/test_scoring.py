@@ -51,11 +51,12 @@ def test_parts_and_their_mean():
 def test_the_scarcest_resource_counts():
     metrics = {
         "allocation_cpu": 0.4,
+        "allocation_foo": 7.0,
         "allocation_gpu": 0.9,
         "allocation_memory": 0.5,
         "fragmentation_gpu": 0.1,
         "fragmentation_cpu": 0.1,
     }
-    names = [measure.name for measure in default_measures([metrics])]
+    names = [measure.name for measure in default_measures([metrics], ["allocation_foo"])]
     assert "fragmentation_gpu" in names
     assert "fragmentation_cpu" not in names

@@ -80,6 +80,8 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     rejected_jobs: tuple[str, ...] = ()
     job_models: Mapping[str, str] | None = None
     directions: Mapping[str, str] = {}
+    inferred: tuple[str, ...] = ()
+    has_speeds: bool = False
     measured_by: Mapping[str, str] = {}
     aims: ArmAims | None = None
     has_outages: bool | None = None

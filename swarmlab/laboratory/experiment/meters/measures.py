@@ -45,7 +45,7 @@ _PRICES_OF_SIZES = {
 }
 #: Kinds of the metrics that improve if the same jobs hold their nodes for longer.
 _OF_HELD_NODES = frozenset(
-    {"use", "allocation", "share", "packing", "fragmentation", "stranded", "imbalance", "peak", "fairness"}
+    {"allocation", "share", "packing", "fragmentation", "stranded", "imbalance", "peak", "fairness"}
 )
 #: {kind: family}
 _FAMILIES = {
@@ -218,7 +218,7 @@ def has_jobs(metrics: Collection[str]) -> bool:
 
 
 def hidden_prices(
-    metrics: Iterable[str], pairs: Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
+    metrics: Iterable[str], pairs: Sequence[tuple[Mapping[str, float], Mapping[str, float]]], *, has_speeds: bool
 ) -> list[str]:
     """Return the metrics that get worse if an arm improves these ones only through the sizes or speeds of jobs.
 
@@ -228,7 +228,8 @@ def hidden_prices(
     if any("size_efficiency" in old and old.get("size_mean") != new.get("size_mean") for old, new in pairs):
         return sorted({_PRICES_OF_SIZES[word] for word in words & _PRICES_OF_SIZES.keys()})
     is_as_long = all(math.isclose(_seconds_on_nodes(old), _seconds_on_nodes(new), rel_tol=1e-6) for old, new in pairs)
-    return [] if is_as_long or words.isdisjoint(_OF_HELD_NODES) else ["completion_seconds_mean"]
+    gains = words & _OF_HELD_NODES or (has_speeds and "use" in words)  # Slow work counts as use, unlike lost work.
+    return ["completion_seconds_mean"] if gains and not is_as_long else []
 
 
 def _seconds_on_nodes(metrics: Mapping[str, float]) -> float:

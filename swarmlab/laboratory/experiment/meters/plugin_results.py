@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
-from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved, metric_info
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.run_notes import list_plugin_notes
 from swarmlab.laboratory.experiment.runs import ArmAims, Run, RunResult
@@ -39,7 +39,7 @@ class PluginMeter(Meter):
         host, given = self._cluster.host, dict[str, float]()
         if host.usage_history:  # The view reads it lazily.
             host.usage_history.samples = self._usage
-        taken, inferred = set(filter(is_reserved, result.metrics)), dict[str, str]()
+        taken, inferred = set(filter(is_reserved, result.metrics)), tuple[str, ...]()
         results = host.measure(result.jobs, result.periods, tuple(self._node_periods), self._view)
         for plugin, own in sorted(results, key=lambda pair: pair[0] != _POWER):
             if name := next(filter(taken.__contains__, own), None):
@@ -47,7 +47,7 @@ class PluginMeter(Meter):
             given |= own
             if plugin != _POWER:
                 taken.update(own)
-                inferred |= {name: "" if name in AVAILABILITY else metric_info(name).better for name in own}
+                inferred += tuple(own)
         for name in given.keys() & AVAILABILITY:
             result = result.without_metric(name)
             result = replace(result, series={key: values for key, values in result.series.items() if key != name})

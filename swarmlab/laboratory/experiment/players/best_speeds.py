@@ -1,4 +1,4 @@
-"""The run time of each job on its fastest machine. Unlike the time that it takes in a run, it is equal in all arms."""
+"""The run time of each job on its fastest machines. Unlike the time that it takes in a run, it is equal in all arms."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -9,33 +9,49 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.meters.repacking import empty_view
-from swarmlab.laboratory.experiment.players.trace_objects import fill_nodes, job_labels, to_placed_job
+from swarmlab.laboratory.experiment.players.trace_objects import fill_nodes, job_labels, take_nodes, to_placed_job
 from swarmlab.laboratory.traces import ENDLESS, TaskKind, Trace
 from swarmlab.laboratory.traces.trace import LONGEST, job_bounds
 from swarmlab.plugin import Host, JobNode
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 
+#: All jobs together try about this many types of machines, but each one at least the second number.
+_MOST_TRIES, _LEAST_TYPES = 100_000, 8
 
-def find_best_times(trace: Trace, nodes: Sequence[api.Node], host: Host) -> NDArray[np.int64]:
-    """Return the lifetime of each task if its whole job ran on the fastest machine that can hold its first task."""
 
-    def speed_on(first: int, size: int, node: JobNode) -> float:
-        job, alone = trace.jobs[trace.job[first]], JobNode(name=node.name, labels=node.labels, tasks=size)
+def find_best_times(trace: Trace, nodes: Sequence[api.Node], host: Host) -> tuple[NDArray[np.int64], list[str]]:
+    """Return the lifetime of each task if its job had the fastest machines that can hold its first task, and notes."""
+
+    def speed_on(first: int, size: int, machines: Sequence[JobNode]) -> float:
+        job, taken = trace.jobs[trace.job[first]], take_nodes(machines, size)
         try:
-            return host.speed(to_placed_job(job, job_labels(trace.kinds[trace.kind[first]], job), [alone], size))
+            return host.speed(to_placed_job(job, job_labels(trace.kinds[trace.kind[first]], job), taken, size))
         except LimitExceeded:
             raise
-        except api.PluginError:  # A filter may keep the job from this machine. If not, its start raises the error.
+        except api.PluginError:  # A filter may keep the job from these machines. If not, its start raises the error.
             return 0.0
 
     view, speeds = empty_view(nodes, (), Host(host.strategy), EPOCH), np.ones(len(trace))
-    #: {kind: its fastest machine}. To try each job on each machine would take longer than the run.
-    fastest: dict[int, JobNode] = {}
+    tried, notes = max(_MOST_TRIES // max(len(trace.jobs), 1), _LEAST_TYPES), []
+    #: {kind: its machines by type}. The fastest for its first job come first.
+    types: dict[int, list[list[JobNode]]] = {}
     for first, after in zip(*job_bounds(trace), strict=True):
-        kind, speed = trace.kind.item(first), partial(speed_on, first, int(after - first))
-        if kind not in fastest:  # A job that fits nowhere still has a weight in the unfinished work.
-            usable = fill_nodes(view, nodes, trace.kinds[kind]) or fill_nodes(view, nodes, TaskKind(name=""))
-            fastest[kind] = max(usable, key=speed)
-        speeds[first:after] = speed(fastest[kind]) or 1.0
+        kind, size = trace.kind.item(first), int(after - first)
+        speed = partial(speed_on, first, size)
+        if kind not in types:  # A job that fits nowhere still has a weight in the unfinished work.
+            alike: dict[tuple[object, ...], list[JobNode]] = {}
+            for node in fill_nodes(view, nodes, trace.kinds[kind]) or fill_nodes(view, nodes, TaskKind(name="")):
+                alike.setdefault((-speed([node]), -node.tasks, *sorted(node.labels.items())), []).append(node)
+            types[kind] = [alike[key] for key in sorted(alike)]
+        # One type alone may beat the fastest machines together, which can be in several racks.
+        choices = [own for own in types[kind][:tried] if len(own) * own[0].tasks >= size]
+        if len(choices) < len(types[kind][:tried]):
+            ranked = sorted(types[kind][:tried], key=speed, reverse=True) + types[kind][tried:]
+            choices.append([node for own in ranked for node in own])
+        if best := max(map(speed, choices)):
+            speeds[first:after] = best
+        else:
+            name = trace.jobs[trace.job[first]].name
+            notes.append(f"swarmlab_speed fails on empty nodes, first for job {name}; such jobs get best speed 1")
     times = np.minimum(np.round(trace.lifetime / speeds), LONGEST).astype(np.int64)
-    return np.where(trace.lifetime == ENDLESS, ENDLESS, times)
+    return np.where(trace.lifetime == ENDLESS, ENDLESS, times), notes[:1]

@@ -11,11 +11,11 @@ from swarmlab import api
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.meters.repacking import empty_view
 from swarmlab.laboratory.experiment.meters.size_history import SizeHistory
-from swarmlab.laboratory.experiment.players.trace_objects import fill_nodes, job_labels, to_placed_job
+from swarmlab.laboratory.experiment.players.trace_objects import fill_nodes, job_labels, take_nodes, to_placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.trace import LONGEST, with_columns
-from swarmlab.plugin import Host, JobNode
+from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits, SizeModel
 
@@ -43,17 +43,11 @@ class ElasticJobs(SizeModel):
         return self.speed_when_alone(number, self.tasks[number], size)
 
     def speed_when_alone(self, job: int, tasks: range, size: int) -> float:
-        """Return the speed of any job that fills the empty nodes in their order. The last one takes all other tasks."""
+        """Return the speed of any job that fills the empty nodes in their order."""
         if not self._host.hooks.speeds:
             return size / len(tasks)
         own, kind = self.trace.jobs[job], self.trace.kind.item(tasks[0])
-        full_nodes, nodes, left = self._fill_nodes(kind), [], size
-        for node in full_nodes:
-            if left <= node.tasks or node is full_nodes[-1]:
-                nodes.append(JobNode(name=node.name, labels=node.labels, tasks=left))
-                break
-            nodes.append(node)
-            left -= node.tasks
+        nodes = take_nodes(self._fill_nodes(kind), size)
         return self._host.speed(to_placed_job(own, job_labels(self.trace.kinds[kind], own), nodes, len(tasks)))
 
     def shrink_oversized(self) -> tuple[Trace, list[str]]:

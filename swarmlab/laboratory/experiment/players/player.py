@@ -84,6 +84,8 @@ class PreparedTrace(NamedTuple):
     #: Notes about these, which come before the others.
     start_notes: Sequence[Note] = ()
     profile: PlatformProfile = SWARMLAB
+    #: The last arrival or node change, with the time for the moves that follow it.
+    last_event: api.Duration = api.Duration(0)
     #: As in `RunResult` and `RunReasons`.
     unmodelled: Sequence[str] = ()
     names_nodes: bool = False

@@ -76,6 +76,15 @@ def fill_nodes(view: SchedulerView, nodes: Sequence[api.Node], kind: TaskKind) -
     return [JobNode(name=api.node_name(one), labels=one.spec.annotations.labels, tasks=room[one.id]) for one in usable]
 
 
+def take_nodes(full_nodes: Sequence[JobNode], size: int) -> list[JobNode]:
+    """Return the nodes of a job that fills these in their order. The last one takes all other tasks."""
+    for place, node in enumerate(full_nodes):
+        if size <= node.tasks or node is full_nodes[-1]:
+            return [*full_nodes[:place], JobNode(name=node.name, labels=node.labels, tasks=size)]
+        size -= node.tasks
+    return []
+
+
 def task_spec(kind: TaskKind) -> api.TaskSpec:
     """Convert a task kind to a task spec.
 

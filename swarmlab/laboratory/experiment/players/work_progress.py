@@ -53,7 +53,7 @@ class WorkProgress:
         #: Lifetime that each task has left at its next start, or had at the latest one if it runs.
         self._remaining = trace.lifetime.copy()
         #: {running task: its speed}, unless that is 1.
-        self._speeds: dict[int, float] = {}
+        self.speeds: dict[int, float] = {}
         #: {task: the part of its remaining lifetime that is the cost of preemptions and resizes}. No speed changes it.
         self._pauses: dict[int, int] = {}
         #: {job: the time that its stops have added so far}
@@ -78,7 +78,7 @@ class WorkProgress:
         lifetime = self._remaining.item(task)
         if speed != 1.0 and lifetime != ENDLESS:
             pause = self._pauses.get(task, 0)
-            self._speeds[task], lifetime = speed, pause + round((lifetime - pause) / speed)
+            self.speeds[task], lifetime = speed, pause + round((lifetime - pause) / speed)
             check_time_limit(lifetime, f"job {self._trace.jobs[self._trace.job[task]].name} at the speed {speed:g}")
         self.times.since[task] = now
         self.record_run(task, now, lifetime)
@@ -97,7 +97,7 @@ class WorkProgress:
         times, lifetimes = self.times, self._trace.lifetime
         to_best = np.divide(best_times, lifetimes, out=np.ones(len(lifetimes)), where=lifetimes > 0)
         speeds, pauses = np.ones(len(lifetimes)), np.zeros_like(lifetimes)
-        speeds[list(self._speeds)], pauses[list(self._pauses)] = [*self._speeds.values()], [*self._pauses.values()]
+        speeds[list(self.speeds)], pauses[list(self._pauses)] = [*self.speeds.values()], [*self._pauses.values()]
         times.pace[:] = speeds * to_best
         left = np.round((self._remaining - pauses) * to_best).astype(np.int64)
         latest = np.where(times.ends == NOT_STARTED, pauses + left, times.ends - times.since)
@@ -141,7 +141,7 @@ class WorkProgress:
                 times.stopped.append((job, since, now))
         for task in tasks:
             (times.preemptions if is_preemption else times.restarts)[task] += not is_resize
-            rest, speed = self._remaining.item(task), self._speeds.pop(task, None)
+            rest, speed = self._remaining.item(task), self.speeds.pop(task, None)
             if rest != ENDLESS:
                 pause, kept = self._pauses.pop(task, 0), ran - unsaved
                 paused = min(pause, kept)
