@@ -294,8 +294,8 @@ class SharedState:
         settings = with_entries(RebalancerState(), self._local, process).settings
         current = ("paused", "holders", "halted", "failures", "turns_end", "moving", "storage_error")
         fields = {name: getattr(own, name) for name in current}
-        shown, texts = running[process].status, show_settings(settings, self._core.view.cluster())
-        return replace(shown, mode=settings.mode or shown.mode, settings=texts, **fields)
+        shown = running[process].status
+        return replace(shown, mode=settings.mode or shown.mode, settings=show_settings(settings), **fields)
 
 
 def _read_base(file: Path | None) -> dict[str, str]:

@@ -42,7 +42,9 @@ def to_entries(state: RebalancerState, old: Entries, process: str) -> Entries:
     entries = {key: value for key, value in old.items() if key not in own and not key.startswith("holder.")}
     defaults = format_settings(_DEFAULTS.settings)
     for name, value in format_settings(state.settings).items():
-        if name in state.from_flags:
+        if name == "return-wait" and not value:  # Earlier releases would refuse the whole state.
+            entries.pop(f"setting.{name}", None)
+        elif name in state.from_flags:
             entries[f"flag.{process}.{name}"] = value
         elif value != defaults[name] or f"setting.{name}" in old:
             entries[f"setting.{name}"] = value

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration, parse_duration
-from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.plugin.move_rules import JOBS, NODE_ADDRESS, ONE_REPLICA, UNKNOWN_IMAGE, VOLUMES, MoveRules, split_list
 
 DAY = api.Duration(24 * api.HOUR)
@@ -234,7 +233,6 @@ def format_settings(settings: RebalancerSettings) -> dict[str, str]:
     return {key: kind.format(getattr(settings, key.replace("-", "_"))) for key, kind in _KINDS.items()}
 
 
-def show_settings(settings: RebalancerSettings, cluster: api.Cluster | None) -> dict[str, str]:
-    """Return the settings for a status. Except on Kubernetes, an empty `return-wait` is the same as 0s."""
-    is_zero = settings.return_wait is None and not is_kubernetes(cluster)
-    return format_settings(replace(settings, return_wait=0) if is_zero else settings)
+def show_settings(settings: RebalancerSettings) -> dict[str, str]:
+    """Return the settings for a status, in which `return-wait` is always a duration: that of a node that returns."""
+    return format_settings(replace(settings, return_wait=settings.return_wait or 0))

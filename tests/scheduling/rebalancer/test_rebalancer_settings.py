@@ -3,7 +3,9 @@
 import pytest
 
 from swarmlab.api import MINUTE, Duration, Instant, InvalidSpec
-from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_settings, show_settings, with_settings
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_settings, with_settings
+from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.serving.state_entries import to_entries, with_entries
 
 
 def test_settings_are_read_as_they_are_shown() -> None:
@@ -50,6 +52,9 @@ def test_hours_of_the_day(hours: str, minute: int, is_open: bool, opens: int | N
         assert settings.next_opening(now) == opens * MINUTE
 
 
-@pytest.mark.parametrize(("given", "shown"), [("", "0s"), ("4m", "4m")])
-def test_the_status_of_a_swarm_has_return_wait_as_a_duration(given: str, shown: str) -> None:
-    assert show_settings(with_settings(RebalancerSettings(), {"return-wait": given}), None)["return-wait"] == shown
+@pytest.mark.parametrize("old", [{}, {"setting.return-wait": "4m"}])
+@pytest.mark.parametrize(("wait", "stored"), [("", {}), ("0s", {"setting.return-wait": "0s"})])
+def test_return_wait_is_stored_only_as_a_duration(old: dict[str, str], wait: str, stored: dict[str, str]) -> None:
+    state = RebalancerState(settings=with_settings(RebalancerSettings(), {"return-wait": wait}))
+    assert to_entries(state, old, "p") == stored
+    assert with_entries(RebalancerState(), stored, "p") == state
