@@ -32,7 +32,7 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
     #: Moves that failed; and those of them that are still not tried again at the end.
     failed: int = 0
     closed: int = 0
-    #: The settings `hours` and `return-wait`, as "KEY=VALUE", if they are set. They refuse no move, but delay plans.
+    #: The settings `hours` and `return-wait`, as "KEY=VALUE", if they apply. They refuse no move, but delay plans.
     waits: tuple[str, ...] = ()
     #: Why nodes are empty or overloaded at the end, and why tasks wait that a move would free.
     standstill: tuple[str, ...] = ()
@@ -107,9 +107,9 @@ class ObstacleCounter:
                 self._budgets.update(fields.get("budgets", {}))
 
     def finish(
-        self, view: Snapshot, elapsed: api.Duration, standstill: tuple[api.RebalanceNote, ...] = ()
+        self, view: Snapshot, elapsed: api.Duration, standstill: tuple[api.RebalanceNote, ...] = (), wait: int = 0
     ) -> MoveObstacles:
-        """Return the obstacles of a run that ends with this state at this time."""
+        """Return the obstacles of a run that ends with this state at this time. `wait`: that of its new nodes."""
         found = MoveObstacles(
             halt=self._halt[0],
             halt_seconds=self._halt[1],
@@ -120,7 +120,7 @@ class ObstacleCounter:
             standstill=tuple(map(str, standstill)),
             standstill_notes=standstill,
         )
-        if not self._has_plans and not view.by_name(api.Extension, "swarmlab.rebalancer"):
+        if not (self._has_plans or wait or view.by_name(api.Extension, "swarmlab.rebalancer")):
             return found
         # Most runs can save these imports.
         from swarmlab.scheduling.rebalancer.plan_execution import UNDER_WAY
@@ -129,7 +129,7 @@ class ObstacleCounter:
         state = load_state(view)
         waits = self._postponed_at is not None and elapsed - self._postponed_at <= state.settings.window
         is_open = waits or any(plan.state == UNDER_WAY for plan in state.plans)
-        wait = state.settings.return_wait
+        wait = api.Duration(wait) if state.settings.return_wait is None else state.settings.return_wait
         delays = {"hours": state.settings.hours, "return-wait": format_duration(wait) if wait else ""}
         return replace(
             found,

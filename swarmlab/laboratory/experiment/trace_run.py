@@ -29,6 +29,8 @@ from swarmlab.laboratory.traces.trace import NO_JOB, is_service
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
+from swarmlab.scheduling.facts.node_availability import NOT_ADDED
+from swarmlab.scheduling.rebalancer.settings import NEW_NODE_WAIT
 
 #: Number of steps of the planned duration, each with a call of `progress`.
 STEPS = 200
@@ -146,7 +148,8 @@ class TraceRun:
         """Return the result without the totals."""
         run, prepared, trace, cluster = self._run, self._prepared, self._trace, self._cluster
         rebalancer = getattr(cluster, "rebalancer", None)  # A pool has none.
-        held_back = self._log.obstacles.finish(self._metrics.final_state, self._metrics.end, self._standstill)
+        wait = NEW_NODE_WAIT if rebalancer and any(node.status == NOT_ADDED for node in prepared.nodes) else 0
+        held_back = self._log.obstacles.finish(self._metrics.final_state, self._metrics.end, self._standstill, wait)
         notes = to_notes(NoteCode.PLUGIN, describe_tariff(run, self._host))
         notes += prepared.start_notes
         if prepared.started and (rebalancer or cluster.moves) and is_static(run, trace):

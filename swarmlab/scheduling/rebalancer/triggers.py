@@ -46,8 +46,12 @@ class NodeArrivals:
             for node in flapping
             if node in self._known
         }
-        #: Nodes of Kubernetes that were added, and whose first wait is not over.
-        self._added = {node.id for node in view.nodes() if _is_new(node, view, now)}
+        # A node is young if it was just added to a cluster in use.
+        first_task = min((task.meta.created_at or now for task in view.tasks()), default=now)
+        young = (node for node in view.nodes() if (node.meta.created_at or 0) > max(first_task, now - NEW_NODE_WAIT))
+        #: Nodes of Kubernetes that were added, and have not left since. Any taint of theirs may be a startup taint.
+        self._added = {node.id for node in young if read_traits(node).name}
+        self._added |= {node.id for node in view.nodes() if node.status == NOT_ADDED}
         #: {node whose `return_wait` is not over: (when it arrived, "join" or "return")}. The last change of a node
         #: before this term may have been its return.
         self._arrived: dict[api.NodeId, tuple[api.Instant, str]] = {
@@ -68,14 +72,15 @@ class NodeArrivals:
         if (lost_at := self.losses.apply_change(change)) is not None:
             self._on_loss(node.id, lost_at)
         there = change.kind != api.ChangeKind.REMOVED and api.node_takes_tasks(node)
-        was_cordoned = isinstance(change.old, api.Node) and read_traits(change.old).is_cordoned
+        old = change.old if isinstance(change.old, api.Node) else node
+        is_closed_later = node.id not in self._arrived and (read_traits(old).is_leaving or _has_lost_taint(node, old))
         if change.kind == api.ChangeKind.CREATED and read_traits(node).name:
             self._added.add(node.id)
-        elif node.id in self._schedulable and (not there or was_cordoned):
+        elif node.id in self._schedulable and (not there or read_traits(old).is_cordoned or is_closed_later):
             self._added.discard(node.id)  # From now on, it can only return.
         if there and node.id not in self._schedulable:
             self._on_schedulable(node.id, now)
-        elif there and isinstance(change.old, api.Node) and _has_lost_taint(change.old, node):
+        elif there and _has_lost_taint(old, node):
             self._on_schedulable(node.id, now, self._pending.get(node.id, ""))
         elif not there and node.id in self._schedulable:
             self._schedulable.discard(node.id)
@@ -110,7 +115,6 @@ class NodeArrivals:
         for node, end in self.arrived.items():
             if end <= now:
                 _, self._pending[node] = self._arrived.pop(node)
-                self._added.discard(node)
         for node, at in list(self._flapping.items()):
             if at is not None and at <= now:
                 del self._flapping[node]
@@ -238,13 +242,6 @@ def _stage(task: object) -> tuple[bool, bool] | None:
     if not (isinstance(task, api.Task) and occupies_node(task)):
         return None
     return is_active(task), task.status.state == api.TaskState.RUNNING
-
-
-def _is_new(node: api.Node, view: Snapshot, now: api.Instant) -> bool:
-    """Return whether the node was just added to a cluster in use, or is a simulated one that starts later."""
-    created = node.meta.created_at or 0
-    is_young = now < created + NEW_NODE_WAIT and any((task.meta.created_at or now) < created for task in view.tasks())
-    return (is_young and bool(read_traits(node).name)) or node.status == NOT_ADDED
 
 
 def _has_lost_taint(old: api.Node, new: api.Node) -> bool:

@@ -197,7 +197,7 @@ def test_an_explicit_wait_wins(wait: str, pods: list[int]) -> None:
     early = harness.model.serving()["n4"]
     harness.run(60)
     assert [early, harness.model.serving()["n4"]] == pods
-    assert harness.process.core.rebalance_status().settings["return-wait"] == wait
+    assert harness.process.core.rebalance_status().settings["return-wait"] == (wait or "0s")
 
 
 @pytest.mark.parametrize("way", ["cordon", "taint"])
@@ -217,3 +217,22 @@ def test_a_node_that_an_autoscaler_removes_can_be_emptied_without_a_cordon() -> 
     harness.model.patch("Node", "n3", tainted("DeletionCandidateOfClusterAutoscaler", "PreferNoSchedule"))
     harness.run(1)
     assert len(harness.apply(empty=("n3",)).moves) == 4
+
+
+def test_the_wait_follows_a_startup_taint_of_any_length() -> None:
+    harness = joining(taints=[_TAINT])
+    harness.run(660)
+    harness.model.patch("Node", "n4", RETURNS["taint"][1])
+    harness.run(595)
+    assert harness.model.serving()["n4"] == 0
+    harness.run(30)
+    assert harness.model.serving()["n4"] == 1
+
+
+def test_a_new_node_that_the_autoscaler_keeps_does_not_wait_twice() -> None:
+    harness = joining()
+    harness.model.patch("Node", "n4", tainted("DeletionCandidateOfClusterAutoscaler", "PreferNoSchedule"))
+    harness.run(660)
+    harness.model.patch("Node", "n4", RETURNS["taint"][1])
+    harness.run(30)
+    assert harness.model.serving()["n4"] == 1
