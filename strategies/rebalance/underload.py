@@ -4,7 +4,7 @@ from itertools import compress
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Trigger
+from swarmlab.plugin import ClusterView, Counts, Flags, Floats, Trigger
 
 from .load_targets import LoadTargets
 from .measured_load import MeasuredLoad, MeasuredRoom
@@ -16,35 +16,54 @@ from .refusal_texts import format_count
 def find_underloaded(view: ClusterView, part: float, *, by_usage: bool) -> dict[int, tuple[int, str]]:
     """Return {place of a node with at most `part` of its target: about how many tasks it lacks, and both figures}."""
     nodes, usable, memory = view.nodes, view.nodes.ready, MemoryLoad(view, measures=not by_usage)
-    targets = LoadTargets(view, usable, Trigger("manual"))
-    if not (accepting := targets.reach.accepting):
-        return {}
-    groups = [view.group_of(service) for service in accepting]
     load: MeasuredLoad | ReservedLoad
     if by_usage:
-        load = MeasuredLoad(MeasuredRoom(view, has_cpu=True), usable, 0.0, memory.size).within_reach(targets.reach, ())
+        load = MeasuredLoad(MeasuredRoom(view, has_cpu=True), usable, 0.0, memory.size)
         kinds, sizes = ["cpu", "memory", ""], np.vstack((load.room.total, memory.size / memory.unknown))
-        usable = load.heights(load.amounts) <= part - 1  # Only a cold node is refilled.
     else:
         load = ReservedLoad(nodes, usable, 0.0, memory, memory.used)
-        has_sizes = any(memory.of_task(group) != memory.unknown for group in groups)
-        kinds, sizes = ["memory" if has_sizes else "", *list_other_kinds(nodes)], load.sizes
-    # A task that would take each node beyond its highest target cannot be divided among them.
-    room = (targets.find(load.amounts, sizes, load.need, ()).shares * (sizes > 0)).max(axis=0) * sizes - load.amounts
-    needs = np.array([load.need(group) for group in groups])
-    fits = (needs[:, :, None] <= room + NOTHING * sizes).all(axis=1) & [*accepting.values()]
-    staying = {*compress(accepting, ~fits.any(axis=1))}
-    wanted = targets.find(load.amounts, sizes, load.need, staying).shares * (sizes > 0)
+        kinds, sizes = ["memory", *list_other_kinds(nodes)], load.sizes
     # Global services must not pass for the load of a node that has little else.
     agents = (each.id for each in view.services.values() if each.is_node_bound)
     bound = sum(np.outer(load.need(view.group_of(each)), nodes.tasks_of(each)) for each in agents) / sizes.clip(1)
     shares, found = load.amounts / sizes.clip(1), {}
-    is_low = (shares - bound).max(axis=0) <= part * (wanted - bound).max(axis=0) + NOTHING
-    for at in np.flatnonzero(usable & is_low & fits.any(axis=0)).tolist():
-        row = (wanted[:, at] - shares[:, at]).argmax()
-        has, target, guests = shares[row, at], wanted[row, at], nodes.guests.item(at)
-        lacking = round((target - has) * sizes[row, at] / max(needs[fits[:, at], row].mean(), 1.0))
+
+    def find_low(wanted: Floats) -> Flags:
+        is_low: Flags = (shares - bound).max(axis=0) <= part * (wanted * (sizes > 0) - bound).max(axis=0) + NOTHING
+        return usable & is_low
+
+    # Targets are slow to find, and none is above the fullest node.
+    if not find_low(shares.max(axis=1, where=usable, initial=0.0, keepdims=True)).any():
+        return {}
+    targets = LoadTargets(view, usable, Trigger("manual"))
+    if not (accepting := targets.reach.accepting):
+        return {}
+    if isinstance(load, MeasuredLoad):  # Only a cold node is refilled.
+        usable = load.within_reach(targets.reach, ()).heights(load.amounts) <= part - 1
+    needs = np.array([load.need(view.group_of(service)) for service in accepting])
+    counts = np.array([nodes.tasks_of(service) * nodes.ready for service in accepting])
+    gains = np.array([_find_gains(*each, shares, sizes) for each in zip(needs, counts, strict=True)])
+    offered = (gains & [*accepting.values()]) * counts.sum(axis=1, keepdims=True)
+    wanted = targets.find(load.amounts, sizes, load.need, {*compress(accepting, ~offered.any(axis=1))}).shares
+    for at in np.flatnonzero(find_low(wanted) & offered.any(axis=0)).tolist():
+        need = np.average(needs, axis=0, weights=offered[:, at])
+        row = np.where(need > 0, wanted[:, at] - shares[:, at], -np.inf).argmax()
+        has, gap, guests = shares[row, at], wanted[row, at] - shares[row, at], nodes.guests.item(at)
+        lacking, assumed = max(1, round(gap * sizes[row, at] / need[row])), 0.0
+        if row == 0 and not (by_usage or memory.is_measured):  # Assumed memory is no part of a percentage.
+            has -= nodes.unreserved[at] * memory.unknown / sizes[0, at]
+            assumed = gap * np.average(needs[:, 0] == memory.unknown, weights=offered[:, at] * needs[:, 0])
         by_count = f"{format_count(guests, 'task')} instead of about {guests + lacking}"
-        by_load = f"its {kinds[row]} load at {100 * has:.0f} % instead of about {100 * target:.0f} %"
-        found[at] = lacking, by_load if kinds[row] else by_count
+        by_load = f"{kinds[row]} load at {100 * has:.0f} % instead of about {100 * (has + gap - assumed):.0f} %"
+        if gap > NOTHING:
+            found[at] = lacking, by_load if kinds[row] and assumed < gap - assumed else by_count
     return found
+
+
+def _find_gains(need: Floats, counts: Counts, shares: Floats, sizes: Floats) -> Flags:
+    """Return the nodes to which a task could move so that the loads get more level, and its service no less so."""
+    weights, sources = need / sizes.sum(axis=1).clip(1), np.flatnonzero(counts)[:, None]
+    heights, steps = weights @ shares, weights * need @ (1 / sizes.clip(1))
+    # The sum of the squared loads falls if the source is still the fuller node halfway through the move.
+    is_fuller = (heights - steps / 2)[sources] > (heights + steps / 2) * (1 + NOTHING)
+    return np.asarray(is_fuller.any(axis=0, where=counts[sources] > counts))

@@ -127,8 +127,7 @@ def explain_short_nodes(
     def plan(wider: VettingContext) -> TrialResult:
         draft = _PlanDraft(wider, host, EVERYTHING, {})
         draft.add_proposer(proposers[0])
-        after = draft.view.after(Moves(moves=draft.moves))
-        return TrialResult(draft.moves, after.nodes.guests, after)
+        return TrialResult(draft.moves, draft.view.after(Moves(moves=draft.moves)))
 
     is_automatic = context.state.settings.find_mode(has_proposers=bool(host.registry.proposers)) == AUTO
     form = "flags" if not (is_real or host.real_time) else "set" if is_automatic else "apply"

@@ -18,7 +18,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Counts, Move, NodeTable, Trigger
+from swarmlab.plugin import Move, NodeTable, Trigger
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.plugin.hosting.registry import MOVER, MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, is_below, split_list
@@ -47,7 +47,6 @@ class TrialResult(NamedTuple):
     """The moves of a plan that is only tried, and the cluster after them."""
 
     moves: Sequence[Move]
-    guests: Counts
     view: SchedulerView
 
 
@@ -91,10 +90,11 @@ def find_shortfalls(view: SchedulerView, proposers: Sequence[MoveProposer]) -> d
 
 def format_state(nodes: NodeTable, places: Sequence[int], shortfalls: Mapping[int, Shortfall]) -> str:
     """Return that the nodes at these places stay short, with the figures of the first ones."""
-    figures = dict(sorted((nodes.hostnames[at], shortfalls[at].figures) for at in places))
-    texts = [f"{text} ({name})" if len(places) > 1 else text for name, text in figures.items()]
+    figures = sorted((nodes.hostnames[at], shortfalls[at].figures) for at in places)
+    are_alike = len({text for _, text in figures}) == 1
+    texts = [figures[0][1]] if are_alike else [f"{text} on {name}" for name, text in figures]
     state = f"underloaded with {format_names(texts, 3)}" if nodes.guests[places].any() else "empty"
-    return f"{format_names([*figures])} stay{'s' if len(places) == 1 else ''} {state}"
+    return f"{format_names([name for name, _ in figures])} stay{'s' if len(places) == 1 else ''} {state}"
 
 
 def find_short_nodes(
@@ -126,23 +126,24 @@ def find_short_nodes(
     def try_step(step: _Remedy) -> TrialResult:
         return plan(PlanScope(allow=step.allow, shared=step.shared).widen(later))
 
-    best = try_step(steps[-1]).guests
+    best = try_step(steps[-1]).view.nodes.guests
     unhelped = tuple(at for at in short if best[at] <= nodes.guests[at])
     if len(unhelped) == len(short):
         return ShortNodes(unhelped=unhelped)
-    _, has, unaided = try_step(_Remedy())
-    places = [at for at in find_shortfalls(unaided, proposers) if at in short and best[at] > has[at]]
+    unaided = try_step(_Remedy()).view
+    has, left = unaided.nodes.guests, find_shortfalls(unaided, proposers)
+    places = [at for at in left if at in short and best[at] > has[at]]
     if not places:
         return ShortNodes(unhelped=unhelped)
-    gains = {step: int((try_step(step).guests - has)[places].sum()) for step in steps}
+    gains = {step: int((try_step(step).view.nodes.guests - has)[places].sum()) for step in steps}
     first = max((step for step in steps if len(step.allow + step.shared) == 1), key=gains.__getitem__)
     # The best single step comes first. The smallest of the best combinations follows if it is not enough.
-    needs_more = (try_step(first).guests < SHORT * best + 0.5)[places].any() and gains[steps[-1]] > gains[first]
+    stays_short = (try_step(first).view.nodes.guests < SHORT * best + 0.5)[places].any()
     chosen = [first] if gains[first] > 0 else []
-    if needs_more or not chosen:
+    if (stays_short and gains[steps[-1]] > gains[first]) or not chosen:
         chosen.append(next(step for step in steps if gains[step] >= gains[steps[-1]]))
     texts = (_describe(step, gains[step], try_step(step).moves, context, form) for step in chosen)
-    note = api.RebalanceNote.of("short-node", format_state(nodes, places, short), *join_parts(texts))
+    note = api.RebalanceNote.of("short-node", format_state(unaided.nodes, places, left), *join_parts(texts))
     return ShortNodes(tuple(places), note, PlanScope(allow=chosen[-1].allow, shared=chosen[-1].shared), unhelped)
 
 

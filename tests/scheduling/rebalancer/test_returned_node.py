@@ -303,4 +303,5 @@ def test_the_rest_of_a_chain_is_not_made_alone():
         pin("on-a", "a", 12, on_a)
         pin("import", "b", 8, 1 - on_a)
         cluster.wait(16)
+    assert (cluster.moves, cluster.counts("search"), cluster.counts("web")) == (2, [1, 0, 0, 1], [0, 3, 2, 0])
     assert not cluster.state.halted

@@ -7,8 +7,14 @@ from msgspec.structs import replace
 from scheduling.rebalancer.test_dedicated_nodes import plan, pool, running
 from swarmlab_strategies.rebalance import Rebalance
 
+from swarmlab.api import HOUR
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import TaskState
+from swarmlab.plugin import Host, TaskState, Trigger
+from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.planner import plan_moves
+from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
+from swarmlab.scheduling.rebalancer.short_nodes import Shortfall, format_state
+from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 AGENTS = [running(f"agent{n}", ["n0", "n1"], 1, mode="global") for n in range(6)]
@@ -18,8 +24,19 @@ def find(*objects):
     return Rebalance().find_underloaded(SchedulerHarness(*objects).seen(), 0.75)
 
 
+def vetted_plan(*objects, state=None):
+    host = Host.load("rebalance", strict=True)
+    view = SchedulerHarness(*objects, host=host).seen(host)
+    context = VettingContext(view.snapshot, state or RebalancerState(), Trigger("manual"), (), view.now + HOUR)
+    return plan_moves(context, host, host.registry.find_proposers())
+
+
 def on(*counts):
     return [f"n{at}" for at, count in enumerate(counts) for _ in range(count)]
+
+
+def singles(*counts, gib=0):
+    return [running(f"s{number}", [node], gib) for number, node in enumerate(on(*counts))]
 
 
 @pytest.mark.parametrize(
@@ -27,7 +44,13 @@ def on(*counts):
     [
         pytest.param([8, 8], [running("a", on(8), 0.5), running("b", on(0, 1), 4)], None, id="few large tasks"),
         pytest.param([10, 10], [running("a", on(1), 7), running("b", on(0, 2), 0.5)], None, id="indivisible"),
-        pytest.param([10, 30], [running("a", on(6, 6), 1)], (3, 20, 30), id="large node"),
+        pytest.param([10, 30], singles(6, 6, gib=1), (3, 20, 30), id="large node"),
+        pytest.param([10, 30], [running("a", on(6, 6), 1)], None, id="service spread comes first"),
+        pytest.param([16] * 3, [running("a", on(6, 7, 7)), running("b", on(1), 8)], None, id="database"),
+        pytest.param([16] * 3, [running("a", on(4, 4, 4), 0.25), running("b", on(1, 1), 6)], None, id="two databases"),
+        pytest.param([10, 10], singles(2, 1, gib=4), None, id="a move only swaps the loads"),
+        pytest.param([10, 10], [running("a", on(7, 1), 1), running("b", on(5, 5))], (3, 10, 40), id="assumed memory"),
+        pytest.param([10, 10], [running("a", on(8), 1), running("b", on(10))], (9, 0, 40), id="assumed gap"),
         pytest.param([10, 10], [running("a", on(5, 3), 1)], (1, 30, 40), id="three quarters"),
         pytest.param([10, 10], [running("a", on(6, 4), 1)], None, id="four fifths"),
         pytest.param([10, 10], [running("a", on(7, 1), 0.5), *AGENTS], (3, 65, 80), id="global services"),
@@ -35,12 +58,52 @@ def on(*counts):
     ],
 )
 def test_reservations_decide(sizes, services, found):
-    text = "its memory load at {} % instead of about {} %"
+    text = "memory load at {} % instead of about {} %"
     assert find(pool("n", sizes), *services) == ({1: (found[0], text.format(*found[1:]))} if found else {})
 
 
 def test_tasks_count_if_nothing_is_reserved():
-    assert find(pool("n", [8, 24]), running("a", on(6, 6))) == {1: (3, "6 tasks instead of about 9")}
+    assert find(pool("n", [8, 24]), *singles(6, 6)) == {1: (3, "6 tasks instead of about 9")}
+
+
+def test_tasks_count_if_little_is_reserved():
+    found = find(pool("n", [16] * 3), running("a", on(160, 160, 10)), running("b", on(1), 0.01))
+    assert found == {2: (100, "10 tasks instead of about 110")}
+
+
+@pytest.mark.parametrize(
+    ("counts", "gib", "state"),
+    [
+        ((3, 1, 1), 5, "host-n1 stays underloaded with memory load at 31 % instead of about 52 %:"),
+        ((8, *[1] * 9), 2, "host-n6 stay underloaded with memory load at 12 % instead of about 21 %:"),
+        ((12, 1, 2), 0, "with 1 task instead of about 5 on host-n1, 2 tasks instead of about 5 on host-n2:"),
+    ],
+)
+def test_a_node_has_a_note_whenever_a_move_would_gain(counts, gib, state):
+    assert state in str(vetted_plan(pool("n", [16] * len(counts)), *singles(*counts, gib=gib)).notes)
+
+
+def test_a_closed_node_is_no_target_of_the_strategy():
+    closed = a_node("n2", labels={"swarmlab.rebalance": "never"})
+    found = vetted_plan(a_node("n0"), a_node("n1"), closed, running("a", on(6)))
+    assert ([move.to for move in found.moves], found.refused) == (["n1"] * 3, ())
+
+
+def test_the_figures_beside_a_step_include_the_moves_that_need_none():
+    young = RebalancerState(settings=RebalancerSettings(min_age=2 * HOUR))
+    found = vetted_plan(pool("n", [16, 16]), *singles(9, 1), running("a", on(2)), state=young)
+    assert not found.moves
+    assert "host-n1 stays underloaded with 2 tasks instead of about 6" in str(found.notes)
+
+
+def test_nodes_with_one_hostname_are_both_named():
+    nodes = SchedulerHarness(a_node("n0", hostname="w"), a_node("n1", hostname="w")).seen().nodes
+    assert format_state(nodes, [0, 1], dict.fromkeys((0, 1), Shortfall())) == "w, w stay empty"
+
+
+def test_a_balanced_cluster_needs_no_targets(monkeypatch):
+    monkeypatch.delattr("swarmlab_strategies.rebalance.underload.LoadTargets")
+    assert find(pool("n", [10, 10]), running("a", on(5, 4), 0.5), *AGENTS) == {}
 
 
 def test_generic_resources_count_where_they_exist():
@@ -51,7 +114,7 @@ def test_generic_resources_count_where_they_exist():
         [service, *(replace(task, assigned_generic_resources=given) for task in tasks)],
         running("b", on(0, 6, 7)),
     )
-    assert find(nodes, *services) == {1: (3, "its fpga load at 12 % instead of about 50 %")}
+    assert find(nodes, *services) == {1: (3, "fpga load at 12 % instead of about 50 %")}
 
 
 def test_the_figures_are_those_of_the_widest_gap():
@@ -67,31 +130,32 @@ def test_a_reason_has_the_loads_before_the_plan():
     assert {tuple(re.findall(r"(\d+) %", move.reason)) for move in moves} == {("90", "0")}
 
 
-def simulate(folder, tables, **arguments):
+def simulate(folder, tables, strategy="rebalance", **arguments):
     for name, text in tables.items():
         (folder / f"{name}.csv").write_text(text.replace(" ", "\n"))
-    return run_workload(str(folder), "", "rebalance", skip_estimates=True, **arguments)
+    return run_workload(str(folder), "", strategy, skip_estimates=True, **arguments)
 
 
 LATE_NODE = {"machines": "name,cpus,memory a,10,8GiB b,10,8GiB", "events": "at,machine,event 1m,b,start"}
 
 
 @pytest.mark.parametrize(
-    ("usage", "count", "cpus", "figures"),
+    ("parameters", "count", "cpus", "figures"),
     [
-        ("auto", 1, 1, "its cpu load at 10 % instead of about 40 %"),
-        ("auto", 1, 7, ""),
-        ("auto", 7, 0.1, ""),
-        ("off", 1, 7, "1 task instead of about 4"),
+        ({}, 1, 1, "cpu load at 10 % instead of about 40 %"),
+        ({}, 1, 7, ""),
+        ({}, 7, 0.1, ""),
+        ({"usage": "off"}, 1, 7, "1 task instead of about 4"),
+        ({"overall": "0"}, 1, 7, "1 task instead of about 4"),
     ],
 )
-def test_usage_decides_if_the_strategy_balances_it(tmp_path, usage, count, cpus, figures):
+def test_usage_decides_if_the_strategy_balances_it(tmp_path, parameters, count, cpus, figures):
     tables = {
         "tasks": "arrival,count,service,labels,constraints 0,7,web,swarmlab.rebalance=never, "
         f"2m,{count},late,,node.hostname==b",
         "usage": f"at,service,cpus,memory 0,web,1,1MiB 0,late,{cpus},1MiB",
     }
-    notes = simulate(tmp_path, LATE_NODE | tables, horizon="1h", parameters={"usage": usage}).held_back.standstill_notes
+    notes = simulate(tmp_path, LATE_NODE | tables, horizon="1h", parameters=parameters).held_back.standstill_notes
     assert [note.state for note in notes] == ([f"b stays underloaded with {figures}"] if figures else [])
 
 
@@ -107,4 +171,11 @@ def test_usage_decides_if_the_strategy_balances_it(tmp_path, usage, count, cpus,
 )
 def test_only_a_new_node_of_simulated_kubernetes_waits(tmp_path, platform, events, horizon, moves):
     tables = {"tasks": "arrival,count,service 0,4,web", "events": f"at,machine,event {events}1m,b,start"}
-    assert simulate(tmp_path, LATE_NODE | tables, platform=platform, horizon=horizon).metrics["moves"] == moves
+    result = simulate(tmp_path, LATE_NODE | tables, platform=platform, horizon=horizon)
+    assert result.metrics["moves"] == moves
+    assert result.held_back.waits == (("return-wait=10m",) if platform and not events else ())
+
+
+def test_a_strategy_without_moves_waits_for_nothing(tmp_path):
+    tables = LATE_NODE | {"tasks": "arrival,count,service 0,4,web"}
+    assert not simulate(tmp_path, tables, "spread", platform="kubernetes").held_back.waits
