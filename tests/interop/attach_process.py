@@ -22,7 +22,7 @@ class AttachProcess:
     def __init__(
         self, plane: KubernetesPlane, *flags: str, kubeconfig: Path | None = None, python: str = sys.executable
     ) -> None:
-        self._python = python
+        self._python, self._forbidden = python, "Traceback"
         self._folder = Path(tempfile.mkdtemp(dir=plane.directory))
         #: With it, other commands use this process.
         self.environment = plane.environment(kubeconfig) | {"SWARMLAB_SOCKET": str(self._folder / "control.sock")}
@@ -34,6 +34,11 @@ class AttachProcess:
         state = RebalancerState(settings=RebalancerSettings(min_age=api.Duration(0)))
         (self._folder / "state").mkdir(0o700)
         (self._folder / "state" / "rebalancer.json").write_bytes(msgspec.json.encode(state))
+        return self
+
+    def with_faulty_plugin(self) -> Self:
+        """Accept a plugin's traceback in the log, but still none of Python itself."""
+        self._forbidden = "Traceback (most"
         return self
 
     def __enter__(self) -> Self:
@@ -53,7 +58,7 @@ class AttachProcess:
             if failure is None:
                 self.process.terminate()
                 assert self.process.wait(PATIENCE_SECONDS) in (0, -signal.SIGKILL), self.log
-                assert "Traceback (most" not in self.log, self.log
+                assert self._forbidden not in self.log, self.log
         finally:
             self.kill()
 

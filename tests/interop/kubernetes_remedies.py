@@ -231,7 +231,8 @@ def the_remedies_for_a_faulty_strategy_and_a_host_port_work(plane: KubernetesPla
     web = deployment("web", gated=True, containers=[container])
     web["spec"]["strategy"] = {"rollingUpdate": {"maxUnavailable": 1}}
     plane.create(node("n1"), node("n2", unschedulable=True), web, deployment("plain", 4, cpu="500m"))
-    with AttachProcess(plane, f"--strategy={file}", "--allow=one-replica").without_min_age() as attach:
+    process = AttachProcess(plane, f"--strategy={file}", "--allow=one-replica")
+    with process.with_faulty_plugin().without_min_age() as attach:
         remedies = wait_for_remedies(attach.environment, "plugins")
         file.write_text(_FAULTY.replace("taskz", "tasks"))
         for command in ("plugin check", "plugin reload"):

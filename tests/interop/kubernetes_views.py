@@ -141,7 +141,8 @@ def a_reader_learns_what_binpack_would_have_done(plane: KubernetesPlane) -> None
             assert not [row for row in rows if row["node"] in ("gpu", "(pending)")], rows
         verdict = run_command(f"ab --workload {file} --baseline kube --candidate binpack --seeds 3".split())
         assert verdict.out.startswith("binpack is better than kube"), verdict
-        assert "verdict: better (better: packing, nodes_used" in verdict.out, verdict
+        assert "verdict: better (better: packing, nodes_used; but see the caveats above)" in verdict.lines, verdict
+        assert "* Caveat: node failure exposure is" in verdict.out, verdict
         print(verdict.lines[0])
 
 
