@@ -405,6 +405,8 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     watchdog: str = ""
     #: NAMESPACE/NAME of the Deployments whose pods are created with the gate.
     gated_deployments: tuple[str, ...] = ()
+    #: {extended resource that no node lists: a pod that waits for it}
+    unlisted: Mapping[str, str] = field(default_factory=dict)
 
 
 class LabStatus(Value, frozen=True, kw_only=True):

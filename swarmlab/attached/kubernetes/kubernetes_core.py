@@ -188,9 +188,7 @@ class KubernetesCore(AttachedCore):
         """Return the status with what the components know."""
         placer, gated, unbound = self._placer, self._waiting(BY_HINT), self._waiting(BY_BINDING)
         unbound.sort(key=age_key)
-        features = {pod_name(pod): find_unlisted(pod, placer.allocatable) for pod in (*unbound, *gated)}
-        features |= {pod_name(pod): [*found] for pod in unbound if (found := find_unmodelled(pod))}
-        unmodelled = [(name, ", ".join(found)) for name, found in features.items() if found]
+        unmodelled = [(pod_name(pod), ", ".join(features)) for pod in unbound if (features := find_unmodelled(pod))]
         return replace(
             status,
             is_acting=self.is_acting,
@@ -205,6 +203,7 @@ class KubernetesCore(AttachedCore):
             unbound=tuple(map(pod_name, unbound[:LISTED])),
             unbound_count=len(unbound),
             unmodelled=dict(unmodelled[:LISTED]),
+            unlisted={key: pod_name(pod) for pod in unbound + gated for key in find_unlisted(pod, placer.allocatable)},
             open_hints=tuple(self._hints.hinted_pods[:LISTED]),
             lacking={each.workload: str(each) for each in self._pod_mover.refused_pods[:LISTED]},
             watchdog=self._pod_mover.workloads.read_watchdog(),

@@ -286,7 +286,7 @@ class PodPlacer:
         why = task.status.err
         if not why:
             return
-        why = "; swarmlab does not model ".join((why, *find_unlisted(asking.pod, self.allocatable)))
+        why = "; swarmlab does not model ".join((why, *find_unlisted(asking.pod, self.allocatable).values()))
         self._admission.remove(task.id)
         service, code = self._view.service(task.service_id), self._scheduler.pending_code(task.id)
         assert service is not None, "the mirror commits a task with its service"

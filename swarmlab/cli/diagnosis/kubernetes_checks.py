@@ -174,12 +174,15 @@ def _unmodelled(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     for pod, what in sorted(status.unmodelled.items()):
         pods[what].append(pod)
     remedy = f"give them the gate {_GATE} instead of 'schedulerName: swarmlab', {watchdog.AFTER_WATCHDOG}"
-    if any("DeviceClass" in what for what in pods):
-        remedy += "; for a DeviceClass, also take them out of any gang, queue or quota"
-    return [
+    found = [
         problem(f"pods are not bound, since only kube-scheduler can judge {what}: {some_names(names)}", remedy)
         for what, names in pods.items()
-    ] or "no pod waits because of something that is not modeled"
+    ]
+    for name, pod in sorted(status.unlisted.items()):
+        text = f"pods such as {pod} request {name}, which no node lists; a DeviceClass that provides it is not modeled"
+        for_class = f"for a DeviceClass, take them out of any gang, queue or quota, and {remedy}"
+        found.append(problem(text, f"check the name, or add a node that has it; {for_class}"))
+    return found or "no pod waits because of something that is not modeled"
 
 
 def _released(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:

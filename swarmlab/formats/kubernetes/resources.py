@@ -126,10 +126,10 @@ def requested_names(spec: PodSpec) -> list[str]:
     return sorted({name for part in parts for name in (*part.requests, *part.limits)}.union(spec.overhead))
 
 
-def find_unlisted(pod: Pod, allocatable: Collection[str]) -> list[str]:
-    """Describe the pod's extended resources that are not among those that the nodes list."""
+def find_unlisted(pod: Pod, allocatable: Collection[str]) -> dict[str, str]:
+    """Return {extended resource of the pod that no node lists: what is not modeled about it}."""
     names = (name for name in requested_names(pod.spec) if "/" in name and name not in allocatable)
-    return [f"{name} if a DeviceClass provides it (no node lists it)" for name in names if request(pod.spec, name)]
+    return {key: f"{key} if a DeviceClass provides it (no node lists it)" for key in names if request(pod.spec, key)}
 
 
 def request(spec: PodSpec, resource: str, missing: Quantity = 0) -> Fraction:

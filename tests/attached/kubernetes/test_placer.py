@@ -588,4 +588,5 @@ def test_a_resource_that_no_node_lists_may_be_of_a_device_class(way, listed, wan
     message = cluster.pods["train"]["metadata"]["annotations"][HELD] if way is GATED else cluster.condition("train")[1]
     what = "example.com/gpu if a DeviceClass provides it (no node lists it)"
     assert message.endswith(f"; swarmlab does not model {what}") == is_named
-    assert cluster.status.unmodelled == ({"default/train": what} if is_named else {})
+    assert cluster.status.unlisted == ({"example.com/gpu": "default/train"} if is_named else {})
+    assert not cluster.status.unmodelled

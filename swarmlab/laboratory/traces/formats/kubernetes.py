@@ -209,7 +209,7 @@ def _note_unmodelled(
     for what, number in sorted(unmodelled.items()):
         report.note(f"pods whose first node is chosen without regard to their {what}: {number:,}")
     allocatable = {name for node in objects.nodes for name in node.status.allocatable}
-    for what in sorted({what for pod in pods if objects.nodes for what in find_unlisted(pod, allocatable)}):
+    for what in sorted({what for pod in pods if objects.nodes for what in find_unlisted(pod, allocatable).values()}):
         report.note(f"swarmlab does not model {what}, so the pods that request it fit nowhere")
     for name, number in sorted(objects.unknown_fields.items()):
         report.note(f"pods whose field spec.{name} is left out, since Kubernetes 1.34 does not have it: {number:,}")
