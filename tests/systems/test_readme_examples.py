@@ -35,6 +35,7 @@ def system(request, monkeypatch):
             monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("macos")), prepend=os.pathsep)
         for step in (*read_page(README), *read_page(PLUGINS)):
             if isinstance(step, DocFile):
+                Path(step.name).parent.mkdir(exist_ok=True)
                 Path(step.name).write_text(step.text)
         yield request.param
 
