@@ -287,6 +287,7 @@ def test_a_model_needs_no_speed_for_a_machine_that_stays_unused(table):
         ("1x1cpu/1GiB@speed=10+1x4cpu/1GiB@speed=1", 1000),
         ("4x1cpu/1GiB@speed=1+1x2cpu/1GiB@speed=10+2x1cpu/1GiB@speed=5", 200),
         ("1x1cpu/1GiB@speed=10,rack=a+4x1cpu/1GiB@speed=2,rack=b", 500),
+        ("1x3cpu/1GiB@rack=a+1x3cpu/1GiB@rack=b+1x1cpu/1GiB@rack=a", 1000),
     ],
 )
 def test_the_best_time_of_a_gang_needs_room_for_all_its_tasks(table, cluster, best):

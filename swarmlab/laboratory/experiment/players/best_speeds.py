@@ -22,13 +22,13 @@ _MOST_TRIES, _LEAST_TYPES = 100_000, 8
 def find_best_times(trace: Trace, nodes: Sequence[api.Node], host: Host) -> tuple[NDArray[np.int64], list[str]]:
     """Return the lifetime of each task if its job had the fastest machines that can hold its first task, and notes."""
 
-    def speed_on(first: int, size: int, machines: Sequence[JobNode]) -> float:
-        job, taken = trace.jobs[trace.job[first]], take_nodes(machines, size)
+    def speed_on(first: int, size: int, machine: JobNode) -> float:
+        job, taken = trace.jobs[trace.job[first]], take_nodes([machine], size)
         try:
             return host.speed(to_placed_job(job, job_labels(trace.kinds[trace.kind[first]], job), taken, size))
         except LimitExceeded:
             raise
-        except api.PluginError:  # A filter may keep the job from these machines. If not, its start raises the error.
+        except api.PluginError:  # A filter may keep the job from this machine. If not, its start raises the error.
             return 0.0
 
     view, speeds = empty_view(nodes, (), Host(host.strategy), EPOCH), np.ones(len(trace))
@@ -41,14 +41,12 @@ def find_best_times(trace: Trace, nodes: Sequence[api.Node], host: Host) -> tupl
         if kind not in types:  # A job that fits nowhere still has a weight in the unfinished work.
             alike: dict[tuple[object, ...], list[JobNode]] = {}
             for node in fill_nodes(view, nodes, trace.kinds[kind]) or fill_nodes(view, nodes, TaskKind(name="")):
-                alike.setdefault((-speed([node]), -node.tasks, *sorted(node.labels.items())), []).append(node)
+                alike.setdefault((-speed(node), -node.tasks, *sorted(node.labels.items())), []).append(node)
             types[kind] = [alike[key] for key in sorted(alike)]
-        # One type alone may beat the fastest machines together, which can be in several racks.
-        choices = [own for own in types[kind][:tried] if len(own) * own[0].tasks >= size]
-        if len(choices) < len(types[kind][:tried]):
-            ranked = sorted(types[kind][:tried], key=speed, reverse=True) + types[kind][tried:]
-            choices.append([node for own in ranked for node in own])
-        if best := max(map(speed, choices)):
+        ranked = sorted(types[kind][:tried], key=lambda own: -speed(own[0])) + types[kind][tried:]
+        # The slowest machine that a gang needs sets its pace. What its distribution costs is a part of its slowdown.
+        slowest = take_nodes([node for own in ranked[:size] for node in own[:size]], size)[-1]
+        if best := speed(slowest):
             speeds[first:after] = best
         else:
             name = trace.jobs[trace.job[first]].name
