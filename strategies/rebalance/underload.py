@@ -54,14 +54,15 @@ def find_underloaded(view: ClusterView, part: float, *, by_usage: bool) -> dict[
             has -= nodes.unreserved[at] * memory.unknown / sizes[0, at]
             assumed = gap * np.average(needs[:, 0] == memory.unknown, weights=offered[:, at] * needs[:, 0])
         by_count = f"{format_count(guests, 'task')} instead of about {guests + lacking}"
-        by_load = f"{kinds[row]} load at {100 * has:.0f} % instead of about {100 * (has + gap - assumed):.0f} %"
+        percent, target = round(100 * has), round(100 * (has + gap - assumed))
+        by_load = f"{kinds[row]} load at {percent} % instead of about {target} %"
         if gap > NOTHING:
-            found[at] = lacking, by_load if kinds[row] and assumed < gap - assumed else by_count
+            found[at] = lacking, by_load if kinds[row] and assumed < gap - assumed and percent < target else by_count
     return found
 
 
 def _find_gains(need: Floats, counts: Counts, shares: Floats, sizes: Floats) -> Flags:
-    """Return the nodes to which a task could move so that the loads get more level, and its service no less so."""
+    """Return the nodes to which a task could move so that the loads get more even, and its service no less level."""
     weights, sources = need / sizes.sum(axis=1).clip(1), np.flatnonzero(counts)[:, None]
     heights, steps = weights @ shares, weights * need @ (1 / sizes.clip(1))
     # The sum of the squared loads falls if the source is still the fuller node halfway through the move.

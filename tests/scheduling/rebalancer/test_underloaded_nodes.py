@@ -66,6 +66,10 @@ def test_tasks_count_if_nothing_is_reserved():
     assert find(pool("n", [8, 24]), *singles(6, 6)) == {1: (3, "6 tasks instead of about 9")}
 
 
+def test_tasks_count_if_the_percentages_would_be_equal():
+    assert find(pool("n", [16, 16]), running("a", on(5, 1), 0.01)) == {1: (2, "1 task instead of about 3")}
+
+
 def test_tasks_count_if_little_is_reserved():
     found = find(pool("n", [16] * 3), running("a", on(160, 160, 10)), running("b", on(1), 0.01))
     assert found == {2: (100, "10 tasks instead of about 110")}
