@@ -180,7 +180,7 @@ def test_the_file_of_an_installed_package_stands_for_its_copy(tmp_path: Path) ->
             ":Some",
             "its name 'spread' is taken by the strategy of",
         ),
-        (strategy_with("    api = (2, 0)\n"), ":Some", "is written for plugin API 2.0, this is 1.4"),
+        (strategy_with("    api = (2, 0)\n"), ":Some", "is written for plugin API 2.0, this is 1.5"),
         (strategy_with("    api = (1, 7)\n"), ":Some", "is written for plugin API 1.7"),
         (
             strategy_with("    def place(self, batch): ...\n"),

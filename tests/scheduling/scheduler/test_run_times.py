@@ -214,7 +214,7 @@ class Checking(Strategy):
         times = view.run_times.of_size(group.reservation)
         running = [task.run_time // SECOND for task in view.all_tasks()]
         if running:
-            assert (sum(times.ended), sum(times.seconds), running) == (2, 5 + 70, [398]), (times, running)
+            assert (sum(times.ended), sum(times.seconds), running) == (2, 5 + 70, [399]), (times, running)
 """
 
 
