@@ -146,7 +146,7 @@ def test_a_candidate_that_raises_at_one_seed(tmp_path: Path, capsys: pytest.Capt
     """The error names the seed, the results of the others stay, and the exit code shows an invalid strategy."""
     strategy = tmp_path / "mine.py"
     # The tasks arrive at other times for each seed.
-    strategy.write_text(MINE.format(raises="view.now // 1000 % 30 == 1"))
+    strategy.write_text(MINE.format(raises="view.now // 1000 % 30 == 11"))
     words = ["ab", *WORKLOAD, "--candidate", f"{strategy}:Mine", "--seeds", "5", "--jobs", "1", "-o", "json"]
     assert main(words) == Exit.INVALID
     out, err = capsys.readouterr()

@@ -214,8 +214,8 @@ def test_tasks_that_wait_run_for_their_lifetime_one_after_the_other(column, tabl
         table(f"arrival,lifetime,count,cpus,{name}", f"0,100,4,1,{cell}"), "1x1cpu/1GiB", horizon="1h"
     )
     assert (result.metrics["placed"], result.metrics["unplaced"]) == (4, 0)
-    assert result.metrics["allocation_cpu"] * 3600 == pytest.approx(405, abs=15)
-    assert result.metrics.get("makespan_seconds") == (None if name == "service" else pytest.approx(405, abs=3))
+    assert result.metrics["allocation_cpu"] * 3600 == pytest.approx(400, abs=15)
+    assert result.metrics.get("makespan_seconds") == (None if name == "service" else 400)
     [note] = result.notes
     assert note.endswith("Means over time include the idle rest until the horizon")
 
