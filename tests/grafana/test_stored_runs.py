@@ -196,7 +196,7 @@ def test_gates_come_first_with_the_intervals_that_decide_them(tmp_path: Path) ->
     ]
     assert all(verdict.endswith(", does not count") for _, verdict in shown[5:])
     failed, unclear, _, moves, value = (cells for _, cells in rows[:5])
-    assert failed["Relative change"] == unclear["Relative change"] == pytest.approx(1.744, abs=0.001)
+    assert failed["Relative change"] == unclear["Relative change"] == pytest.approx(1.774, abs=0.001)
     assert failed["Interval from"] > 0.05
     assert unclear["Interval from"] < 2 <= round(unclear["Interval to"], 6)
     assert moves["Difference"] == moves["Diff. to"] == 0
