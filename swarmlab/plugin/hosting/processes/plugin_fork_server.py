@@ -61,7 +61,10 @@ def _fork_on_requests(control: socket.socket) -> None:
     #: {process: the seconds that it gets to exit}
     processes: dict[int, float] = {}
     while True:
-        data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 3)
+        try:
+            data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 3)
+        except ConnectionResetError:  # The owner was interrupted before it read the byte of `_preload`.
+            break
         if not data:
             break
         request: Any = msgspec.json.decode(data, type=ForkRequest | WaitRequest)

@@ -3,6 +3,7 @@
 import gzip
 import os
 import signal
+import socket
 import sqlite3
 import subprocess
 import sys
@@ -144,6 +145,16 @@ def test_each_run_of_an_experiment_exits_once(jobs, end, tmp_path):
     found = [read_gzip(path).split() for path in tmp_path.glob("*.gz")]
     assert found.count([*ROWS, "end"]) in ((3,) if end == "finished" else (1, 2))
     assert "Traceback" not in (tmp_path / "stderr").read_text()
+
+
+def test_a_fork_server_ends_quietly_if_its_owner_leaves_a_message_unread():
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with ours, theirs:
+        theirs.send(b"1")
+        ours.close()
+        command = sys.executable, "-m", "swarmlab.plugin.hosting.processes.plugin_fork_server"
+        ended = subprocess.run(command, stdin=theirs, capture_output=True, text=True, check=False)
+    assert (ended.returncode, ended.stderr) == (0, "")
 
 
 @pytest.fixture
