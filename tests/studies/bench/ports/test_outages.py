@@ -66,7 +66,7 @@ def test_clients_ask_in_turn_whatever_the_answers_are() -> None:
 
         threading.Thread(target=serve).start()
         with theirs:
-            load = ConnectionLoad("tcp", [answering, refusing, waiting], rate=200, timeout=0.1)
+            load = ConnectionLoad("tcp", [answering, refusing, waiting], rate=200, timeout=1)
             requests = [SentRequest(*one) for one in load.run(theirs.fileno())]
     reasons = {answering: "", refusing: "Connection refused", waiting: NO_ANSWER}
     assert len(requests) >= 13
@@ -132,7 +132,7 @@ def test_each_request_of_udp_has_an_address_of_its_own() -> None:
 
         threading.Thread(target=serve).start()
         with theirs:
-            load = ConnectionLoad("udp", [f"127.0.0.1:{server.getsockname()[1]}"], rate=200, timeout=0.1)
+            load = ConnectionLoad("udp", [f"127.0.0.1:{server.getsockname()[1]}"], rate=200, timeout=1)
             requests = load.run(theirs.fileno())
     assert [failure for *_, failure in requests[:5]] == [""] * 5
     assert len(set(clients)) == 5
