@@ -42,9 +42,12 @@ def find_underloaded(view: ClusterView, part: float, *, by_usage: bool) -> dict[
         usable = load.within_reach(targets.reach, ()).heights(load.amounts) <= part - 1
     needs = np.array([load.need(view.group_of(service)) for service in accepting])
     counts = np.array([nodes.tasks_of(service) * nodes.ready for service in accepting])
-    gains = np.array([_find_gains(*each, shares, sizes) for each in zip(needs, counts, strict=True)])
+    gains = np.array([_find_gains(*each, shares, sizes, part) for each in zip(needs, counts, strict=True)])
     offered = (gains & [*accepting.values()]) * counts.sum(axis=1, keepdims=True)
     wanted = targets.find(load.amounts, sizes, load.need, {*compress(accepting, ~offered.any(axis=1))}).shares
+    # A target divides load freely, but a node gets only whole tasks, and no more of a service than any other node has.
+    arrivals = (offered > 0) * (counts.max(axis=1, keepdims=True) - counts)
+    wanted = np.minimum(wanted, shares + needs.T @ arrivals / sizes.clip(1))
     for at in np.flatnonzero(find_low(wanted) & offered.any(axis=0)).tolist():
         need = np.average(needs, axis=0, weights=offered[:, at])
         row = np.where(need > 0, wanted[:, at] - shares[:, at], -np.inf).argmax()
@@ -61,10 +64,13 @@ def find_underloaded(view: ClusterView, part: float, *, by_usage: bool) -> dict[
     return found
 
 
-def _find_gains(need: Floats, counts: Counts, shares: Floats, sizes: Floats) -> Flags:
+def _find_gains(need: Floats, counts: Counts, shares: Floats, sizes: Floats, part: float) -> Flags:
     """Return the nodes to which a task could move so that the loads get more even, and its service no less level."""
-    weights, sources = need / sizes.sum(axis=1).clip(1), np.flatnonzero(counts)[:, None]
+    weights = need / sizes.sum(axis=1).clip(1)
     heights, steps = weights @ shares, weights * need @ (1 / sizes.clip(1))
-    # The sum of the squared loads falls if the source is still the fuller node halfway through the move.
-    is_fuller = (heights - steps / 2)[sources] > (heights + steps / 2) * (1 + NOTHING)
-    return np.asarray(is_fuller.any(axis=0, where=counts[sources] > counts))
+    # A move may reverse the difference of two nodes, but only up to `part` of it. Otherwise it just swaps their loads.
+    steps /= 1 + part
+    highest = np.full(counts.max() + 2, -np.inf)  # By the number of tasks that a source has at least.
+    np.maximum.at(highest, counts[counts > 0], (heights - steps)[counts > 0])
+    highest = np.maximum.accumulate(highest[::-1])[::-1]
+    return np.asarray(highest[counts + 1] > (heights + steps) * (1 + NOTHING))

@@ -62,6 +62,17 @@ def test_reservations_decide(sizes, services, found):
     assert find(pool("n", sizes), *services) == ({1: (found[0], text.format(*found[1:]))} if found else {})
 
 
+def test_a_task_that_only_a_large_node_would_take_raises_no_other_target():
+    services = running("db", on(1), 11), running("a", on(1, 1, 1, 1), 1), running("b", on(1), 0.1)
+    assert list(find(pool("n", [16, 16, 16, 64]), *services)) == [3]
+
+
+def test_a_target_has_no_more_tasks_of_a_service_than_another_node():
+    services = running("db", on(1), 40), running("a", on(3, 1), 1)
+    # Half of all memory would be 34 %, but the database would only swap the loads.
+    assert find(pool("n", [64, 64]), *services) == {1: (2, "memory load at 2 % instead of about 5 %")}
+
+
 def test_tasks_count_if_nothing_is_reserved():
     assert find(pool("n", [8, 24]), *singles(6, 6)) == {1: (3, "6 tasks instead of about 9")}
 
