@@ -80,10 +80,6 @@ SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
 Steps = Sequence[tuple[float | None, str]]
 PLAIN: Steps = ((None, "text"),)
 GOOD_AT_ZERO: Steps = ((None, "green"), (1, "red"))
-#: End of the scale of utilization, and the number of colours in a picture of nodes: one for each 5 %.
-MOST_USED, _COLOUR_STEPS = 1.2, 24
-#: It is added to the end of a scale, so that 100 % has the colour below those of overload.
-_SHIFT = 1e-6
 
 #: Most steps of a picture of arms. A stored run has more samples, so that each step has one.
 _COLUMNS = 100
@@ -236,31 +232,30 @@ def bars(
     )
 
 
-def node_picture(title: str, about: str, expr: str, top: str | float = 1) -> heatmap.Panel:
+def node_picture(title: str, about: str, unit: str, expr: str, top: str) -> heatmap.Panel:
     """Return a heat map of series with the label `hostname`: nodes from top to bottom, time from left to right.
 
-    The colours run from 0 to `top`: a share of a node, or a query. Grafana takes no limit of colours from a query,
-    so a further row then has that value in its first step.
+    The colours run from 0 to the query `top`, and at least to 1. Grafana takes no limit of colours from a query, so a
+    further row has that value in the first step, which is out of view. The row has NaN in all other steps: Grafana
+    makes each cell as wide as the first two columns are apart, so no column may be missing.
     """
-    # Grafana reverses the scheme in the light theme. Both of its ends differ from both backgrounds, and so from a gap.
-    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("Plasma").steps(_COLOUR_STEPS).min(0)
-    queries = [(expr, "{{hostname}}")]
-    about += " A node that is down has a gap."
-    if isinstance(top, str):
-        step = "max_over_time(vector(time())[$__interval:$__interval]{})".format
-        queries.append((f"clamp_min({top}, 1) + {_SHIFT} and {step('')} == {step(' @ start()')}", "(scale)"))
-        about += " The row (scale) is no node: it fixes the colors."
-    else:
-        colours = colours.max(top + _SHIFT)
+    step = "max_over_time(vector(time())[$__interval:$__interval]{})".format
+    # After the first step, this is the root of a negative number: NaN.
+    scale = f"clamp_min({top}, 1) + sqrt({step(' @ start()')} - {step('')})"
+    # Grafana reverses its sequential schemes in one theme. This one changes quickly near 0, and suits colour blindness.
+    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("RdYlBu").steps(128).min(0)
+    about += " A node that is down has a gap. The row (scale) is no node: it fixes the colors."
     return (
-        _panel(heatmap.Panel(), title, about, "short", queries, 12, 9)
+        _panel(heatmap.Panel(), title, about, unit, [(expr, "{{hostname}}"), (scale, "(scale)")], 12, 9)
+        # An empty result is a frame without fields, on which the panel of Grafana 11.6 fails. This filter drops it.
+        .with_transformation(DataTransformerConfig(id_val="filterFieldsByName", options={"include": {"pattern": ".*"}}))
         .calculate(False)
         .color(colours)
         .cell_gap(0)  # With 200 nodes, a row is hardly higher than the default gap.
         .filter_values(heatmap.FilterValueRange().le(-1e9))  # By default, Grafana hides 0 and less.
         .rows_frame(heatmap.RowsHeatmapOptions().layout(HeatmapCellLayout.UNKNOWN))
         .y_axis(heatmap.YAxisConfig().reverse(True))
-        .cell_values(heatmap.CellValues().unit("short" if isinstance(top, str) else "percentunit").decimals(0))
+        .cell_values(heatmap.CellValues().unit(unit))
         .max_data_points(_COLUMNS)
         .interval(_STEP)
     )

@@ -85,6 +85,6 @@ def peak(selector: str) -> str:
     return f"max(max_over_time({selector}[$__range] @ end()) >= 0)"
 
 
-def sampled(name: str, matchers: str, offset: str = "") -> str:
+def sampled(name: str, matchers: str, offset: str = "", step: str = "$__interval") -> str:
     """Return the values over time, also of a long run, whose samples are more than five minutes apart."""
-    return f"({name}{{{matchers}}}{offset} or last_over_time({name}{{{matchers}}}[$__interval]{offset}))"
+    return f"({name}{{{matchers}}}{offset} or last_over_time({name}{{{matchers}}}[{step}]{offset}))"

@@ -6,9 +6,7 @@ from grafana_foundation_sdk.builders import heatmap, timeseries
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
 from panels import (
     GOOD_AT_ZERO,
-    MOST_USED,
     lines,
-    node_picture,
     number,
     rows,
     sentences,
@@ -16,7 +14,7 @@ from panels import (
 )
 from promql import ALWAYS, IS_SCRAPED, Colour, any_of, first_of, fresh, or_zero, sentence
 
-from boards.status import NOT_ATTACHED, TARGETS, cluster_board, present
+from boards.status import NOT_ATTACHED, TARGETS, cluster_board, gauge_picture
 
 _DAY = 86_400
 _NOT_MEASURED = "No task was measured in this time range."
@@ -49,15 +47,14 @@ def _network_troubles(causes: str, colour: Colour) -> str:
 
 
 def _used(resource: str) -> heatmap.Panel:
-    shares = present("swarmlab_node_used_ratio", f'@,resource="{resource.lower()}"')
-    about = "Utilization of each node by its tasks. Above 100 %, it is overloaded."
-    return node_picture(f"Node {resource} utilization", about, shares, MOST_USED).no_value(_NOT_MEASURED)
+    shares = f'swarmlab_node_used_ratio{{@,resource="{resource.lower()}"}}'
+    about = "Utilization of each node by its measured tasks. Above 100 %, it is overloaded."
+    return gauge_picture(f"Node {resource} utilization", about, shares)
 
 
 def _reserved(resource: str) -> heatmap.Panel:
-    shares = present("swarmlab_node_allocated_ratio", f'@,resource="{resource.lower()}"')
-    about = "The share of each node that its tasks reserve."
-    return node_picture(f"Reserved {resource} of each node", about, shares)
+    shares = f'swarmlab_node_allocated_ratio{{@,resource="{resource.lower()}"}}'
+    return gauge_picture(f"Reserved {resource} of each node", "The share of each node that its tasks reserve.", shares)
 
 
 def _used_by_service(resource: str, name: str, unit: str) -> timeseries.Panel:

@@ -43,8 +43,8 @@ from boards.arms import (
     arm_variable,
     empty_nodes,
     final_node_tasks,
-    load_variables,
     node_tasks,
+    picture_variables,
     placements,
 )
 from swarmlab.laboratory.experiment.meters.measures import OVERLOAD, metric_info
@@ -95,7 +95,7 @@ _MEASURES = {
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [run_variable("swarmlab_arm_position"), arm_variable(RUN), _judged_variable(), *load_variables(RUN)]
+    variables = [run_variable("swarmlab_arm_position"), arm_variable(RUN), _judged_variable(), *picture_variables(RUN)]
     about = "Which strategy places better, and where are the tasks? It shows A/B tests, simulations and live clusters."
     graphs = (
         over_time("imbalance_tasks", "Coefficient of variation of the nodes' tasks.", "Imbalance").unit("percentunit"),

@@ -5,7 +5,7 @@ from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable, 
 from panels import bars, board, collapsed, matrix, ordered_variable, repeated, setting, with_all
 from promql import any_of, sentence, stored, with_label
 
-from boards.arms import THIS, arm_variable, load_variables, placements
+from boards.arms import THIS, arm_variable, picture_variables, placements
 from boards.compare import (
     ARMS,
     JOB_SHARES,
@@ -25,7 +25,7 @@ from swarmlab.framework.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, 
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [run_variable(JOB_SHARES), arm_variable(RUN), _resource_variable(), *load_variables(RUN)]
+    variables = [run_variable(JOB_SHARES), arm_variable(RUN), _resource_variable(), *picture_variables(RUN)]
     about = "How long do jobs wait under each queue or strategy? It shows simulations of workloads with jobs."
     alone = sentence(
         stored(JOB_SHARES, ARMS), "blue", "$1 is the only arm. 'swarmlab ab' compares it with another queue.", "title"

@@ -1,15 +1,10 @@
 """Dashboard of the scheduler: decisions, reasons, and the load of the nodes."""
 
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
-from panels import (
-    lines,
-    node_picture,
-    number,
-    sentences,
-)
+from panels import lines, number, sentences
 from promql import or_zero, sentence
 
-from boards.status import cluster_board, present, task_picture
+from boards.status import cluster_board, gauge_picture, task_picture
 
 _SHARES = ((None, "green"), (0.7, "yellow"), (0.9, "red"))
 
@@ -137,10 +132,10 @@ def create_board() -> Dashboard:
         .with_row(Row("Nodes"))
         .with_panel(task_picture())
         .with_panel(
-            node_picture(
+            gauge_picture(
                 "Reserved on each node",
                 "The larger of the shares of CPU and memory that tasks have reserved.",
-                present("swarmlab_node_allocated_ratio"),
+                "swarmlab_node_allocated_ratio{@}",
             )
         )
         .with_panel(

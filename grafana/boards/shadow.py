@@ -11,7 +11,7 @@ from panels import (
 )
 from promql import IS_SCRAPED, sentence
 
-from boards.arms import arm_variable, empty_nodes, load_variables, placements
+from boards.arms import arm_variable, empty_nodes, picture_variables, placements
 from boards.status import cluster_board
 
 _LIVE = '@,run="live"'
@@ -30,7 +30,7 @@ def create_board() -> Dashboard:
             "Where would another strategy place the same tasks? Start the cluster with --shadow NAME.",
             "The live arm is what Docker and the moves of swarmlab have made.",
             "The live arm is what kube-scheduler and swarmlab have made.",
-            [arm_variable(_LIVE), *load_variables(_LIVE)],
+            [arm_variable(_LIVE), *picture_variables(_LIVE)],
             sentence(
                 f"{IS_SCRAPED} unless on () swarmlab_shadow_decisions_total{{@}}",
                 "blue",

@@ -48,15 +48,16 @@ def cluster_board(
     return board(uid, title, about, [clusters, *variables, window_variable()], CLUSTER_TAG).with_panel(status)
 
 
-def present(name: str, matchers: str = "@") -> str:
-    """Return a series of each node, with gaps while the node is down."""
-    return f"max by (hostname) ({name}{{{matchers}}} unless on (node) swarmlab_node_down{{@}} == 1)"
+def gauge_picture(title: str, about: str, selector: str, unit: str = "percentunit") -> heatmap.Panel:
+    """Return the picture of a gauge of each node, with gaps while the node is down."""
+    expr = f"max by (hostname) ({selector} unless on (node) swarmlab_node_down{{@}} == 1)"
+    return node_picture(title, about, unit, expr, peak(selector))
 
 
 def task_picture() -> heatmap.Panel:
     """Return the picture of the tasks on each node."""
     about = "A node that rejoins stays idle until tasks start on it, or rebalancing moves some there."
-    return node_picture("Tasks on each node", about, present("swarmlab_node_tasks"), peak("swarmlab_node_tasks{@}"))
+    return gauge_picture("Tasks on each node", about, "swarmlab_node_tasks{@}", "short")
 
 
 def _status(attached: str, kubernetes: str, note: str) -> list[str]:

@@ -10,7 +10,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from http.client import HTTPException
@@ -111,10 +111,21 @@ class ShownSeries(NamedTuple):
     legend: str
     #: {time: value}, without NaN.
     values: Mapping[float, float]
+    #: All times, also those of NaN.
+    times: Sequence[float]
 
     @property
     def last(self) -> float:
         return self.values[max(self.values)]
+
+
+class PictureCell(NamedTuple):
+    """A coloured rectangle of a heat map."""
+
+    node: str
+    start: float
+    end: float
+    value: float
 
 
 class OpenBoard:
@@ -207,9 +218,10 @@ class OpenBoard:
             legend = re.sub(
                 r"\{\{(\w+)\}\}", lambda name, of=labels: of.get(name[1], ""), target.get("legendFormat", "")
             )
-            values = {at: float(text) for at, text in one.get("values") or [one["value"]] if text != "NaN"}
+            points = one.get("values") or [one["value"]]
+            values = {at: float(text) for at, text in points if text != "NaN"}
             if values:
-                found.append(ShownSeries(labels, legend, values))
+                found.append(ShownSeries(labels, legend, values, [at for at, _ in points]))
         return found
 
     def _queries(self, title: str) -> list[list[ShownSeries]]:
@@ -226,11 +238,25 @@ class OpenBoard:
         """Return the title of the first panel of an arm."""
         return next(title for title, (_, local) in self.panels.items() if local == {"arm": arm})
 
+    def picture_cells(self, title: str) -> list[PictureCell]:
+        """Return the cells of a picture that are in view.
+
+        Grafana joins the times of all queries. A cell ends at its time, and is as wide as the first two are apart.
+        """
+        rows = [row for found in self._queries(title) for row in found]
+        times = sorted({at for row in rows for at in row.times})
+        return [
+            PictureCell(row.legend, at - (times[1] - times[0]), at, value)
+            for row in rows
+            for at, value in row.values.items()
+            if at > self._start
+        ]
+
     def last_column(self, title: str) -> dict[str, float]:
         """Return {node: value} at the right edge of a picture."""
         step = self.step(self.panels[title][0])
         edge = self._end // step * step
-        return {row.legend: row.values[edge] for row in self.series(title) if edge in row.values}
+        return {cell.node: cell.value for cell in self.picture_cells(title) if cell.end == edge}
 
     def scale(self, title: str) -> tuple[float, float]:
         """Return the values at the ends of a picture's colours."""

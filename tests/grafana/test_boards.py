@@ -132,6 +132,15 @@ def test_one_picture_of_four_arms_is_directly_under_the_first_panel(name: str) -
     assert (picture["gridPos"]["y"], picture["maxPerRow"]) == (first["gridPos"]["h"], 4)
 
 
+def test_each_heat_map_has_the_same_colours_in_both_themes_and_drops_empty_results() -> None:
+    """Grafana 11.6 reverses its sequential schemes in one theme, and fails on a result without fields."""
+    pictures = [panel for board in BOARDS.values() for panel in panels(board) if panel["type"] == "heatmap"]
+    assert pictures
+    for picture in pictures:
+        assert picture["options"]["color"]["scheme"] == "RdYlBu"
+        assert picture["transformations"] == [{"id": "filterFieldsByName", "options": {"include": {"pattern": ".*"}}}]
+
+
 @pytest.mark.parametrize("name", ["compare", "queues"])
 def test_opening_four_arms_sends_at_most_40_queries(name: str) -> None:
     board, copies = BOARDS[name], {None: 1, "arm": 4}

@@ -207,8 +207,10 @@ def test_gates_come_first_with_the_intervals_that_decide_them(tmp_path: Path) ->
 def test_a_large_cluster_says_how_many_nodes_are_drawn(tmp_path: Path) -> None:
     link = store("sim", "run", "-q", "--cluster", "300x8cpu/32GiB", "--workload", "poisson:rate=5/s,tasks=20")
     with compose_prometheus(tmp_path) as server:
-        shown = list(open_link(server, link).last("Empty nodes: spread"))
-    assert (shown[0], shown[2:]) == ("280 at the end", ["200 of 300 nodes are drawn"])
+        board = open_link(server, link)
+        count, _average = board.last("Empty nodes: spread")
+        assert count == "280 at the end"
+        assert len(board.series("spread: tasks on 200 of 300 nodes")) == 200
 
 
 @needs_prometheus
@@ -353,7 +355,7 @@ def test_the_board_draws_usage_and_the_metrics_of_plugins(tmp_path: Path) -> Non
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
         assert board.options["load"] == ["Usage", "Reservation", "Tasks"]
-        assert board.bands("binpack: % used per node") == [0, 23]
+        assert sorted(board.last_column("binpack: % used per node").values()) == [0, 150]
         assert board.options["measure"] == ["cold"], "a total has no graph"
         assert board.last("cold")["binpack"] == -2
         assert [one.labels["cell"][0] for one in board.series("Results") if "whole" in one.labels["row"]] == ["7", "7"]
@@ -376,9 +378,8 @@ def test_own_measures_keep_their_names_and_the_cluster_shows_its_use(tmp_path: P
         server.wait_for("swarmlab_node_used_ratio", time=end)
         home = OpenBoard(server, "cluster", end - 600, end)
         assert (home.number("Node CPU utilization"), home.number("Service CPU usage")) == (1.25, 5)
-        assert home.bands("Node CPU utilization") == [23]
-        assert home.scale("Reserved CPU of each node") == pytest.approx((0, 1), abs=1e-3)
-        assert home.scale("Node CPU utilization") == pytest.approx((0, 1.2), abs=1e-3)
+        assert home.scale("Reserved CPU of each node") == (0, 1)
+        assert home.scale("Node CPU utilization") == (0, 1.25)
 
 
 @needs_prometheus

@@ -234,7 +234,7 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
 
 def _placements(runs: Mapping[str, RunResult], seed: int) -> list[str]:
     """Return the sections with heat maps of the nodes. The first is the most telling one that has all arms."""
-    note = f"At seed {seed}. After a run ends, its final state is shown. Of large clusters, only some nodes."
+    note = f"At seed {seed}. After a run ends, its final state is shown."
     of_loads = f"CPU or memory, whichever is fuller. {note}"
     texts: dict[ShownLoad, tuple[str, str]] = {
         "usage": ("Utilization of each node", of_loads),

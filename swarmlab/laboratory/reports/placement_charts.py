@@ -26,8 +26,6 @@ _UNAVAILABLE, _NO_SAMPLE = -1.0, -2.0
 _NAMED_NODES, _COLUMNS = 12, 600
 #: Least difference between shares that tells nodes apart, as on the dashboards.
 VISIBLE_SHARE = 0.2
-#: A smaller reservation says little about a node. At most this part of the nodes with tasks may have one.
-FAINT_SHARE, MOST_FAINT = 0.05, 0.1
 #: Position of the least load among the colours, so that it differs from idle.
 _LEAST_BLUE = 0.15
 #: With fewer samples, a run that ends empty is drawn from the finer task counts of its result.
@@ -61,21 +59,8 @@ def distinguishes_nodes(arms: Mapping[str, RunResult], load: ShownLoad) -> bool:
     end = to_shown_seconds(max(history.seconds[-1] for history in histories.values()))
     times = np.arange(0, end, end // 100)  # The dashboards compare as often.
     cells = np.concatenate([history.read_columns(times) for history in histories.values()])
-    if load == "reservation":
-        counts = filter(None, (_read_samples(arms[arm], "tasks") for arm in histories))
-        has_tasks = np.concatenate([history.read_columns(times) for history in counts]) > 0
-        if _are_many_faint(cells, has_tasks):
-            return False
     lowest = cells.min(axis=0, where=cells >= 0, initial=1)
     return bool((cells - lowest).max() >= VISIBLE_SHARE)
-
-
-def _are_many_faint(cells: NDArray[np.float64], has_tasks: NDArray[np.bool_]) -> bool:
-    """Return whether too many nodes with tasks look idle, on average over the times with tasks."""
-    busy = has_tasks.sum(axis=0)
-    faint = (has_tasks & (cells < FAINT_SHARE)).sum(axis=0)
-    parts = faint[busy > 0] / busy[busy > 0]
-    return bool(parts.sum() > MOST_FAINT * len(parts))
 
 
 def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGrid:
@@ -97,7 +82,9 @@ def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGri
         image = _to_blues(cells / full)
         for where, colour, _ in _list_special_cells(cells, full):
             image[where] = tuple(bytes.fromhex(colour[1:]))
-        charts.append(Chart(arm, time, nodes, legend, image))
+        total = len(arms[arm].nodes)
+        title = f"{arm} ({len(rows)} of {total} nodes)" if len(rows) < total else arm
+        charts.append(Chart(title, time, nodes, legend, image))
     height = 1.0 + 0.02 * max(len(history.names) for history in histories.values())
     return ChartGrid(charts, min(max(height, 2.4), 4.5), min(len(charts), 2))
 
@@ -132,12 +119,7 @@ def _read_cell(sample: ArmSample, node: str, load: ShownLoad) -> float:
     if load == "tasks":
         return sample.nodes[node]
     missing = _NO_SAMPLE if load == "usage" and sample.nodes[node] else 0.0
-    return _cap_share(sample.loads.get(load, {}).get(node, missing), load)
-
-
-def _cap_share(share: float, load: ShownLoad) -> float:
-    """Return the share to draw. Reservations are no overload, even above 100 %."""
-    return min(share, 1.0) if load == "reservation" else share
+    return sample.loads.get(load, {}).get(node, missing)
 
 
 def _create_scale(load: ShownLoad, cells: NDArray[np.float64]) -> tuple[int, list[ChartMark]]:

@@ -6,7 +6,7 @@ import pytest
 from command_line import run_command
 
 from swarmlab.framework.metrics.arm_sample import ArmSample
-from swarmlab.laboratory.experiment.runs import Run, RunResult
+from swarmlab.laboratory.experiment.runs import Run, RunNode, RunResult
 from swarmlab.laboratory.reports import run_charts
 from swarmlab.laboratory.reports.chart import ARMS, FAINT
 from swarmlab.laboratory.reports.html_report import _placements
@@ -74,7 +74,7 @@ def to_colours(cells):
     ("load", "colours"),
     [
         ("usage", [FULL, FAINT, IDLE, OUTAGE_COLOUR, OVERLOAD_COLOUR]),
-        ("reservation", [FULL, IDLE, IDLE, OUTAGE_COLOUR, FULL]),
+        ("reservation", [FULL, IDLE, IDLE, OUTAGE_COLOUR, OVERLOAD_COLOUR]),
         ("tasks", [FULL, FULL, IDLE, OUTAGE_COLOUR, FULL]),
     ],
 )
@@ -103,6 +103,14 @@ def test_a_difference_after_the_end_of_the_shorter_arm_counts():
     low, high = (a_sample({"w": 1}, usage={"w": share}) for share in (0.1, 0.9))
     arms = {"short": a_sampled_result({0: low}), "long": a_sampled_result({0: low, 1000: high})}
     assert _placements(arms, 1)[0].startswith("<h2>Utilization")
+
+
+@pytest.mark.parametrize(("nodes", "title"), [("ab", "arm"), ("abc", "arm (2 of 3 nodes)")])
+def test_a_sample_of_the_nodes_says_so_in_its_title(nodes, title):
+    samples = ((START, a_sample({"a": 1, "b": 0})),)
+    result = a_result(samples=samples, nodes=tuple(RunNode(name, name) for name in nodes))
+    [chart] = placement_charts({"arm": result}, "tasks").charts
+    assert chart.title == title
 
 
 def test_the_least_load_differs_from_idle():
@@ -142,9 +150,9 @@ def test_a_result_without_samples_has_only_task_counts(names, shown):
     [
         ((0, 0.2), (0, 1), "Utilization"),
         ((1.1, 1.1), (0, 1), "Utilization"),
-        ((0, 0.0003), (0.05, 1), "Reserved"),
-        ((0, 0.0003), (0.04, 1), "Tasks"),
-        ((0.5, 0.5), (1, 2), "Tasks"),
+        ((0, 0.0003), (0.04, 1), "Reserved"),
+        ((0.5, 0.5), (1.1, 1.1), "Reserved"),
+        ((0.5, 0.5), (0.9, 1), "Tasks"),
         ((), (), "Tasks"),
     ],
 )
