@@ -3,7 +3,7 @@
 import asyncio
 import os
 from abc import abstractmethod
-from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Mapping
 from contextlib import AsyncExitStack, closing
 from functools import partial
 from pathlib import Path
@@ -13,14 +13,15 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.node import Ports
+from swarmlab.control_plane.node import DecisionCore, Ports
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
 from swarmlab.edges.grpc.cluster_server import user_services
 from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.live_plugin_server import start_plugin_server
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers
 from swarmlab.edges.stacked_context import StackedContext
-from swarmlab.framework.metrics.registry import MetricsSnapshot
+from swarmlab.framework.metrics.arm_sample import with_headline_series
+from swarmlab.framework.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
@@ -34,10 +35,16 @@ from swarmlab.scheduling.rebalancer.state import (
 )
 from swarmlab.serving.attached_control_plane import AttachedControlPlane
 from swarmlab.serving.attached_core import AttachedCore
-from swarmlab.serving.attached_metrics import attached_source, attached_targets
 from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 from swarmlab.serving.event_log import EventLog
-from swarmlab.serving.http import MetricsServer
+from swarmlab.serving.http import (
+    MetricsServer,
+    MetricsSource,
+    ScrapeTarget,
+    cluster_targets,
+    process_metrics,
+    with_cluster,
+)
 from swarmlab.serving.lab_service import LabService, lab_handler
 from swarmlab.serving.monitoring import metrics_server
 from swarmlab.serving.page_source import page_source
@@ -49,6 +56,41 @@ _FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
 
 #: Returns the log lines of tasks.
 LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage, None]]
+#: The labels `instance` and `node_role` of the process, which is no node.
+ATTACH = "attach"
+
+
+def attached_source(
+    core: DecisionCore,
+    lab_service: LabService,
+    check: str,
+    error: Callable[[], str],
+    more: Callable[[], MetricsSnapshot],
+) -> MetricsSource:
+    """Return the metrics and the check of the process.
+
+    `check` names the check, `error` returns why the last reading failed, and `more` the series of this kind of cluster.
+    """
+
+    def read() -> MetricsSnapshot:
+        own: MetricsSnapshot = {**process_metrics(), "swarmlab_attach_connected": {(): int(not error())}}
+        if error():
+            return own  # The last state would look healthy for as long as the cluster does not answer.
+        return with_headline_series(
+            merge_snapshots(own, core.metrics_snapshot(), lab_service.metrics_snapshot(), more())
+        )
+
+    return MetricsSource(read, lambda: {check: error()})
+
+
+def attached_targets(view: Snapshot, address: str, *, is_https: bool) -> Iterator[ScrapeTarget]:
+    """Return the process, at the address that the client used, and the nodes that have a metrics label."""
+    own = ScrapeTarget(
+        address, {"__scheme__": "https" if is_https else "http", "instance": ATTACH, "node_role": ATTACH}
+    )
+    cluster = view.cluster()
+    # A proxy before Docker's socket may hide the swarm's id.
+    return with_cluster([own, *cluster_targets(view.nodes())], cluster.id if cluster is not None else ATTACH)
 
 
 class AttachmentConfig(SchedulingConfig, frozen=True, kw_only=True):

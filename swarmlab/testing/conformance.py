@@ -9,22 +9,27 @@ met it goes on with the other clusters.
 
 import inspect
 import random
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_long_duration
-from swarmlab.plugin import Catalog, Strategy, with_default_plugins
+from swarmlab.plugin import Catalog, ClusterView, Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.hook_calls import find_own_score
+from swarmlab.plugin.hosting.hook_implementations import HookFunction, is_shipped
+from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path_text
+from swarmlab.plugin.hosting.shortcuts import find_changing
 from swarmlab.plugin.hosting.validation import validate_strategy_class
-from swarmlab.testing.call_ways import describe_calls
 from swarmlab.testing.check_report import UNUSUAL, Report, Result
 from swarmlab.testing.cluster_checks import CHECKS, ClusterCheck, StrategyUnderTest
+from swarmlab.testing.formula_checks import describe_formulas
 from swarmlab.testing.hash_seed import find_hash_differences
 from swarmlab.testing.move_trials import count_moves, describe_refusals, with_affinity
 from swarmlab.testing.random_clusters import CORNERS, random_case, shrink, with_run_times
@@ -37,6 +42,33 @@ __all__ = ["CASES", "CHECKS", "Report", "Result", "assert_conforms", "class_spec
 CASES = 60
 _CONTRACT = "contract"
 _OWN_CLUSTER = "these clusters lack your names, labels and usage; --scenario or --workload checks it on yours"
+
+
+def describe_calls(host: Host, group: Group, view: ClusterView) -> Iterator[str]:
+    """Yield sentences for each function, from a trial with this group."""
+    hooks, own = host.hooks, None if is_shipped(type(host.strategy)) else find_own_score(host.strategy)
+    by_hook: dict[str, Sequence[HookFunction]] = {
+        "score": [own] if own else [],
+        "swarmlab_filter": find_changing(hooks.filters, hooks),
+        "swarmlab_score": find_changing(hooks.scorers, hooks),
+    }
+    depths = np.minimum(view.node_capacity(group), 1)
+    ladders = [
+        (hook, function, compute_ladder(function, group, view, hooks.options, depths, hook == "swarmlab_filter"))
+        for hook, functions in by_hook.items()
+        for function in functions
+        if not is_shipped(function.function)
+    ]
+    slow = next((hook for hook, _, ladder in ladders if ladder.doubt), "")
+    for hook, function, ladder in ladders:
+        if not slow:
+            way = f"is pure, so a few calls serve all equal tasks{' and equal nodes' if function.is_plain else ''}"
+        elif ladder.is_pure:
+            way = f"is pure, but called again for each task: {ladder.doubt or f'{slow} needs such calls'}"
+        else:
+            way = f"is called for each task{' and each node' if function.is_plain else ''}: {ladder.doubt}"
+        yield f"{hook} of {function.plugin} {way}"
+    yield from describe_formulas(host, group, view)
 
 
 def conformance(

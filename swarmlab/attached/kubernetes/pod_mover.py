@@ -41,13 +41,13 @@ A pod that fails between the last event of the watch and the eviction is caught 
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached.kubernetes import released_pods
 from swarmlab.attached.kubernetes.cooling_pods import RETURN_BACKOFF, CoolingPods, find_way_back
-from swarmlab.attached.kubernetes.lacking_pods import LackingPods, find_lacking_pods
 from swarmlab.attached.kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
@@ -68,6 +68,9 @@ from swarmlab.attached.kubernetes.released_pods import HASH, ReleaseNote
 from swarmlab.attached.kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES, WorkloadIndex
 from swarmlab.attached.kubernetes.write_queue import PodWrite, WriteKind, WriteQueue, is_refusal
 from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.workload_objects import (
+    ReplicaSet,
+)
 from swarmlab.framework.component import CancelTimer, Effect, Event, PostEvent, Proposed, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 from swarmlab.plugin import Move
@@ -98,6 +101,32 @@ _OWNER_RIGHT = (
     "; the admission plugin OwnerReferencesPermissionEnforcement requires permission to delete pods, so add the verb "
     "delete for pods to the roles swarmlab-write and swarmlab-watchdog"
 )
+
+
+class LackingPods(NamedTuple):
+    """The pods that a ReplicaSet wants, and has not created. The store has no tasks for them."""
+
+    #: NAMESPACE/KIND/NAME of its Deployment, or else of itself.
+    workload: str
+    lacking: int
+    wanted: int
+    #: The error of its last attempt, such as that of a quota; empty if it has none.
+    failure: str
+
+    def __str__(self) -> str:
+        text = f"{self.lacking} of {self.wanted} pods {'was' if self.lacking == 1 else 'were'} not created"
+        return f"{text}: {self.failure}" if self.failure else f"{text} yet"
+
+
+def find_lacking_pods(replica_set: ReplicaSet, pods: PodIndex, workloads: WorkloadIndex) -> LackingPods | None:
+    """Return what the ReplicaSet lacks; None if it has all its pods."""
+    wanted, metadata = replica_set.spec.replicas, replica_set.metadata
+    lacking = wanted - len(pods.replicas_of(replica_set.key))
+    if lacking <= 0 or metadata.deletion_timestamp:
+        return None
+    deployment = workloads.deployments.get(replica_set.owner)
+    name = f"replicaset/{metadata.name}" if deployment is None else f"deployment/{deployment.metadata.name}"
+    return LackingPods(f"{metadata.namespace}/{name}", lacking, wanted, replica_set.failure)
 
 
 class PodMover:
