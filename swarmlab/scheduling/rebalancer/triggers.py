@@ -47,7 +47,7 @@ class NodeArrivals:
             if node in self._known
         }
         # A node is young if it was just added to a cluster in use.
-        first_task = min((task.meta.created_at or now for task in view.tasks()), default=now)
+        first_task = min(filter(None, (task.meta.created_at for task in view.tasks())), default=now)
         young = (node for node in view.nodes() if (node.meta.created_at or 0) > max(first_task, now - NEW_NODE_WAIT))
         #: Nodes of Kubernetes that were added, and have not left since. Any taint of theirs may be a startup taint.
         self._added = {node.id for node in young if read_traits(node).name}

@@ -3,7 +3,7 @@
 import pytest
 from attached.kubernetes.move_cases import AFTER, DISTURBANCES, LONG, budget, check_tidy, uneven
 from attached.kubernetes.move_harness import MoveHarness
-from kubernetes_builders import deployment, node
+from kubernetes_builders import deployment, node, pod
 
 from swarmlab import api
 
@@ -169,6 +169,7 @@ def test_a_new_node_is_left_alone_for_ten_minutes(event: str) -> None:
     left = 600 if event == "startup taint" else 570
     end = harness.model.now + api.seconds(left)
     if event == "restart":
+        harness.model.create(pod("younger-than-the-node", nodeName="n1"))
         harness.kill()
         harness.start({"mode": "auto"})
     harness.run(left - 5)

@@ -1,6 +1,7 @@
 """Notes and reasons state the loads that `rebalance` balances."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -9,11 +10,11 @@ from swarmlab_strategies.rebalance import Rebalance
 
 from swarmlab.api import HOUR
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import Host, TaskState, Trigger
+from swarmlab.plugin import GIB, Host, Sample, Samples, TaskState, Trigger, hookimpl
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
-from swarmlab.scheduling.rebalancer.short_nodes import Shortfall, format_state
+from swarmlab.scheduling.rebalancer.short_nodes import Shortfall, find_shortfalls, format_state
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
@@ -98,6 +99,13 @@ def test_a_node_has_a_note_whenever_a_move_would_gain(counts, gib, state):
     assert state in str(vetted_plan(pool("n", [16] * len(counts)), *singles(*counts, gib=gib)).notes)
 
 
+@pytest.mark.parametrize(("counts", "empty"), [((1, 1, 0), []), ((2, 1, 0), [2])])
+def test_an_empty_node_is_short_only_beside_one_with_several_tasks(counts, empty):
+    host = Host.load("rebalance", strict=True)
+    view = SchedulerHarness(pool("n", [16] * 3), *singles(*counts), host=host).seen(host)
+    assert list(find_shortfalls(view, host.registry.find_proposers())) == empty
+
+
 def test_a_closed_node_is_no_target_of_the_strategy():
     closed = a_node("n2", labels={"swarmlab.rebalance": "never"})
     found = vetted_plan(a_node("n0"), a_node("n1"), closed, running("a", on(6)))
@@ -172,6 +180,16 @@ def test_usage_decides_if_the_strategy_balances_it(tmp_path, parameters, count, 
     }
     notes = simulate(tmp_path, LATE_NODE | tables, horizon="1h", parameters=parameters).held_back.standstill_notes
     assert [note.state for note in notes] == ([f"b stays underloaded with {figures}"] if figures else [])
+
+
+def test_measured_memory_is_no_assumed_memory():
+    def swarmlab_usage(now):
+        nodes = Sample(at=now, node="n0", memory_bytes=7 * GIB), Sample(at=now, node="n1", memory_bytes=GIB)
+        return Samples(samples=(*nodes, Sample(at=now, service="a", memory_bytes=GIB)), interval=HOUR)
+
+    host = Host(Rebalance(), {"source": SimpleNamespace(swarmlab_usage=hookimpl(swarmlab_usage))})
+    view = SchedulerHarness(pool("n", [10, 10]), running("a", on(7, 1)), host=host).seen(host)
+    assert host.strategy.find_underloaded(view, 0.75) == {1: (3, "memory load at 10 % instead of about 40 %")}
 
 
 @pytest.mark.parametrize(
