@@ -14,7 +14,7 @@ from typing import Any
 import pluggy
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Decision, Floats, Limit, Move, Moves, Refusals, Scores, Terms, Trigger
+from swarmlab.plugin.decisions import Decision, Floats, Ints, Limit, Move, Moves, Refusals, Scores, Terms, Trigger
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import NodeTable, Samples
@@ -219,6 +219,21 @@ def swarmlab_rebalance(
 
     It runs after `Strategy.rebalance`, under the same guards. Set `rebalance_every` in the plugin's module or class for
     periodic calls.
+    """
+
+
+@hookspec
+def swarmlab_scale_down(
+    group: Group, tasks: Sequence[api.TaskId], node_indexes: Ints, view: ClusterView, options: Mapping[str, Any]
+) -> Scores | None:
+    """Score running replicas for a scale-down; the highest is removed. Called for each removal. Since plugin API 1.5.
+
+    Object API: A number, a tuple of numbers or a boolean, which takes precedence over the strategy. `None` counts as 0.
+
+    Vectorized API: `Scores`, or an array, with a number for each of `tasks`. `node_indexes` has their nodes.
+
+    The cluster lacks the replicas that were removed before. Data, health, hard affinity and spread preferences take
+    precedence, and Docker's rule breaks ties.
     """
 
 

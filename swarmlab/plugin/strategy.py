@@ -7,6 +7,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
+from swarmlab.api import TaskId
 from swarmlab.api.renamed import RenamedMembers
 from swarmlab.plugin.decisions import (
     Counts,
@@ -137,6 +138,16 @@ class Strategy(RenamedMembers):
         Vectorized API: Moves, as for `swarmlab_rebalance`.
         """
         return Moves()
+
+    @_overridable
+    def scale_down(self, group: Group, tasks: Sequence[TaskId], node_indexes: Ints, view: ClusterView) -> Scores | None:  # noqa: ARG002
+        """Score running replicas for a scale-down. The default has no preference. Since plugin API 1.5.
+
+        Object API: As for `swarmlab_scale_down`.
+
+        Vectorized API: As for `swarmlab_scale_down`.
+        """
+        return None
 
     def rank(self, group: Group, view: ClusterView) -> Ints | Floats:
         """Return each node's rank for the next task, lowest first. Only for `explain`; defaults to negated scores."""

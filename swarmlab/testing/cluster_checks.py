@@ -29,6 +29,7 @@ from swarmlab.testing.move_trials import (
     propose_moves,
     run_placed_tasks,
     trace_decisions,
+    trace_scale_downs,
 )
 from swarmlab.testing.reference_checker import NodeAccounting
 from swarmlab.testing.sampled_case import AnyCase, SampledCase
@@ -104,6 +105,7 @@ def _contract(subject: StrategyUnderTest, case: AnyCase) -> str:
         view.refusals(group)
         host.standing(strategy, group, view)
     host.sample_measures(view)
+    trace_scale_downs(case, host)
     for proposer in host.registry.proposers:
         propose_moves(begin_trial(case, host, proposer), proposer)
     return ""
@@ -157,7 +159,8 @@ def _all_placed(subject: StrategyUnderTest, case: AnyCase) -> str:
 
 def _deterministic(subject: StrategyUnderTest, case: AnyCase) -> str:
     fresh = subject.fresh()
-    first = trace_decisions(case, subject.host()) if fresh.registry.moving_plugins else trace_of(subject.place(case))
+    does_more = fresh.registry.moving_plugins or fresh.has_scale_down_policy(Group(id=""))
+    first = trace_decisions(case, subject.host()) if does_more else trace_of(subject.place(case))
     second = trace_decisions(case, fresh)
     found = _difference(first, second, "two runs with the same seed, the first on a host that has run other clusters,")
     return found and f"{found}; does it keep state between calls, or read a clock or a global random generator?"

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
 from swarmlab.scheduling.facts.service_health import slot_name
 from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing.cases import Case, Machine, ServiceCase
-from swarmlab.testing.move_trials import AGE, propose_moves, run_placed_tasks
+from swarmlab.testing.move_trials import AGE, propose_moves, run_placed_tasks, trace_scale_downs
 from swarmlab.testing.random_clusters import random_case
 from swarmlab.testing.sampled_case import AnyCase, SampledCase
 from swarmlab.testing.variations import vary
@@ -82,6 +82,7 @@ def trace_case(case: AnyCase, host: Host, on_call: Callable[[HookCall], None]) -
     if not host.registry.proposers:
         host.rebalance(harness.seen(host), Trigger("manual"))
     host.sample_measures(harness.seen(host))
+    trace_scale_downs(case, host)
 
 
 def trace_run(run: "Run", catalog: Catalog | None, on_call: Callable[[HookCall], None]) -> None:
@@ -123,8 +124,12 @@ def draw_variation(run: "Run", catalog: Catalog | None) -> tuple[SampledCase, Ho
 
 
 def _to_named_call(hook: str, plugin: str, arguments: Mapping[str, Any], answer: object) -> HookCall:
-    group, view = arguments.get("group"), arguments.get("view")
-    text = _name_answer(answer, view, arguments.get("groups", ())) if view is not None else summarize_answer(answer)
+    group, view = arguments.get("group"), cast("Any", arguments.get("view"))
+    if "tasks" in arguments and isinstance(answer, Scores):
+        tasks = map(view.snapshot.task, arguments["tasks"][:MOST_NAMED])
+        text = " ".join(f"{slot_name(task)}={value:.6g}" for task, value in zip(tasks, answer.values, strict=False))
+    else:
+        text = _name_answer(answer, view, arguments.get("groups", ())) if view is not None else summarize_answer(answer)
     return HookCall(hook=hook, plugin=plugin, about=group.service_name if group else "", answer=text)
 
 

@@ -6,13 +6,16 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Host, Move, MoveRules, Strategy, Trigger
+from swarmlab.plugin import Group, Host, Move, MoveRules, Strategy, Trigger
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import split_list
+from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
+from swarmlab.scheduling.scheduler.scale_down import choose_removals
 from swarmlab.testing.cases import Case, Machine, ServiceCase, service_name
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.sampled_case import AnyCase
@@ -86,13 +89,25 @@ def propose_moves(harness: SchedulerHarness, proposer: MoveProposer) -> tuple[Mo
 
 
 def trace_decisions(case: AnyCase, host: Host) -> list[str]:
-    """Return the trace of the cluster's placement, and a line for each move that a plugin proposes afterwards."""
+    """Return the trace of the cluster's placement, and a line for each later move and removal of a plugin."""
     harness = case.desk(host)
     lines = trace_of(harness)
     if plugins := [one for one in host.registry.proposers if not isinstance(one.source, Strategy)]:
         _run_tasks(case, harness, AGE)
     moves = ((one.name, move) for one in plugins for move in propose_moves(harness, one))
-    return [*lines, *(f"{name} moves {move.task} to {move.to}" for name, move in moves)]
+    return [*lines, *(f"{name} moves {move.task} to {move.to}" for name, move in moves), *trace_scale_downs(case, host)]
+
+
+def trace_scale_downs(case: AnyCase, host: Host) -> list[str]:
+    """Return the order in which the policies would scale each running service down to one replica."""
+    if not host.has_scale_down_policy(Group(id="")):
+        return []
+    harness, lines = run_placed_tasks(case, host, AGE), []
+    for service in (each for each in harness.view.services() if each.spec.replicated is not None):
+        slots = {task.slot: [task] for task in harness.view.tasks_of(service.id) if is_live(task)}
+        removals = choose_removals(ServiceContext(service, harness.view, harness.now), slots, 1, harness.seen(), host)
+        lines += [f"{slots[slot][0].id} is removed" for slot in removals]
+    return lines
 
 
 def count_moves(plans: Iterable[VettedPlan]) -> int:

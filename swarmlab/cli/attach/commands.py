@@ -41,6 +41,8 @@ async def attach(options: argparse.Namespace) -> int:
             _say(f"warning: settings are stored only in {cluster.config.state_dir}: {cluster.shared.error}")
         if cluster.registry.moving_plugins:
             _say(f"moves are proposed by {', then '.join(cluster.registry.proposer_names)}")
+        for name in dict.fromkeys(hook.plugin for hook in cluster.registry.hooks.scale_downs):
+            _say(f"warning: swarmlab_scale_down of {name} is not called, since the cluster chooses for itself")
         if cluster.metrics is not None:
             _say(f"page {cluster.metrics.page_url}, metrics {cluster.metrics.url}/metrics")
         await stop.wait()

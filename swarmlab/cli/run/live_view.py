@@ -286,6 +286,7 @@ _SENTENCES = {
     "created": "{service}: {tasks} created",
     "placed": "{service}: {tasks} placed on {nodes}",
     "restarted": "{task} is replaced",
+    "scaled-down": "{by} removes a replica of {service} from {node}",
     "preempted": "job {job} is preempted by {by}",
     "queue-note": "{text}",
     "node-short": "{reason}",

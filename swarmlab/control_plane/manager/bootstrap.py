@@ -34,7 +34,12 @@ def control_plane_components(
     return (
         Allocator(),
         DataKeeper(),
-        ReplicatedOrchestrator(rng("replicated"), reports_moves=rebalancer is not None, weigh=scheduler.weigh_replicas),
+        ReplicatedOrchestrator(
+            rng("replicated"),
+            reports_moves=rebalancer is not None,
+            weigh=scheduler.weigh_replicas,
+            choose=scheduler.choose_removals,
+        ),
         GlobalOrchestrator(rng("global")),
         JobsOrchestrator(rng("jobs")),
         ConstraintEnforcer(),

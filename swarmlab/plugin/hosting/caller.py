@@ -29,7 +29,9 @@ CallCallback = Callable[[str, str, Mapping[str, Any], object], None]
 DurationCallback = Callable[[str, str, api.Duration], None]
 #: Hooks that can keep a task from a node; and all whose faults concern only the service of their group.
 RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity")
-GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_gang", "swarmlab_score")
+GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_gang", "swarmlab_score", "swarmlab_scale_down")
+#: Hooks on which no placement and no move depends.
+_SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "scale_down")
 
 
 def to_scope(hook: str, service: str) -> str:
@@ -229,10 +231,10 @@ class PluginCaller:
 
     @property
     def has_faults(self) -> bool:
-        """Whether any hook is blocked because of a fault, except for measures, on which no decision depends."""
+        """Whether any hook is blocked because of a fault, except for `_SIDE_HOOKS`."""
         if not self._blocked and not self._breakers:
             return False
-        return any(hook != "swarmlab_measure" for _, hook in (*self._blocked, *self.blocked_hooks))
+        return any(not hook.startswith(_SIDE_HOOKS) for _, hook in (*self._blocked, *self.blocked_hooks))
 
     @property
     def blocked_hooks(self) -> tuple[tuple[str, str], ...]:

@@ -15,6 +15,7 @@ from swarmlab.plugin.decisions import (
     OWN,
     Decision,
     Floats,
+    Ints,
     Limit,
     Moves,
     Refusals,
@@ -85,6 +86,8 @@ class HookCalls:
     pause: RoundPause | None = None
     #: Whether it places the tasks of a simulated workload.
     is_of_workload = False
+    #: Title of the simulated platform, if that chooses the replicas of a scale-down itself.
+    scaling_platform = ""
     #: Those of the strategy that has placed last.
     _traits: StrategyTraits | None = None
 
@@ -218,6 +221,29 @@ class HookCalls:
             scores = dict(self._call_hooks([own], "score", check, group, view)).get(strategy.name)
         return () if scores is None else (replace(scores, decides=False),)
 
+    def has_scale_down_policy(self, group: Group) -> bool:
+        """Return whether a plugin or the group's strategy chooses the replicas that a scale-down removes."""
+        return not self.scaling_platform and bool(self.hooks.scale_downs or self._find_own_scale_down(group))
+
+    def _find_own_scale_down(self, group: Group) -> list[HookFunction]:
+        strategy = self.registry.select(group).strategy
+        own = HookFunction(strategy.name, strategy.scale_down, ("group", "tasks", "node_indexes", "view"))
+        return [] if type(strategy).scale_down is Strategy.scale_down else [own]
+
+    def scale_down(
+        self, group: Group, tasks: Sequence[api.TaskId], node_indexes: Ints, view: ClusterView
+    ) -> list[Scores]:
+        """Return the scores of each plugin that prefers any of the replicas, then those of the group's strategy."""
+
+        def check(given: object, _: int, plugin: str) -> Scores | None:
+            scores = validate_scores(given, len(tasks), plugin, "task")
+            return scores if scores.weight * np.ptp(scores.values) else None
+
+        call = partial(self._call_hooks, check=check, group=group, view=view, tasks=tasks, node_indexes=node_indexes)
+        parts = _join_scores(call(self.hooks.scale_downs, "swarmlab_scale_down"))
+        own = call(self._find_own_scale_down(group), "scale_down")
+        return [*parts, *(replace(scores, decides=False) for _, scores in own)]
+
     def cost(self, contents: NodeContents, view: ClusterView) -> Floats:
         """Return the sum of the plugins' costs for each candidate."""
         count = len(contents.node)
@@ -332,7 +358,7 @@ class HookCalls:
         self,
         functions: Sequence[HookFunction],
         hook: str,
-        check: Callable[[Any, int, str], _T],
+        check: Callable[[Any, int, str], _T | None],
         group: Group | None = None,
         view: ClusterView | None = None,
         **others: Any,

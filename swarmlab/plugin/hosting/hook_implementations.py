@@ -200,6 +200,7 @@ class HookImplementations:
         self.usages = by_hook["swarmlab_usage"]
         self.limits = by_hook["swarmlab_limit"]
         self.gangs = by_hook["swarmlab_gang"]
+        self.scale_downs = by_hook["swarmlab_scale_down"]
         #: Each takes the arguments of `QueueRunner.run_turn`.
         self.queues = by_hook["swarmlab_schedule"]
         self.speeds = by_hook["swarmlab_speed"]

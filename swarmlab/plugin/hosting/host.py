@@ -9,7 +9,7 @@ calls of strategies, and `hook_calls` those of plugins.
 """
 
 import copy
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, Self, TypeVar
 
@@ -337,7 +337,16 @@ class Host(HookCalls):
         """Return the same notes with their codes."""
         real_inputs = [] if self.real_time else self.registry.real_inputs
         of_source = [PluginNote(plugin, text) for plugin, text in (*self.registry.uncalled_hooks, *real_inputs)]
-        return [*of_source, *self.plugin_notes.list_notes()]
+        return [*of_source, *self.plugin_notes.list_notes(), *self._explain_idle_scale_downs()]
+
+    def _explain_idle_scale_downs(self) -> Iterator[PluginNote]:
+        """Yield a note for each plugin of a simulation that has chosen no replica."""
+        hook, why = "swarmlab_scale_down", "it acts only if a service shrinks, and its replicas get different results"
+        if self.scaling_platform:
+            why = f"{self.scaling_platform} chooses for itself, unlike --platform swarmlab"
+        for plugin in dict.fromkeys(each.plugin for each in self.hooks.scale_downs):
+            if not (self.real_time or self.plugin_notes.has_effect(plugin, hook)):
+                yield PluginNote(plugin, f"{hook} has chosen no replica; {why}", "idle_hook", hook)
 
     @property
     def shortcuts(self) -> PlanShortcuts | None:

@@ -21,7 +21,9 @@ PLAIN_ARGUMENTS = {
     "swarmlab_rebalance": ("cluster", "trigger", "options"),
     "swarmlab_measure": ("cluster", "options"),
     "swarmlab_cost": ("node", "options"),
+    "swarmlab_scale_down": ("task", "node", "cluster", "options"),
     "score": ("task", "node", "cluster"),
+    "scale_down": ("task", "node", "cluster"),
     "place": ("task", "nodes", "cluster"),
     "rebalance": ("cluster",),
 }

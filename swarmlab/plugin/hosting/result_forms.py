@@ -185,6 +185,8 @@ CONVERSIONS: Mapping[str, Callable[[object], object]] = {
     "score": to_scores,
     "place": to_plan,
     "swarmlab_score": to_scores,
+    "scale_down": to_scores,
+    "swarmlab_scale_down": to_scores,
     "swarmlab_filter": to_refusals,
     "swarmlab_limit": to_limits,
     "swarmlab_affinity": to_terms,

@@ -7,9 +7,9 @@ the resources that say where the data of replicas lies.
 Never: chooses a node, connects to one, or keeps state that is not in the store.
 
 Records: `created`, `restarted`, `update` (each new status), `move-begun`, `moved`, `move-failed`, `move-cancelled`,
-`rejected`, `orphaned`, `removed`; and `proposal-failed`, `proposal-refused`. They are written once the change is
-committed. The service label `swarmlab.update.timeout` limits how long a new task may take to run before an update
-counts it as failed.
+`scaled-down`, `rejected`, `orphaned`, `removed`; and `proposal-failed`, `proposal-refused`. They are written once the
+change is committed. The service label `swarmlab.update.timeout` limits how long a new task may take to run before an
+update counts it as failed.
 """
 
 from swarmlab.scheduling.orchestrator.cleanup import ConstraintEnforcer, TaskReaper

@@ -1,12 +1,12 @@
 """Orchestrators of replicated and of global services."""
 
 import random
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
+from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.framework.component import Effect, Event, PostEvent, ProposalItem
+from swarmlab.framework.component import Effect, Event, PostEvent, ProposalItem, Record
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.scheduling.facts.task_states import SlotKey, age_key, has_stopped, is_live, tasks_at
@@ -53,7 +53,24 @@ from swarmlab.scheduling.orchestrator.slots import (
 )
 from swarmlab.scheduling.orchestrator.update import Rollout
 
-#: As `Scheduler.weigh_replicas`.
+_RUNNING = api.TaskState.RUNNING  # Compared for each slot after each removal.
+
+
+class PolicyChoice(NamedTuple):
+    """The removals that a policy has chosen so far, as {slot: who has preferred it}, and the records of its faults."""
+
+    removals: Mapping[int, str]
+    faults: Sequence[Record] = ()
+
+
+class ScaleDownResumed(Event, frozen=True):
+    """A postponed scale-down has its turn. All components have received the commits before it."""
+
+    service: api.ServiceId
+
+
+#: As `Scheduler.choose_removals` and `Scheduler.weigh_replicas`.
+RemovalChooser = Callable[[ServiceContext, Mapping[int, Sequence[api.Task]], int, bool], PolicyChoice | None]
 ReplicaWeigher = Callable[
     [api.ServiceId, Mapping[int, api.NodeId], Collection[api.TaskId], Snapshot, api.Instant], Mapping[int, int]
 ]
@@ -68,15 +85,21 @@ class ReplicatedOrchestrator(Orchestrator):
         ids: Source of the ids of new tasks.
         reports_moves: There is a rebalancer, which gets the reports.
         weigh: Finds the replicas that hard affinity terms need, which a scale-down keeps.
+        choose: Asks plugins and strategies which replicas a scale-down removes.
     """
 
     name = ORCHESTRATOR
     modes = frozenset({api.Mode.REPLICATED})
 
     def __init__(
-        self, ids: random.Random, *, reports_moves: bool = False, weigh: ReplicaWeigher = lambda *_: {}
+        self,
+        ids: random.Random,
+        *,
+        reports_moves: bool = False,
+        weigh: ReplicaWeigher = lambda *_: {},
+        choose: RemovalChooser = lambda *_: None,
     ) -> None:
-        self._weigh = weigh
+        self._weigh, self._choose = weigh, choose
         self._reports_moves = reports_moves
         super().__init__(ids)
 
@@ -86,9 +109,13 @@ class ReplicatedOrchestrator(Orchestrator):
         self._requested_moves: list[Move] = []
         self._returns: list[Move] = []
         self._tracker = MoveTracker(view)
+        #: Services whose policy has yet to choose removals, as an ordered set. Their updates wait for that.
+        self._postponed: dict[api.ServiceId, None] = {}
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = super().step(event, now)
+        if self._postponed and not self._proposals.is_busy:
+            effects = [*effects, PostEvent(ORCHESTRATOR, ScaleDownResumed(next(iter(self._postponed))))]
         if not self._tracker.is_busy:
             return effects
         reports = self._tracker.pop_reports(self._view, now)
@@ -103,11 +130,15 @@ class ReplicatedOrchestrator(Orchestrator):
         active = self._active_slots(slots, context)
         kept = sorted(active)
         items: list[ProposalItem[SlotKey]] = []
+        removals: Mapping[int, str] = {}
         if len(kept) > wanted:
-            if context.data.pins_replicas:
+            serving = {number: _without_new_move_task(tasks) for number, tasks in active.items()}
+            if context.data.pins_replicas or not wanted:
                 kept = kept[:wanted]  # The first replicas have the oldest data, also while they wait for it.
+            elif choice := self._choose(context, serving, wanted, not self._removing):
+                removals, kept = choice.removals, [number for number in kept if number not in choice.removals]
+                self._records += choice.faults
             else:
-                serving = {number: _without_new_move_task(tasks) for number, tasks in active.items()}
                 kept = self._choose_slots(serving, wanted, context)
             items += self._cancel_moves([slots[number] for number in kept], context.now)
         missing = max(0, wanted - len(active))
@@ -117,7 +148,10 @@ class ReplicatedOrchestrator(Orchestrator):
         if missing > len(new):
             self._services.add(context.service.id)
         left = set(slots) - set(kept) - set(new)
-        items += self._remove([slots[number] for number in sorted(left)], context.now)
+        items += self._remove([slots[number] for number in sorted(left)], context.now, removals)
+        if len(kept) > wanted:
+            self._postponed[context.service.id] = None
+            return items
         items += self._fill(new, context)
         here = [SlotKey(context.service.id, number) for number in kept]
         dirty = [key for key in here if all(map(context.is_dirty, active[key.number]))]
@@ -128,10 +162,11 @@ class ReplicatedOrchestrator(Orchestrator):
         """Return the slots that a scale-down keeps. Docker ignores affinity terms."""
         if not context.prepares_first:
             return choose_slots_to_keep(slots, count, context.find_branch)
-        order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
-        nodes = {number: task.node_id for number in order for task in slots[number] if task.node_id}
-        weights = self._weigh(context.service.id, nodes, self._removing, self._view, context.now)
+        weights = self._weigh(context.service.id, find_slot_nodes(slots), self._removing, self._view, context.now)
         return choose_slots_to_keep(slots, count, context.find_branch, keeps_running=True, weights=weights)
+
+    def _advance(self, context: ServiceContext, touched: set[SlotKey]) -> list[ProposalItem[SlotKey]]:
+        return [] if context.service.id in self._postponed else super()._advance(context, touched)
 
     def _slots_of(self, service_id: api.ServiceId) -> dict[int, list[api.Task]]:
         """Return {slot number: its tasks, oldest first}."""
@@ -183,20 +218,25 @@ class ReplicatedOrchestrator(Orchestrator):
         self._fresh[context.service.id] = tasks
         return [ProposalItem(everything, (api.Create(task),)) for task in tasks]
 
-    def _remove(self, slots: Iterable[Sequence[api.Task]], now: api.Instant) -> list[ProposalItem[SlotKey]]:
-        """Stop and delete all tasks of these slots.
+    def _remove(
+        self, slots: Iterable[Sequence[api.Task]], now: api.Instant, policies: Mapping[int, str]
+    ) -> list[ProposalItem[SlotKey]]:
+        """Stop and delete all tasks of these slots. `policies`: as `PolicyChoice.removals`.
 
         Each task has its own group of changes, since the history of a slot may exceed the size of a commit.
         """
         items = []
         for tasks in slots:
             move = move_pair(tasks)
-            records = () if move is None else (end_record(MOVE_CANCELLED, *move, now, "the slot was removed"),)
+            records = [] if move is None else [end_record(MOVE_CANCELLED, *move, now, "the slot was removed")]
             for task in tasks:
                 if task.desired_state < api.TaskState.REMOVE:
+                    if (by := policies.get(task.slot)) and is_live(task):
+                        fields = {"service": task.service_id, "task": task.id, "node": task.node_id, "by": by}
+                        records.append(Record("scaled-down", fields))
                     action = api.Update(with_desired_state(task, api.TaskState.REMOVE))
-                    items.append(ProposalItem(SlotKey(task.service_id, EVERYTHING), (action,), records))
-                    records = ()
+                    items.append(ProposalItem(SlotKey(task.service_id, EVERYTHING), (action,), tuple(records)))
+                    records = []
                     self._removing.add(task.id)
         return items
 
@@ -211,6 +251,9 @@ class ReplicatedOrchestrator(Orchestrator):
                 self._requested_moves += moves
             case ReturnRequested(move):
                 self._returns.append(move)
+            case ScaleDownResumed(service):
+                self._postponed.pop(service, None)
+                self._mark([SlotKey(service, EVERYTHING)])
             case _:
                 return False
         return True
@@ -319,6 +362,12 @@ def _without_new_move_task(tasks: Sequence[api.Task]) -> Sequence[api.Task]:
     return tasks if move is None else [move[1]]
 
 
+def find_slot_nodes(slots: Mapping[int, Sequence[api.Task]]) -> dict[int, api.NodeId]:
+    """Return {slot: its node}, the slots with a running task first."""
+    order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
+    return {number: task.node_id for number in order for task in slots[number] if task.node_id}
+
+
 def choose_slots_to_keep(
     slots: Mapping[int, Sequence[api.Task]],
     count: int,
@@ -326,6 +375,7 @@ def choose_slots_to_keep(
     *,
     keeps_running: bool = False,
     weights: Mapping[int, int] = {},
+    scores: Mapping[int, tuple[float, float]] = {},
 ) -> list[int]:
     """Return the numbers of the `count` slots that stay, ascending.
 
@@ -337,18 +387,22 @@ def choose_slots_to_keep(
     `slots`: {number: active tasks of the slot}, at least `count` of them.
     `keeps_running`: a running task takes precedence over balance. In Docker, it does not.
     `weights`: after that, so does a higher weight. The default is 0.
+    `scores`: those of a policy. A lower one takes precedence over the balance of nodes, but not over that of branches.
     """
     precedence = {number: (not _runs(tasks), -weights.get(number, 0)) for number, tasks in slots.items()}
-    order = sorted(slots, key=lambda number: (precedence[number], number))
+    order = sorted(sorted(slots), key=precedence.__getitem__)
     nodes = {number: slots[number][0].node_id for number in order if len(slots[number]) == 1}
     paths = {number: (*find_branch(node), node) for number, node in nodes.items() if node}
     placed = list(paths)
-    for depth in range(max(map(len, paths.values()), default=0), 0, -1):
-        copies, rank = Counter[tuple[str, ...]](), {}
+    deepest = max(map(len, paths.values()), default=0)
+    for depth in range(deepest, 0, -1):
+        copies, rank = dict[tuple[str, ...], int](), {}
         for number in placed:
-            rank[number] = copies[paths[number][:depth]]
-            copies[paths[number][:depth]] += 1
+            branch = paths[number][:depth]
+            rank[number] = copies[branch] = copies.get(branch, 0) + 1
         placed.sort(key=rank.__getitem__)
+        if scores and depth == deepest:
+            placed.sort(key=lambda number: (precedence[number], scores.get(number, ())))
     ranking = [*placed, *(number for number in order if number not in paths)]
     if keeps_running:
         ranking.sort(key=precedence.__getitem__)
@@ -366,7 +420,7 @@ def free_slot_numbers(taken: Collection[int], with_data: Collection[int] = ()) -
 
 
 def _runs(tasks: Sequence[api.Task]) -> bool:
-    return any(task.status.state == api.TaskState.RUNNING for task in tasks)
+    return _RUNNING in [task.status.state for task in tasks]
 
 
 class GlobalOrchestrator(Orchestrator):

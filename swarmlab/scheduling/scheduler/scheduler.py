@@ -32,13 +32,23 @@ from swarmlab.plugin import (
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
 from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
 from swarmlab.plugin.hosting.queues.pool import NEVER
+from swarmlab.scheduling.facts.data_nodes import is_attached
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import REBALANCER_STATE
+from swarmlab.scheduling.orchestrator.services import PolicyChoice
+from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.awaited_tasks import weigh_replicas
 from swarmlab.scheduling.scheduler.backlog import Backlog
-from swarmlab.scheduling.scheduler.columns.demand import has_only_started, is_active, job_of, occupies_node, to_group
+from swarmlab.scheduling.scheduler.columns.demand import (
+    group_of_service,
+    has_only_started,
+    is_active,
+    job_of,
+    occupies_node,
+    to_group,
+)
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
@@ -49,6 +59,7 @@ from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
 from swarmlab.scheduling.scheduler.queue.job_plans import reserved_nodes
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.scheduling.scheduler.round import SchedulingRound
+from swarmlab.scheduling.scheduler.scale_down import choose_removals
 from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.scheduling.scheduler.view_state import SharedViewState
 
@@ -288,9 +299,24 @@ class Scheduler:
         # The orchestrator receives a commit first. The view before it is cheap, and suffices for most services.
         if service not in self.current_view(self._view or view, now).dependents:
             return {}
-        tasks = filter(None, map(view.task, sorted(leaving)))
-        others = [task.id for task in tasks if _is_on_node(task, view)]
-        return weigh_replicas(service, nodes, self.current_view(view, now).without_tasks(others))
+        found, tasks = self.current_view(view, now), filter(None, map(view.task, sorted(leaving)))
+        return weigh_replicas(service, nodes, found.without_tasks(task.id for task in tasks if found.is_on_node(task)))
+
+    def choose_removals(
+        self, context: ServiceContext, slots: Mapping[int, Sequence[api.Task]], count: int, is_first: bool
+    ) -> PolicyChoice | None:
+        """Return `choose_removals`; None without a policy. It removes nothing unless the view is current.
+
+        `is_first`: no other service has removals that are not committed yet.
+        """
+        if self._view is None:  # The cluster's choice of a strategy is not applied yet.
+            return PolicyChoice({})
+        if is_attached(context.view) or not self._host.has_scale_down_policy(group_of_service(context.service, 1)):
+            return None
+        if not is_first or self._view.version < context.view.version:
+            return PolicyChoice({})
+        removals = choose_removals(context, slots, count, self.current_view(context.view, context.now), self._host)
+        return PolicyChoice(removals, fault_records(self._host))
 
     def current_view(self, view: Snapshot, now: api.Instant) -> SchedulerView:
         """Return the cluster at `view`, as strategies see it.
@@ -537,10 +563,6 @@ class Scheduler:
         self._dirty = True
         self._deadline = api.after(now, self._latency)
         return [*effects, SetTimer(TICK, self._deadline)]
-
-
-def _is_on_node(task: api.Task, view: Snapshot) -> bool:
-    return occupies_node(task) and view.node(task.node_id) is not None
 
 
 def _equal_but_status(old: api.Task, new: api.Task) -> bool:

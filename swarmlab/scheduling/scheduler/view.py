@@ -37,6 +37,7 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.placing import place_on_node
 from swarmlab.plugin.views import EqualTargets
+from swarmlab.scheduling.facts.task_states import host_ports
 from swarmlab.scheduling.scheduler import affinity
 from swarmlab.scheduling.scheduler.branches import BranchStep, NoteFunction
 from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, occupies_node
@@ -292,19 +293,23 @@ class SchedulerView(PlacementRules):
         self._last_step = None
         return table
 
-    def without_tasks(self, tasks: Iterable[api.TaskId]) -> "SchedulerView":
-        """Return the branch without these tasks. Raises NotFound for a task that is on no node."""
+    def is_on_node(self, task: api.Task) -> bool:
+        """Return whether a stored task takes room on a node that exists."""
+        return occupies_node(task) and task.node_id in self._root.base.node_rows.index
+
+    def without_tasks(self, tasks: Iterable[api.TaskId], service: str = "") -> "SchedulerView":
+        """Return the branch without these tasks; quickly for those of `service`. Raises NotFound if one has no node."""
         table, stored, places = self.table, self.snapshot.task, self._root.base.node_rows.index
         released: list[tuple[api.TaskId, int, Reservation]] = []
         for name in tasks:
             task = stored(name)
-            if task and not (task.service_id or task.endpoint or self._moved_tasks) and occupies_node(task):
+            if task and task.service_id == service and not self._moved_tasks and self.is_on_node(task):
                 reservation = to_reservation(task.spec.resources)
-                if task.node_id in places and not table.has_devices(reservation):
+                if not (table.has_devices(reservation) or host_ports(task.endpoint) or name in table.base.common_rooms):
                     released.append((name, places[task.node_id], reservation))
                     continue
             table = self._with_move(table, name, None)
-        table = table.with_released(released) if released else table
+        table = table.with_released(released, api.ServiceId(service)) if released else table
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_rooms(self, rooms: Sequence[NodeRoom], sign: int) -> "SchedulerView":

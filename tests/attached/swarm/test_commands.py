@@ -102,6 +102,21 @@ async def test_doctor_examines_no_swarm_in_place_of_a_killed_node_process(tmp_pa
     assert "the process that created it has ended" in finding["text"]
 
 
+async def test_attach_says_that_docker_chooses_the_replicas_of_a_scale_down(tmp_path: Path) -> None:
+    (plugin := tmp_path / "mine.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_scale_down(task): return task.slot\n"
+    )
+    words = ("attach", "--plugin", str(plugin), "--state-dir", str(tmp_path / "state"), "--metrics", "off")
+    async with model_engine(tmp_path, SwarmKitModel("a", "b")) as address:
+        process = await start(tmp_path, address, *words)
+        try:
+            await process.stdout.readuntil(b"warning: ")
+            assert (await process.stdout.readline()).startswith(b"swarmlab_scale_down of mine is not called")
+        finally:
+            process.terminate()
+            await process.communicate()
+
+
 async def test_attach_says_at_its_start_that_a_stored_pause_holds(tmp_path: Path) -> None:
     words = ("attach", "--auto", "--state-dir", str(tmp_path / "state"), "--metrics", "off")
     async with model_engine(tmp_path, SwarmKitModel("a", "b")) as address:

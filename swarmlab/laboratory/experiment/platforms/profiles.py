@@ -78,7 +78,7 @@ def choose_profile(name: str, trace: Trace | None) -> PlatformProfile:
 def list_own_placing_plugins(host: Host) -> tuple[str, ...]:
     """Return the plugins that affect placement, beside those that every cluster has and the sources of usage."""
     usual = {*DEFAULT_PLUGINS, *(hook.plugin for hook in host.hooks.usages)}
-    return tuple(name for name in list_placing_plugins(host) if name not in usual)
+    return tuple(name for name in list_placing_plugins(host, "swarmlab_scale_down") if name not in usual)
 
 
 def places_as(profile: PlatformProfile, run: Run, host: Host) -> bool:

@@ -132,6 +132,7 @@ def create_player(
     if run.placer == "platform":  # It marks a cluster that ignores swarmlab's labels when it replaces a task.
         cluster.commit(api.Changes.atomic(api.Create(PROMISE_EXTENSION)))
     cluster.move_time = run.move_time
+    host.scaling_platform = "" if prepared.profile is SWARMLAB else prepared.profile.title
     metrics = RunMetrics(run, cluster, prepared.specs, counts, prepared.end, on_sample)
     cluster.subscribe(metrics.on_commit)
     _apply_profile(prepared.profile, cluster, metrics)

@@ -594,8 +594,10 @@ class BranchNodeTable(NodeTable):
         """Return whether a reservation has devices, by their family or by their own names."""
         return bool(reservation.devices or (reservation.generic and self._device_rows.keys() & reservation.generic))
 
-    def with_released(self, released: Iterable[tuple[api.TaskId, int, Reservation]]) -> "BranchNodeTable":
-        """Return the branch without these tasks, each (id, node, reservation). They have no service, ports or devices.
+    def with_released(
+        self, released: Iterable[tuple[api.TaskId, int, Reservation]], service: api.ServiceId
+    ) -> "BranchNodeTable":
+        """Return the branch without these tasks of a service, each (id, node, reservation), without ports and devices.
 
         It equals `with_tasks` for each, but copies the columns once: a reservation of a queue removes hundreds.
         """
@@ -616,9 +618,14 @@ class BranchNodeTable(NodeTable):
                 changed[kind][node] += amount
         cpu_free, memory_free, tasks = read_only(cpu_free), read_only(memory_free), read_only(tasks)
         generic = {**self._generic, **{kind: read_only(column) for kind, column in changed.items()}}
-        table = BranchNodeTable(self.base, cpu_free, memory_free, tasks, generic, self._services, self._ports)
+        services = self._services
+        if service:
+            nodes = np.flatnonzero(difference := (tasks - self.tasks).astype(np.int64))
+            own = self._with_placement(services.get(service, ()), nodes, difference[nodes])
+            services = services.with_changes({service: own})
+        table = BranchNodeTable(self.base, cpu_free, memory_free, tasks, generic, services, self._ports)
         table.least_cpu, table.least_memory = self.least_cpu, self.least_memory
-        table.lineage, table.replaced = (api.ServiceId(""), self.lineage), self.replaced
+        table.lineage, table.replaced = (service, self.lineage), self.replaced
         table._devices, table.last_change, table.unreserved = self._devices, last, read_only(unreserved)
         return table
 
