@@ -10,7 +10,7 @@ from swarmlab_strategies.rebalance import Rebalance
 
 from swarmlab.api import HOUR
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import GIB, Host, Sample, Samples, TaskState, Trigger, hookimpl
+from swarmlab.plugin import Host, Sample, Samples, TaskState, Trigger, hookimpl
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
@@ -18,6 +18,7 @@ from swarmlab.scheduling.rebalancer.short_nodes import Shortfall, find_shortfall
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
+GIB = 2**30
 AGENTS = [running(f"agent{n}", ["n0", "n1"], 1, mode="global") for n in range(6)]
 
 
