@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
-from scheduling.rebalancer.test_dedicated_nodes import plan, pool, running
+from scheduling.rebalancer.test_dedicated_nodes import GIB, plan, pool, running
 from swarmlab_strategies.rebalance import Rebalance
 
 from swarmlab.api import HOUR
@@ -18,7 +18,6 @@ from swarmlab.scheduling.rebalancer.short_nodes import Shortfall, find_shortfall
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
-GIB = 2**30
 AGENTS = [running(f"agent{n}", ["n0", "n1"], 1, mode="global") for n in range(6)]
 
 
@@ -189,7 +188,7 @@ def test_measured_memory_is_no_assumed_memory():
         return Samples(samples=(*nodes, Sample(at=now, service="a", memory_bytes=GIB)), interval=HOUR)
 
     host = Host(Rebalance(), {"source": SimpleNamespace(swarmlab_usage=hookimpl(swarmlab_usage))})
-    view = SchedulerHarness(pool("n", [10, 10]), running("a", on(7, 1)), host=host).seen(host)
+    view = SchedulerHarness(pool("n", [2.5, 2.5]), running("a", on(7, 1)), host=host).seen(host)
     assert host.strategy.find_underloaded(view, 0.75) == {1: (3, "memory load at 10 % instead of about 40 %")}
 
 
