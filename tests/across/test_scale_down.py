@@ -1,6 +1,9 @@
 """Plugins and strategies choose the replicas that a scale-down removes, after the rules that keep a service safe."""
 
 import random
+import re
+import subprocess
+import sys
 from collections import Counter
 from types import SimpleNamespace
 
@@ -15,13 +18,14 @@ from swarmlab import api
 from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import Catalog, Host, PluginError, Scores, Strategy, hookimpl
+from swarmlab.plugin import Catalog, Group, Host, PluginError, Scores, Strategy, hookimpl
 from swarmlab.plugin.hosting.loading import load_installed, with_offers
-from swarmlab.scheduling.scheduler import scale_down
+from swarmlab.scheduling.orchestrator.slots import ServiceContext
+from swarmlab.scheduling.scheduler import Scheduler, scale_down
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.sim.cluster import CommitModel
 from swarmlab.sim.executor import TaskModel
-from swarmlab.testing import CPU, a_service
+from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_task
 from swarmlab.testing.conformance import conformance
 from swarmlab.testing.hook_calls import trace_hook_calls
 
@@ -165,6 +169,18 @@ def test_without_a_policy_the_log_has_no_removal():
     lab = Lab()
     assert shrink(lab) == dict.fromkeys(("w0", "w1", "w2", "w3"), 1)
     assert not lab.events("scaled-down")
+    assert not lab.host.has_scale_down_policy(Group(id=""))
+
+
+def test_each_of_many_services_waits_only_once_for_its_turn(monkeypatch):
+    asked, choose = [], Scheduler.choose_removals
+    monkeypatch.setattr(Scheduler, "choose_removals", lambda *given: asked.append(given) or choose(*given))
+    lab, names = Lab(strategy="binpack", delay="60ms"), [f"s{number}" for number in range(8)]
+    for name in names:
+        lab.put(name, 2, wait=3)
+    lab.scale(**dict.fromkeys(names, 1))
+    assert [len(lab.slots(name)) for name in names] == [1] * 8
+    assert len(asked) == 2 * 8
 
 
 def test_plugins_are_summed_and_the_strategy_breaks_their_ties():
@@ -402,7 +418,7 @@ def test_a_simulation_says_that_no_service_has_shrunk(tmp_path):
     ],
 )
 def test_plugin_check_calls_the_hook(tmp_path, result, check):
-    report = conformance("spread", [write_plugin(tmp_path, result)], cases=5, checks=[check or "contract"])
+    report = conformance("spread", [write_plugin(tmp_path, result)], cases=5, checks=["contract", "deterministic"])
     assert [each.check for each in report.results if each.broken] == ([check] if check else [])
 
 
@@ -416,3 +432,45 @@ def test_the_commands_of_a_cluster_reach_the_plugin_process(swarm, tmp_path):
     cluster.type("node update --label-add kind=spot w2", "service create --name web --replicas 6 nginx")
     cluster.type("service scale web=4")
     assert cluster.running("web") == {"w1": 2, "w3": 2}
+
+
+@pytest.mark.slow
+def test_a_trace_of_a_run_names_the_replicas(tmp_path):
+    (scenario := tmp_path / "day.yml").write_text(
+        "nodes: [{name: w}]\nservices: {web: {replicas: 3}}\nevents: [{at: 1m, scale: {web: 1}}]\nuntil: 2m\n"
+    )
+    words = "plugin", "trace", write_plugin(tmp_path, "task.slot == 2"), "--scenario", str(scenario)
+    found = subprocess.run([sys.executable, "-m", "swarmlab", *words], capture_output=True, text=True, check=True)
+    answers = re.findall(r"swarmlab_scale_down of web\n +spot_first: (.*)", found.stdout)
+    assert answers == ["web.1=0 web.2=1 web.3=0", "nothing"]
+
+
+def on_nodes(service, *nodes):
+    running = api.TaskState.RUNNING
+    return [a_task(f"t{slot}", service, node=node, slot=slot, state=running) for slot, node in enumerate(nodes, 1)]
+
+
+def test_a_replica_on_a_removed_node_is_not_scored():
+    web, host = a_service("web", 1), Host(Spread(), {"p": plugin(lambda task: task.slot)})
+    harness = SchedulerHarness(a_node("n1"), web, tasks := on_nodes(web, "n1", "n1", "gone"), host=host)
+    slots, view = {task.slot: [task] for task in tasks}, harness.seen(host)
+    removals = scale_down.choose_removals(ServiceContext(web, harness.view, harness.now), slots, 1, view, host)
+    assert len(removals) == 2
+    with pytest.raises(api.NotFound):
+        view.without_tasks(["t3"], web.id)
+
+
+@pytest.mark.parametrize("asks", [{}, {"cpus": 1, "memory": 2**28}, {"generic": "fpga=1"}, {"port": 80}])
+def test_replicas_leave_a_view_together_as_they_do_singly(asks):
+    web = a_service("web", 4, **asks)
+    nodes = [a_node(name, generic="fpga=2") for name in ("n1", "n2", "n3")]
+    view = SchedulerHarness(nodes, web, on_nodes(web, "n1", "n2", "n3", "n3")).seen()
+
+    def describe(branch):
+        table = branch.nodes
+        columns = table.cpu_free, table.memory_free, table.tasks, table.guests, table.unreserved, table.tasks_of("web")
+        return [each.tolist() for each in (*columns, table.generic_free("fpga"), branch.capacity(view.group_of("web")))]
+
+    leaving = ["t1", "t3", "t4"]
+    assert describe(view.without_tasks(leaving, web.id)) == describe(view.without_tasks(leaving))
+    assert view.without_tasks(leaving, web.id).nodes.tasks_of("web").tolist() == [0, 1, 0]

@@ -132,7 +132,7 @@ class ReplicatedOrchestrator(Orchestrator):
         items: list[ProposalItem[SlotKey]] = []
         removals: Mapping[int, str] = {}
         if len(kept) > wanted:
-            serving = {number: _without_new_move_task(tasks) for number, tasks in active.items()}
+            serving = {number: _without_new_move_task(active[number]) for number in kept}
             if context.data.pins_replicas or not wanted:
                 kept = kept[:wanted]  # The first replicas have the oldest data, also while they wait for it.
             elif choice := self._choose(context, serving, wanted, not self._removing):
