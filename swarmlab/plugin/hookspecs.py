@@ -230,7 +230,7 @@ def swarmlab_scale_down(
 
     Object API: A number, a tuple of numbers or a boolean, which takes precedence over the strategy. `None` counts as 0.
 
-    Vectorized API: `Scores`, or an array, with a number for each of `tasks`. `node_indexes` has their nodes.
+    Vectorized API: An array with a number for each of `tasks`. `node_indexes` has their nodes.
 
     The cluster lacks the replicas that were removed before. Data, health, hard affinity and spread preferences take
     precedence, and Docker's rule breaks ties.

@@ -81,6 +81,9 @@ class Strategy(RenamedMembers):
     #: Declares that a node's score depends neither on other nodes' tasks nor on earlier calls. One call then scores the
     #: next task of every node. Not inherited. Since plugin API 1.2.
     is_node_local: ClassVar[bool] = False
+    #: Declares that a removal does not change the order of the other replicas, so that one call of `score_removals`
+    #: serves a scale-down. Not inherited. Since plugin API 1.5.
+    removes_in_order: ClassVar[bool] = False
     #: If true, `place` receives several priorities in one call, and must serve the higher ones first. Since plugin API
     #: 1.1.
     plans_priorities: ClassVar[bool] = False
@@ -140,13 +143,16 @@ class Strategy(RenamedMembers):
         return Moves()
 
     @_overridable
-    def scale_down(self, group: Group, tasks: Sequence[TaskId], node_indexes: Ints, view: ClusterView) -> Scores | None:  # noqa: ARG002
+    def score_removals(
+        self, group: Group, tasks: Sequence[TaskId], node_indexes: Ints, view: ClusterView
+    ) -> Scores | None:
         """Score running replicas for a scale-down. The default has no preference. Since plugin API 1.5.
 
         Object API: As for `swarmlab_scale_down`.
 
         Vectorized API: As for `swarmlab_scale_down`.
         """
+        del group, tasks, node_indexes, view
         return None
 
     def rank(self, group: Group, view: ClusterView) -> Ints | Floats:

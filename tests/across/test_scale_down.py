@@ -156,7 +156,7 @@ def test_only_binpack_has_a_rule():
     strategies = {
         name: Host.load(name).strategy for name in load_installed(shipped=True).strategies if name != "learned"
     }
-    assert [name for name, each in strategies.items() if type(each).scale_down is not Strategy.scale_down] == [
+    assert [name for name, each in strategies.items() if type(each).score_removals is not Strategy.score_removals] == [
         "binpack"
     ]
 
@@ -198,20 +198,20 @@ def test_the_log_names_no_policy_for_a_tie():
     assert [each["by"] for each in lab.events("scaled-down")] == ["p0"] * 4
 
 
-@pytest.mark.parametrize("to_result", [np.array, list, lambda values: Scores(np.array(values, float))])
+@pytest.mark.parametrize("to_result", [np.array, list, lambda values: Scores(np.array(values) / 100)])
 def test_the_vectorized_hook_has_a_number_for_each_task(to_result):
     def hook(tasks, node_indexes, view):
         assert [view.task(task).node_id for task in tasks] == [view.nodes.ids[at] for at in node_indexes]
         return to_result([view.nodes.hostnames[at] != "w2" for at in node_indexes])
 
-    assert shrink(Lab(hook)) == {"w2": 4}
+    assert shrink(Lab(hook, strategy="binpack")) == {"w2": 4}
 
 
 def test_a_strategy_has_the_same_method():
     class Mine(Spread):
         name = "mine"
 
-        def scale_down(self, node):
+        def score_removals(self, node):
             return node.name != "w1"
 
     assert shrink(Lab(strategy=Mine)) == {"w1": 4}
@@ -315,14 +315,52 @@ def test_a_replica_that_a_move_is_replacing_is_scored_on_its_old_node():
 
 
 @pytest.mark.parametrize(
-    ("most", "sizes"), [(192, [*range(16, 4, -1)]), (191, [16, *range(10, 4, -1)]), (0, [16, 10, 7, 5])]
+    ("most", "sizes"), [(193, [*range(16, 4, -1)]), (192, [16, *range(14, 4, -1)]), (1, [16, 10, 7, 5])]
 )
-def test_above_the_limit_one_answer_serves_half_of_the_removals(monkeypatch, most, sizes):
+def test_from_the_limit_on_one_answer_serves_several_removals(monkeypatch, most, sizes):
     monkeypatch.setattr(scale_down, "MOST_EXACT", most)
     seen = []
     lab = Lab(lambda tasks: seen.append(len(tasks)), strategy="binpack")
     assert len(shrink(lab)) == 1
     assert seen == sizes
+
+
+def test_an_answer_that_changes_with_each_removal_is_followed_above_the_limit():
+    web, host = (
+        a_service("web", 300),
+        Host(Spread(), {"p": plugin(lambda node_indexes, view: view.nodes.tasks[node_indexes])}),
+    )
+    tasks = on_nodes(web, *["n0"] * 170, *["n1"] * 140, *["n2"] * 160, *["n3"] * 130)
+    harness = SchedulerHarness([a_node(f"n{at}") for at in range(4)], web, tasks, host=host)
+    slots, context = {task.slot: [task] for task in tasks}, ServiceContext(web, harness.view, harness.now)
+    removals = scale_down.choose_removals(context, slots, 300, harness.seen(host), host)
+    assert [*Counter(task.node_id for task in tasks if task.slot not in removals).values()] == [75] * 4
+
+
+@pytest.mark.parametrize(("declares", "sizes"), [(True, [16]), (False, [*range(16, 4, -1)])])
+def test_one_call_serves_a_strategy_that_removes_in_order(declares, sizes):
+    seen = []
+
+    class Mine(BinPack):
+        name = "mine"
+        if declares:
+            removes_in_order = True
+
+        def score_removals(self, group, node_indexes, view):
+            seen.append(len(node_indexes))
+            return super().score_removals(group, node_indexes, view)
+
+    assert len(shrink(Lab(strategy=Mine))) == 1
+    assert seen == sizes
+
+
+@pytest.mark.parametrize("leaving", ["w0", "w1"])
+def test_the_policy_chooses_among_the_replicas_that_serve_the_same_followers(leaving):
+    lab = Lab(on_node(leaving), cpus=(4, 4))
+    lab.put("cache", 2)
+    lab.put("web", 1, labels={"swarmlab.affinity.a": f"service==cache domain={ZONE}"})
+    lab.scale(cache=1)
+    assert {*lab.counts("cache")} == {"w0", "w1"} - {leaving}
 
 
 @pytest.mark.parametrize(

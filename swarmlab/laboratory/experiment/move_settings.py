@@ -33,10 +33,9 @@ def can_move(host: Host, settings: Mapping[str, str]) -> bool:
     return bool(proposers) or parsed.make_room
 
 
-def list_placing_plugins(host: Host, *ignored_hooks: str) -> list[str]:
+def list_placing_plugins(host: Host, *ignored: str) -> list[str]:
     """Return the names of the plugins that do more than move tasks, measure and observe."""
-    ignored = _NOT_PLACING.union(ignored_hooks)
-    return [name for name, plugin in host.hooks.plugins.items() if {*hooks_of(plugin)} - ignored]
+    return [name for name, plugin in host.hooks.plugins.items() if {*hooks_of(plugin)} - _NOT_PLACING - {*ignored}]
 
 
 def refuse_unused_settings(settings: Iterable[str], arm: str, workloads: Collection[str]) -> None:

@@ -31,7 +31,7 @@ DurationCallback = Callable[[str, str, api.Duration], None]
 RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity")
 GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_gang", "swarmlab_score", "swarmlab_scale_down")
 #: Hooks on which no placement and no move depends.
-_SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "scale_down")
+_SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "score_removals")
 
 
 def to_scope(hook: str, service: str) -> str:

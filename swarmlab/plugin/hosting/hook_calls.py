@@ -227,8 +227,8 @@ class HookCalls:
 
     def _find_own_scale_down(self, group: Group) -> list[HookFunction]:
         strategy = self.registry.select(group).strategy
-        own = HookFunction(strategy.name, strategy.scale_down, ("group", "tasks", "node_indexes", "view"))
-        return [] if type(strategy).scale_down is Strategy.scale_down else [own]
+        own = HookFunction(strategy.name, strategy.score_removals, ("group", "tasks", "node_indexes", "view"))
+        return [] if type(strategy).score_removals is Strategy.score_removals else [own]
 
     def scale_down(
         self, group: Group, tasks: Sequence[api.TaskId], node_indexes: Ints, view: ClusterView
@@ -236,12 +236,12 @@ class HookCalls:
         """Return the scores of each plugin that prefers any of the replicas, then those of the group's strategy."""
 
         def check(given: object, _: int, plugin: str) -> Scores | None:
-            scores = validate_scores(given, len(tasks), plugin, "task")
+            scores = validate_scores(replace(to_scores(given), decides=True), len(tasks), plugin, "task")
             return scores if scores.weight * np.ptp(scores.values) else None
 
         call = partial(self._call_hooks, check=check, group=group, view=view, tasks=tasks, node_indexes=node_indexes)
         parts = _join_scores(call(self.hooks.scale_downs, "swarmlab_scale_down"))
-        own = call(self._find_own_scale_down(group), "scale_down")
+        own = call(self._find_own_scale_down(group), "score_removals")
         return [*parts, *(replace(scores, decides=False) for _, scores in own)]
 
     def cost(self, contents: NodeContents, view: ClusterView) -> Floats:

@@ -13,7 +13,7 @@ from swarmlab.plugin.hosting.validation import constructor_parameters, format_ve
 from swarmlab.plugin.strategy import API, Strategy
 
 #: Methods of a strategy that count as its hooks.
-METHODS = ("score", "place", "rebalance")
+METHODS = ("score", "place", "rebalance", "score_removals")
 
 
 def list_strategies(registry: PluginRegistry) -> tuple[api.StrategyInfo, ...]:

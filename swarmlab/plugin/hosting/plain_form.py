@@ -23,7 +23,7 @@ PLAIN_ARGUMENTS = {
     "swarmlab_cost": ("node", "options"),
     "swarmlab_scale_down": ("task", "node", "cluster", "options"),
     "score": ("task", "node", "cluster"),
-    "scale_down": ("task", "node", "cluster"),
+    "score_removals": ("task", "node", "cluster"),
     "place": ("task", "nodes", "cluster"),
     "rebalance": ("cluster",),
 }

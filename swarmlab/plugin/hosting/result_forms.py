@@ -185,7 +185,7 @@ CONVERSIONS: Mapping[str, Callable[[object], object]] = {
     "score": to_scores,
     "place": to_plan,
     "swarmlab_score": to_scores,
-    "scale_down": to_scores,
+    "score_removals": to_scores,
     "swarmlab_scale_down": to_scores,
     "swarmlab_filter": to_refusals,
     "swarmlab_limit": to_limits,

@@ -103,7 +103,7 @@ class _HookInspector:
                 uncalled.append(
                     UncalledHook(key, _to_sentence(f"the strategy {name}", self._path, lines[name], remedy))
                 )
-        for name in ("filter", "affinity", "cost", "measure") if self._is_strategy else ():
+        for name in ("filter", "affinity", "cost", "measure", "scale_down") if self._is_strategy else ():
             if inspect.isfunction(method := vars(subject).get(name)) and name not in self._used_members:
                 code, remedy = (
                     method.__code__,

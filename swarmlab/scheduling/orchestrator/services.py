@@ -53,8 +53,6 @@ from swarmlab.scheduling.orchestrator.slots import (
 )
 from swarmlab.scheduling.orchestrator.update import Rollout
 
-_RUNNING = api.TaskState.RUNNING  # Compared for each slot after each removal.
-
 
 class PolicyChoice(NamedTuple):
     """The removals that a policy has chosen so far, as {slot: who has preferred it}, and the records of its faults."""
@@ -420,7 +418,7 @@ def free_slot_numbers(taken: Collection[int], with_data: Collection[int] = ()) -
 
 
 def _runs(tasks: Sequence[api.Task]) -> bool:
-    return _RUNNING in [task.status.state for task in tasks]
+    return api.TaskState.RUNNING in [task.status.state for task in tasks]
 
 
 class GlobalOrchestrator(Orchestrator):
