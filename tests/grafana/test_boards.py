@@ -138,7 +138,27 @@ def test_each_heat_map_has_the_same_colours_in_both_themes_and_drops_empty_resul
     assert pictures
     for picture in pictures:
         assert picture["options"]["color"]["scheme"] == "RdYlBu"
+        assert picture["options"]["color"]["steps"] >= 100, "a load of 1 % has a colour of its own"
         assert picture["transformations"] == [{"id": "filterFieldsByName", "options": {"include": {"pattern": ".*"}}}]
+
+
+@pytest.mark.parametrize(
+    ("name", "title", "unit"),
+    [
+        ("cluster", "Node CPU utilization", "percentunit"),
+        ("scheduler", "Reserved on each node", "percentunit"),
+        ("scheduler", "Tasks on each node", "short"),
+        ("compare", "$arm: ${load:text} $nodes", "short"),
+    ],
+)
+def test_the_cells_of_a_heat_map_have_the_unit_of_its_query(name: str, title: str, unit: str) -> None:
+    [picture] = [panel for panel in panels(BOARDS[name]) if panel["title"] == title]
+    assert picture["options"]["cellValues"]["unit"] == unit
+
+
+def test_the_variables_that_offer_no_choice_are_hidden() -> None:
+    hidden = {one["name"] for one in BOARDS["compare"]["templating"]["list"] if one.get("hide")}
+    assert hidden == {"run", "step", "nodes"}
 
 
 @pytest.mark.parametrize("name", ["compare", "queues"])

@@ -30,7 +30,7 @@ spec:
 """
 SERVICES = "services:count=3,replicas=3,cpu=1"
 #: The time of the last scrape of a live cluster, and {seconds before it: the value of its gauges}.
-NOW, SCRAPES = 1_767_312_000, {600: "1", 595: "NaN", 20: "2", 0: "2"}
+NOW, SCRAPES = 1_767_312_000, {600: "1", 595: "NaN", 20: "2", 10: "3", 0: "2"}
 GAUGES = (
     "swarmlab_services{@}",
     'swarmlab_node_tasks{@,hostname="w1"}',
@@ -44,6 +44,12 @@ SIZES = (
     'swarmlab_arm_measure{@,run="live",title="spread",measure="nodes_used"} 1',
     'swarmlab_arm_measure{cluster="large",run="live",title="large",measure="nodes_used"} 300',
     'swarmlab_arm_node_tasks{cluster="large",run="live",title="large",hostname="w1"} 1',
+)
+#: A run whose only node has more reservations than resources.
+OVERBOOKED = (
+    'swarmlab_arm_position{run="overbooked",title="spread"} 0',
+    'swarmlab_arm_node_tasks{run="overbooked",title="spread",hostname="w1"} 5',
+    'swarmlab_arm_node_load_ratio{run="overbooked",title="spread",hostname="w1",load="reservation"} 1.25',
 )
 
 
@@ -111,7 +117,7 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stored]:
             assert result.code == 0, result.err
             [links[name]] = re.findall(r"http://\S+", result.out)
         scrapes = [f"{gauge} {value} {NOW - age}\n" for gauge in GAUGES for age, value in SCRAPES.items()]
-        scrapes += [f"{size} {NOW}\n" for size in SIZES]
+        scrapes += [f"{sample} {NOW}\n" for sample in (*SIZES, *OVERBOOKED)]
         (folder / "grafana/runs/live.om").write_text("".join(scrapes).replace("@", 'cluster="c"') + "# EOF\n")
         with compose_prometheus(folder) as server:
             yield Stored(folder, server, links, results)
@@ -170,7 +176,13 @@ def test_a_gap_after_the_first_column_widens_no_cell(stored: Stored, name: str, 
     board = OpenBoard(stored.server, name, NOW - 1800, NOW, run="live")
     cells = [(cell.start - NOW, cell.end - NOW, cell.value) for cell in board.picture_cells(title)]
     assert cells == [(-620, -600, 1), (-40, -20, 2), (-20, 0, 2)]
-    assert board.scale(title) == (0, 2)
+    assert board.scale(title) == (0, 3), "the highest value is between two columns"
+
+
+def test_equal_reservations_come_first_if_they_exceed_the_nodes(stored: Stored) -> None:
+    board = OpenBoard(stored.server, "compare", NOW - 1800, NOW, run="overbooked")
+    assert board.options["load"] == ["Reservation", "Tasks"]
+    assert board.last_column("spread: % reserved per node") == {"w1": 125}
 
 
 @pytest.mark.parametrize("name", CASES)
