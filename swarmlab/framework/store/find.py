@@ -54,12 +54,6 @@ class ByDesiredState(By, frozen=True):
     state: api.TaskState
 
 
-class ByTaskState(By, frozen=True):
-    """Tasks with this observed state."""
-
-    state: api.TaskState
-
-
 class ByRole(By, frozen=True):
     """Nodes that have this role now. `spec.desired_role` may differ."""
 
@@ -90,18 +84,6 @@ class ReferencesConfig(By, frozen=True):
     config_id: api.ConfigId
 
 
-class AttachesVolume(By, frozen=True):
-    """Tasks that use a cluster volume."""
-
-    volume_id: api.VolumeId
-
-
-class ByRuntime(By, frozen=True):
-    """Services and tasks with this runtime: `container`, `attachment`, or the kind of a generic runtime."""
-
-    runtime: str
-
-
 class ByCustom(By, frozen=True):
     """Objects whose annotations have this index with this value."""
 
@@ -116,18 +98,6 @@ class ByCustomPrefix(By, frozen=True):
     prefix: str
 
 
-class ByVolumeGroup(By, frozen=True):
-    """Cluster volumes of a group."""
-
-    group: str
-
-
-class ByDriver(By, frozen=True):
-    """Cluster volumes of a driver."""
-
-    driver: str
-
-
 class ByKind(By, frozen=True):
     """Resources of the extension with this name, ignoring case."""
 
@@ -138,7 +108,6 @@ _EVERY = frozenset(api.KINDS)
 _TASKS = frozenset({api.Task})
 _NODES = frozenset({api.Node})
 _WORKLOADS: frozenset[type[api.StoreObject]] = frozenset({api.Task, api.Service})
-_VOLUMES = frozenset({api.Volume})
 
 #: {finder: kinds of objects that it can find, and whether an object matches it}. An empty name or id finds nothing.
 _FINDERS: dict[type[By], tuple[frozenset[type[api.StoreObject]], Callable[[Any, Any], bool]]] = {
@@ -149,18 +118,13 @@ _FINDERS: dict[type[By], tuple[frozenset[type[api.StoreObject]], Callable[[Any, 
     ByNode: (_TASKS, lambda by, task: task.node_id == by.node_id != ""),
     BySlot: (_TASKS, lambda by, task: task.service_id == by.service_id != "" and task.slot == by.slot),
     ByDesiredState: (_TASKS, lambda by, task: task.desired_state == by.state),
-    ByTaskState: (_TASKS, lambda by, task: task.status.state == by.state),
     ByRole: (_NODES, lambda by, node: node.role == by.role),
     ByMembership: (_NODES, lambda by, node: node.spec.membership == by.membership),
     ReferencesNetwork: (_WORKLOADS, lambda by, obj: by.network_id in _networks(obj)),
     ReferencesSecret: (_WORKLOADS, lambda by, obj: by.secret_id in api.secrets_of(_task_spec(obj))),
     ReferencesConfig: (_WORKLOADS, lambda by, obj: by.config_id in api.configs_of(_task_spec(obj))),
-    AttachesVolume: (_TASKS, lambda by, task: any(volume.id == by.volume_id for volume in task.volumes)),
-    ByRuntime: (_WORKLOADS, lambda by, obj: api.runtime_of(_task_spec(obj)) == by.runtime),
     ByCustom: (_EVERY, lambda by, obj: by.value in _custom_values(obj, by.index)),
     ByCustomPrefix: (_EVERY, lambda by, obj: any(text.startswith(by.prefix) for text in _custom_values(obj, by.index))),
-    ByVolumeGroup: (_VOLUMES, lambda by, volume: volume.spec.group == by.group),
-    ByDriver: (_VOLUMES, lambda by, volume: volume.spec.driver is not None and volume.spec.driver.name == by.driver),
     ByKind: (frozenset({api.Resource}), lambda by, resource: resource.kind.lower() == by.kind.lower()),
 }
 
