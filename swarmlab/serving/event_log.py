@@ -54,11 +54,6 @@ class EventLog:
             named[key] = list(map(self._with_names, value)) if is_table else value
         return named
 
-    @property
-    def last_index(self) -> int:
-        """The index of the newest event; 0 before the first."""
-        return self._next - 1
-
     def since(self, index: int = 0) -> tuple[api.LabEvent, ...]:
         """Return the stored events after that index, oldest first."""
         return tuple(event for event in self._events if event.index > index)

@@ -8,7 +8,7 @@ Gives: clusters that run the components of `node/`; decision logs that are the s
 Never: reads a real clock, sleeps, or uses a random generator that is not derived from the seed.
 """
 
-from swarmlab.sim.checkers import InvariantViolation, check_commit, check_converged, check_proposal, running_by_node
+from swarmlab.sim.checkers import InvariantViolation, check_commit, check_proposal, running_by_node
 from swarmlab.sim.cluster import CommitModel, SimCluster, SimClusterConfig
 from swarmlab.sim.executor import ExecutorModel, SimExecutor, TaskModel
 from swarmlab.sim.scenarios.expectations import unsettled_reasons
@@ -41,7 +41,6 @@ __all__ = [
     "TaskModel",
     "WorkerNetwork",
     "check_commit",
-    "check_converged",
     "check_proposal",
     "draw_manager_scenario",
     "draw_scenario",

@@ -36,21 +36,6 @@ def check_commit(event: Committed, *, synchronous: bool = True) -> None:
         raise InvariantViolation(f"at version {event.view.version}: " + "; ".join(errors))
 
 
-def check_converged(view: Snapshot, unplaceable: Mapping[str, int] | None = None) -> None:
-    """Check that the services of an undisturbed cluster run the wanted tasks.
-
-    Args:
-        view: The committed state.
-        unplaceable: {replicated service: number of tasks that fit on no node}
-
-    Raises:
-        InvariantViolation: The message lists all differences.
-    """
-    errors = list(convergence_errors(view, unplaceable))
-    if errors:
-        raise InvariantViolation("; ".join(errors))
-
-
 def convergence_errors(view: Snapshot, unplaceable: Mapping[str, int] | None = None) -> Iterator[str]:
     """Yield the services with missing or surplus tasks. If tasks may end for good, missing ones are no error."""
     for task in view.tasks():

@@ -50,7 +50,8 @@ from swarmlab.api import (
 )
 from swarmlab.api.quantities import generic_amount, generic_unit
 from swarmlab.framework.store import EMPTY, Committed, Snapshot, apply
-from swarmlab.sim import InvariantViolation, check_commit, check_converged, check_proposal
+from swarmlab.sim import InvariantViolation, check_commit, check_proposal
+from swarmlab.sim.checkers import convergence_errors
 
 NEW, PENDING, ASSIGNED, RUNNING = TaskState.NEW, TaskState.PENDING, TaskState.ASSIGNED, TaskState.RUNNING
 SHUTDOWN, FAILED, COMPLETE = TaskState.SHUTDOWN, TaskState.FAILED, TaskState.COMPLETE
@@ -322,6 +323,11 @@ def test_proposals_that_the_store_rejects_are_not_checked() -> None:
 
 
 # Convergence
+
+
+def check_converged(view, unplaceable=None):
+    if errors := list(convergence_errors(view, unplaceable)):
+        raise InvariantViolation("; ".join(errors))
 
 
 def unconverged(*objects: StoreObject, **options: Any) -> str:

@@ -20,7 +20,6 @@ from swarmlab.control_plane.agent.task_machine import (
     TRANSITIONS,
     TaskMachine,
     Transition,
-    transition_diagram,
 )
 from swarmlab.control_plane.agent.worker import Reporter, Worker
 
@@ -38,5 +37,4 @@ __all__ = [
     "TaskMachine",
     "Transition",
     "Worker",
-    "transition_diagram",
 ]

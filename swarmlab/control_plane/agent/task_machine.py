@@ -1,6 +1,6 @@
 """State machine of one task on its node.
 
-Drawn from `TRANSITIONS` by `transition_diagram`:
+A test compares this diagram with `TRANSITIONS`:
 
     ASSIGNED --> ACCEPTED --> PREPARING --prepare--> READY --> STARTING --start--> RUNNING --wait--> COMPLETE
     PREPARING, READY: a failed operation --> REJECTED
@@ -87,22 +87,6 @@ TRANSITIONS = _FORWARD + _STOPPED + _FAILED
 _NEXT = {transition.start: transition for transition in _FORWARD}
 _STOP = {transition.start: transition for transition in _STOPPED}
 _ENDS = {state: frozenset(transition.end for transition in TRANSITIONS if transition.start is state) for state in _NEXT}
-
-
-def transition_diagram() -> str:
-    """Return `TRANSITIONS` as text, the forward ones first."""
-    chain = _FORWARD[0].start.name
-    for transition in _FORWARD:
-        chain += f" --{transition.operation.value}--> " if transition.operation else " --> "
-        chain += transition.end.name
-    lines = [chain]
-    for end in (_S.REJECTED, _S.FAILED):
-        starts = sorted({transition.start for transition in TRANSITIONS if transition.end is end})
-        lines.append(f"{', '.join(start.name for start in starts)}: a failed operation --> {end.name}")
-    first, last = _STOPPED[0].start.name, _STOPPED[-1].start.name
-    cause = "desired SHUTDOWN or REMOVE, or no longer assigned"
-    lines.append(f"{first} .. {last}: {cause} --shutdown--> SHUTDOWN")
-    return "\n".join(lines)
 
 
 class TaskMachine:

@@ -9,7 +9,6 @@ Never: keeps a private key longer than a request needs it, or uses a socket, a c
 from swarmlab.control_plane.ca.authority import CertificateAuthority
 from swarmlab.control_plane.ca.certificate_records import BACKDATE, check_member, check_role, role_for_token
 from swarmlab.control_plane.ca.messages import (
-    ANONYMOUS,
     CARequest,
     ConnectionPeer,
     Identity,
@@ -21,7 +20,6 @@ from swarmlab.control_plane.ca.messages import (
 from swarmlab.control_plane.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalScheduler, Renewed
 
 __all__ = [
-    "ANONYMOUS",
     "BACKDATE",
     "CARequest",
     "CertificateAuthority",

@@ -26,10 +26,6 @@ class ConnectionPeer(api.Value, frozen=True):
     local: bool = False
 
 
-#: A caller without a certificate or an address.
-ANONYMOUS = ConnectionPeer()
-
-
 class CARequest(api.Value, frozen=True):
     """A request, with the other end of its connection."""
 

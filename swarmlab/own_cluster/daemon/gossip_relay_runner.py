@@ -34,8 +34,6 @@ class GossipRelayRunner:
         self._engines = engine_addresses(view)
         self._context = context
         self._port = port
-        #: Port of the open relay; None while it is closed.
-        self.open_at: int | None = None
         self._changed = asyncio.Event()
         self._changed.set()
         self._task: asyncio.Task[None]
@@ -67,13 +65,11 @@ class GossipRelayRunner:
                     # Another program or another swarm's Engine uses the port. The next change retries.
                     self._context.record("gossip", "relay-refused", {"error": str(error)})
                     continue
-                self.open_at = relay.port
                 stack.callback(self._closed)
                 self._context.record("gossip", "relay-opened", {"port": relay.port, "engines": len(self._engines)})
                 await self._wait_until(needed=False)
 
     def _closed(self) -> None:
-        self.open_at = None
         self._context.record("gossip", "relay-closed", {"engines": len(self._engines)})
 
     async def _wait_until(self, *, needed: bool) -> None:

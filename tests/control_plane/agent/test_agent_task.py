@@ -18,7 +18,7 @@ from swarmlab.api import (
     TaskStatus,
     is_dead,
 )
-from swarmlab.control_plane.agent import TRANSITIONS, Reporter, TaskMachine, Worker, transition_diagram
+from swarmlab.control_plane.agent import TRANSITIONS, Reporter, TaskMachine, Worker
 from swarmlab.control_plane.agent.exec import (
     AddressesFound,
     ControllerOperation,
@@ -29,6 +29,7 @@ from swarmlab.control_plane.agent.exec import (
     Persist,
     TaskRecord,
 )
+from swarmlab.control_plane.agent.task_machine import _FORWARD, _STOPPED
 from swarmlab.framework.component import Effect, SetTimer
 
 S = TaskState
@@ -37,6 +38,22 @@ S = TaskState
 def a_machine(state: TaskState = S.ASSIGNED, desired: TaskState = S.RUNNING) -> TaskMachine:
     task = Task(id=TaskId("t1"), desired_state=desired, status=TaskStatus(state=state))
     return TaskMachine(task, task.status, lambda _: Dependencies())
+
+
+def transition_diagram() -> str:
+    """Return `TRANSITIONS` as text, the forward ones first."""
+    chain = _FORWARD[0].start.name
+    for transition in _FORWARD:
+        chain += f" --{transition.operation.value}--> " if transition.operation else " --> "
+        chain += transition.end.name
+    lines = [chain]
+    for end in (S.REJECTED, S.FAILED):
+        starts = sorted({transition.start for transition in TRANSITIONS if transition.end is end})
+        lines.append(f"{', '.join(start.name for start in starts)}: a failed operation --> {end.name}")
+    first, last = _STOPPED[0].start.name, _STOPPED[-1].start.name
+    cause = "desired SHUTDOWN or REMOVE, or no longer assigned"
+    lines.append(f"{first} .. {last}: {cause} --shutdown--> SHUTDOWN")
+    return "\n".join(lines)
 
 
 def test_the_diagram_in_the_manual_is_drawn_from_the_table() -> None:

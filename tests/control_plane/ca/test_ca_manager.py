@@ -24,7 +24,7 @@ from swarmlab.api import (
     fingerprint,
     seconds,
 )
-from swarmlab.control_plane.ca import ANONYMOUS, CARequest
+from swarmlab.control_plane.ca import CARequest, ConnectionPeer
 from swarmlab.control_plane.manager.controlapi import update_cluster
 from swarmlab.control_plane.node import (
     AuthorityPorts,
@@ -72,7 +72,7 @@ class CAManagerHarness:
         return cluster
 
     def ask(self, message: Any) -> Any:
-        self.manager.receive("someone", CARequest(ANONYMOUS, message), 7)
+        self.manager.receive("someone", CARequest(ConnectionPeer(), message), 7)
         to, answer, call = self.sent.pop()
         assert (to, call, self.sent) == ("someone", 7, [])
         return answer

@@ -63,10 +63,8 @@ async def test_it_opens_for_engines_and_closes_for_one_on_this_machine() -> None
         async with GossipRelayRunner(HERE, HERE, cluster.view, context, port=0) as relay:
             relay.on_commit(cluster.commit(Create(an_engine("a", "127.0.0.2"))))
             await cluster.until("relay-opened")
-            assert relay.open_at
             relay.on_commit(cluster.commit(Create(an_engine("b", HERE))))
             await cluster.until("relay-opened", "relay-closed")
-            assert relay.open_at is None
             relay.on_commit(cluster.commit(Delete(Node, NodeId("b"))))
             await cluster.until("relay-opened", "relay-closed", "relay-opened")
             relay.on_commit(cluster.commit(Delete(Node, NodeId("a"))))

@@ -170,7 +170,7 @@ async def test_the_leader_stays_through_a_root_rotation_in_a_busy_process(tmp_pa
 
     async with EmbeddedCluster(config) as fleet, Client(socket) as client:
         await until(fleet, lambda: len(fleet.leader.replica.voters) == 3, "three voters")
-        before, cluster = fleet.event_log.last_index, fleet.view.cluster()
+        before, cluster = fleet.event_log.since()[-1].index, fleet.view.cluster()
         authority = msgspec.structs.replace(cluster.spec.ca_config, force_rotate=1)
         spec = msgspec.structs.replace(cluster.spec, ca_config=authority)
         await asyncio.gather(hold_up_the_loop(), client.update_cluster(cluster.id, cluster.meta.version.index, spec))

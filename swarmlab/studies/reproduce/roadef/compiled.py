@@ -31,8 +31,8 @@ _INNER: dict[str, Any] = _OPTIONS | {"no_cpython_wrapper": True, "no_cfunc_wrapp
 
 
 def compiled(function: Callable[P, T]) -> Callable[P, T]:
-    """Compile a function at its first call and cache it on disk. It may also be marked as `inlined`."""
-    return cast(Callable[P, T], numba.njit(cache=True, **_OPTIONS)(getattr(function, "py_func", function)))
+    """Compile a function at its first call and cache it on disk."""
+    return cast(Callable[P, T], numba.njit(cache=True, **_OPTIONS)(function))
 
 
 def inlined(function: Callable[P, T]) -> Callable[P, T]:

@@ -763,7 +763,3 @@ def load_assignment(c: KernelArrays, assignment: Ints) -> None:
     # If processes of one service changed places, the last one has cleared the bit of another. So set all bits again.
     for process in range(c.numbers[PROCESSES]):
         set_taken(c, c.processes[process][SERVICE], c.at[process], 1)
-
-
-# Variants for single changes from outside the kernel.
-shift_once, swap_once, displace_once = compiled(shift), compiled(swap), compiled(displace)

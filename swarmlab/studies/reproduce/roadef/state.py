@@ -78,27 +78,6 @@ class SearchState:
         """Return the current machine of each process."""
         return np.array(self.columns.at, np.int64)
 
-    def shift(self, process: int, machine: int, limit: int = kernel.FORBIDDEN - 1) -> int:
-        """Run `kernel.shift` for a single change."""
-        self._clear_journal()
-        change = int(kernel.shift_once(self.columns, process, machine, limit))
-        self._update_best()
-        return change
-
-    def swap(self, one: int, two: int, limit: int = kernel.FORBIDDEN - 1) -> int:
-        """Run `kernel.swap` for a single change."""
-        self._clear_journal()
-        change = int(kernel.swap_once(self.columns, one, two, limit))
-        self._update_best()
-        return change
-
-    def displace(self, one: int, two: int, machine: int, limit: int = kernel.FORBIDDEN - 1) -> int:
-        """Run `kernel.displace` for a single change."""
-        self._clear_journal()
-        change = int(kernel.displace_once(self.columns, one, two, machine, limit))
-        self._update_best()
-        return change
-
     def anneal(self, temperature: float, rounds: int, swaps: int, chains: int, priced: bool = False) -> None:
         """Try `rounds` random changes, at most `rounds_at_once`, at one temperature.
 
@@ -166,10 +145,6 @@ class SearchState:
 
     def _set_part(self, processes: Ints64, machines: Ints64) -> None:
         self.columns = self.columns._replace(lots=row(processes), part=row(machines))
-
-    def _clear_journal(self) -> None:
-        self.columns.numbers[kernel.WRITTEN] = 0
-        self.columns.numbers[kernel.MARK] = -1
 
     def _update_best(self) -> None:
         """Store the assignment with the lowest cost if the last call found one.

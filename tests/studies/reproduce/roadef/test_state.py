@@ -1,11 +1,13 @@
 """Incremental evaluation of changes, compared with the solution checker."""
 
 import random
+from collections.abc import Callable
 
 import numpy as np
 import pytest
 
-from swarmlab.studies.reproduce.roadef import cost_of, violations
+from swarmlab.studies.reproduce.roadef import cost_of, kernel, violations
+from swarmlab.studies.reproduce.roadef.compiled import compiled
 from swarmlab.studies.reproduce.roadef.kernel import BROKEN, EXCESS, FORBIDDEN
 from swarmlab.studies.reproduce.roadef.state import SearchState
 from swarmlab.studies.reproduce.roadef.synthetic import synthetic_instance
@@ -16,6 +18,29 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("numba")]
 #: Machines and processes. With few machines, every rule is often violated.
 SIZES = [(4, 12), (6, 25), (25, 80), (110, 300)]
 
+# The kernel only inlines these functions. Compiled separately, they can be called from Python.
+SHIFT, SWAP, DISPLACE = (compiled(move.py_func) for move in (kernel.shift, kernel.swap, kernel.displace))
+
+
+class SingleChanges(SearchState):
+    """A state that tries one given change at a time, and returns its price."""
+
+    def shift(self, process: int, machine: int, limit: int = FORBIDDEN - 1) -> int:
+        return self._try(SHIFT, process, machine, limit)
+
+    def swap(self, one: int, two: int) -> int:
+        return self._try(SWAP, one, two, FORBIDDEN - 1)
+
+    def displace(self, one: int, two: int, machine: int) -> int:
+        return self._try(DISPLACE, one, two, machine, FORBIDDEN - 1)
+
+    def _try(self, move: Callable[..., int], *arguments: int) -> int:
+        self.columns.numbers[kernel.WRITTEN] = 0
+        self.columns.numbers[kernel.MARK] = -1
+        change = int(move(self.columns, *arguments))
+        self._update_best()
+        return change
+
 
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("size", SIZES, ids=str)
@@ -24,7 +49,7 @@ def test_cost_and_feasibility_of_changes_match_the_checker(size: tuple[int, int]
     rng = random.Random(f"{seed} {size}")
     print(f"seed {seed}, size {size}")
     instance, initial = synthetic_instance(*size, seed, resources=4)
-    state = SearchState(instance, initial, rng)
+    state = SingleChanges(instance, initial, rng)
     cost = cost_of(instance, initial, initial).total
     made = refused = 0
     for _ in range(625):
@@ -61,7 +86,7 @@ def test_cost_and_feasibility_of_changes_match_the_checker(size: tuple[int, int]
 def test_a_limit_forbids_exactly_the_changes_that_cost_more(seed: int) -> None:
     rng = random.Random(seed)
     instance, initial = synthetic_instance(10, 60, seed, resources=4)
-    state, free = SearchState(instance, initial, rng), SearchState(instance, initial, rng)
+    state, free = SingleChanges(instance, initial, rng), SingleChanges(instance, initial, rng)
     seen = set()
     for _ in range(600):
         process, machine = rng.randrange(instance.processes), rng.randrange(instance.machines)
@@ -80,7 +105,7 @@ def test_prices_of_overfull_machines_and_broken_rules(seed: int) -> None:
     """With prices, violations are allowed. Their number must match the solution checker."""
     rng = random.Random(seed)
     instance, initial = synthetic_instance(8, 50, seed, resources=4)
-    state = SearchState(instance, initial, rng)
+    state = SingleChanges(instance, initial, rng)
     state.anneal(1.0, 0, 0, 0, priced=True)
     state.set_prices(np.full(instance.machines, 3.0), 1000.0)
     numbers, seen = state.columns.numbers, set()
@@ -114,7 +139,7 @@ def test_prices_of_overfull_machines_and_broken_rules(seed: int) -> None:
 def test_the_best_assignment_is_restored_from_the_journal(seed: int) -> None:
     """Annealing continues after the best assignment, which is restored afterwards."""
     instance, initial = synthetic_instance(12, 80, seed, resources=4, slack=1.0)
-    state = SearchState(instance, initial, random.Random(seed))
+    state = SingleChanges(instance, initial, random.Random(seed))
     costs = [state.best_cost]
     for temperature in (1e6, 1e5, 1e4, 1e3, 1e2, 1.0):
         state.anneal(temperature, 3000, 128, 64)
@@ -131,14 +156,14 @@ def test_the_best_assignment_is_restored_from_the_journal(seed: int) -> None:
 def test_changes_after_loading_an_assignment_are_evaluated_correctly(seed: int) -> None:
     """Some services have processes that exchanged their machines."""
     instance, initial = synthetic_instance(6, 40, seed, resources=4)
-    state = SearchState(instance, initial, random.Random(seed))
+    state = SingleChanges(instance, initial, random.Random(seed))
     state.anneal(1e7, 2000, 128, 64)
     far = state.assignment()
     state.load_assignment(initial)
     assert state.cost == cost_of(instance, initial, initial).total
     state.load_assignment(far)
     assert state.cost == cost_of(instance, initial, far).total
-    other = SearchState(instance, initial, random.Random(seed + 100))
+    other = SingleChanges(instance, initial, random.Random(seed + 100))
     other.load_assignment(far)
     rng = random.Random(seed)
     for _ in range(300):
@@ -155,4 +180,4 @@ def test_synthetic_initial_assignments_are_feasible() -> None:
     for machines, processes in ((1, 3), (2, 10), (30, 100), (200, 2000)):
         instance, initial = synthetic_instance(machines, processes, 5)
         assert violations(instance, initial, initial) == []
-        assert SearchState(instance, initial, random.Random(0)).cost == cost_of(instance, initial, initial).total
+        assert SingleChanges(instance, initial, random.Random(0)).cost == cost_of(instance, initial, initial).total
