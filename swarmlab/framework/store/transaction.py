@@ -251,7 +251,6 @@ class _Transaction:
     def __init__(self, snapshot: Snapshot, now: api.Instant, version: int) -> None:
         self._snapshot = snapshot
         self._now = now
-        self._version = version
         self._stamp = api.Version(version)
         self._metas: dict[api.Instant | None, api.Meta] = {}
         self._drafts: dict[type[api.StoreObject], _TableDraft] = {}

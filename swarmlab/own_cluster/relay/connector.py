@@ -38,7 +38,6 @@ class TaskConnector:
         self._poller = poller
         self._max_file = max_file
         self._on_no_files = on_no_files
-        self._loop = asyncio.get_running_loop()
         #: {task: its open connections}, without those through another relay.
         self._streams: dict[api.TaskId, set[SocketEnd]] = {}
         #: Docker's proxy is in front of tasks at 127.0.0.1. It accepts connections for programs that do not listen yet,

@@ -230,7 +230,6 @@ class ClientWorkload:
         self, cluster: SimCluster, count: int, pace: RandomDuration, until: api.Instant, rng: random.Random
     ) -> None:
         assert isinstance(cluster.managers, ReplicatedManagers), "a client workload needs several managers"
-        self._cluster = cluster
         self._managers = cluster.managers
         self.events = cluster.events
         self.mean_pause = pace

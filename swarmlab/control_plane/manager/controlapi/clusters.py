@@ -18,8 +18,6 @@ _POOL = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 #: Shortest validity of a node certificate. Source: SwarmKit `ca.MinNodeCertExpiration`.
 MIN_NODE_CERT_EXPIRY = api.Duration(api.HOUR)
 
-NO_ROTATION = api.KeyRotation()
-
 
 def get_cluster(view: Snapshot, cluster_id: api.ClusterId) -> api.Cluster:
     """Return the cluster with this id, redacted."""
