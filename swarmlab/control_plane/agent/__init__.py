@@ -6,7 +6,35 @@ Gives: calls to a manager, operations for an executor, records to store.
 Never: blocks, runs a task itself, or stops a task because no manager is reachable.
 """
 
-from swarmlab.control_plane.agent.agent import CALL_TIMEOUT, Agent
+from swarmlab.control_plane.agent.agent import (
+    BACKOFF_FIRST,
+    BACKOFF_LONGEST,
+    CALL_TIMEOUT,
+    DESCRIBE_PERIOD,
+    Agent,
+    AgentSession,
+)
+from swarmlab.control_plane.agent.task_machine import (
+    RETRY_FIRST,
+    RETRY_LONGEST,
+    TRANSITIONS,
+    TaskMachine,
+    Transition,
+)
 from swarmlab.control_plane.agent.worker import Reporter, Worker
 
-__all__ = ["CALL_TIMEOUT", "Agent", "Reporter", "Worker"]
+__all__ = [
+    "BACKOFF_FIRST",
+    "BACKOFF_LONGEST",
+    "CALL_TIMEOUT",
+    "DESCRIBE_PERIOD",
+    "RETRY_FIRST",
+    "RETRY_LONGEST",
+    "TRANSITIONS",
+    "Agent",
+    "AgentSession",
+    "Reporter",
+    "TaskMachine",
+    "Transition",
+    "Worker",
+]

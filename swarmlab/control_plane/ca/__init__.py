@@ -7,7 +7,7 @@ Never: keeps a private key longer than a request needs it, or uses a socket, a c
 """
 
 from swarmlab.control_plane.ca.authority import CertificateAuthority
-from swarmlab.control_plane.ca.certificate_records import BACKDATE
+from swarmlab.control_plane.ca.certificate_records import BACKDATE, check_member, check_role, role_for_token
 from swarmlab.control_plane.ca.messages import (
     CARequest,
     ConnectionPeer,
@@ -34,4 +34,7 @@ __all__ = [
     "RootMade",
     "Sign",
     "Signed",
+    "check_member",
+    "check_role",
+    "role_for_token",
 ]

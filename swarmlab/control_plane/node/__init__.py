@@ -17,7 +17,9 @@ from swarmlab.control_plane.node.node_lifecycle import NodeLifecycle
 from swarmlab.control_plane.node.ports import (
     AuthorityPorts,
     ClusterPeers,
+    MessageTransport,
     Ports,
+    RaftStorage,
     RaftWrite,
 )
 from swarmlab.control_plane.node.raft_cluster import JoinResult, MessageOrigin, ReplicaConfig, ReplicaStatus
@@ -48,11 +50,13 @@ __all__ = [
     "MemberList",
     "MemberStart",
     "MessageOrigin",
+    "MessageTransport",
     "NodeLifecycle",
     "NodeRecord",
     "Ports",
     "RaftMember",
     "RaftSnapshot",
+    "RaftStorage",
     "RaftWrite",
     "RecoveredState",
     "Replica",

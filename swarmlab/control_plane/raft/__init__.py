@@ -8,6 +8,7 @@ Never: reads a clock, writes, sends, or reads the data of entries.
 
 from swarmlab.control_plane.raft.codec import decode_change, decode_message, encode_change, encode_message
 from swarmlab.control_plane.raft.config import MemberConfig
+from swarmlab.control_plane.raft.membership import apply_change, check_change
 from swarmlab.control_plane.raft.messages import (
     NO_MEMBER,
     ConfigChange,
@@ -20,11 +21,13 @@ from swarmlab.control_plane.raft.messages import (
     Message,
     MessageKind,
     RaftId,
+    ReadReady,
     Ready,
     Role,
     SnapshotMeta,
 )
 from swarmlab.control_plane.raft.progress import FollowerProgress as ProgressStatus
+from swarmlab.control_plane.raft.progress import ReplicationState
 from swarmlab.control_plane.raft.raft import Raft
 
 __all__ = [
@@ -42,9 +45,13 @@ __all__ = [
     "ProgressStatus",
     "Raft",
     "RaftId",
+    "ReadReady",
     "Ready",
+    "ReplicationState",
     "Role",
     "SnapshotMeta",
+    "apply_change",
+    "check_change",
     "decode_change",
     "decode_message",
     "encode_change",

@@ -8,9 +8,11 @@ Never: changes a decision, keeps a secret, opens a file or waits.
 """
 
 from swarmlab.control_plane.recording.frames import (
+    FORMAT,
     CommitFrame,
     Frame,
     Gap,
+    MovesPlanned,
     PluginHostConfig,
     RecordingEnd,
     RoundFrame,
@@ -24,16 +26,20 @@ from swarmlab.control_plane.recording.recorder import (
     TermEnded,
     TermStarted,
 )
+from swarmlab.control_plane.recording.redaction import Redactor
 
 __all__ = [
+    "FORMAT",
     "CommitFrame",
     "CommitSeen",
     "DecisionRecorder",
     "Frame",
     "Gap",
+    "MovesPlanned",
     "PluginHostConfig",
     "RecorderEvent",
     "RecordingEnd",
+    "Redactor",
     "RoundFrame",
     "SnapshotChunk",
     "SnapshotStart",

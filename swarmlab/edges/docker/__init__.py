@@ -7,7 +7,7 @@ Gives: the Engine's answers; errors as `ExecutorError`s.
 Never: interprets answers; `docker_json` does.
 """
 
-from swarmlab.edges.docker.address import EngineAddress
+from swarmlab.edges.docker.address import EngineAddress, find_engine
 from swarmlab.edges.docker.engine import Engine, check_engine, engine_url
 from swarmlab.edges.docker.errors import EngineAbsentError, EngineApiError, EngineUnavailableError
 from swarmlab.edges.docker.streams import json_objects
@@ -20,5 +20,6 @@ __all__ = [
     "EngineUnavailableError",
     "check_engine",
     "engine_url",
+    "find_engine",
     "json_objects",
 ]

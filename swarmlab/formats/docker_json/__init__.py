@@ -8,6 +8,7 @@ Never: sends or receives; `edges/docker` is the client, `docker_api` the server.
 
 from swarmlab.formats.docker_json.codec import (
     InvalidDockerJson,
+    enum_word,
     format_time,
     from_json,
     parse_enum,
@@ -26,6 +27,10 @@ from swarmlab.formats.docker_json.objects import (
 )
 from swarmlab.formats.docker_json.specs import (
     parse_service_spec,
+    service_spec_from_json,
+    service_spec_to_json,
+    task_spec_from_json,
+    task_spec_to_json,
 )
 from swarmlab.formats.docker_json.tasks import TaskReader, TaskWriter
 
@@ -37,6 +42,7 @@ __all__ = [
     "cluster_from_json",
     "cluster_to_json",
     "description_from_info",
+    "enum_word",
     "format_time",
     "from_json",
     "network_from_json",
@@ -46,6 +52,10 @@ __all__ = [
     "parse_service_spec",
     "parse_time",
     "service_from_json",
+    "service_spec_from_json",
+    "service_spec_to_json",
     "service_to_json",
+    "task_spec_from_json",
+    "task_spec_to_json",
     "to_json",
 ]

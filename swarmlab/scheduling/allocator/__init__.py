@@ -9,13 +9,15 @@ networks with `pending_delete`; event records of them.
 Never: chooses the node of a task, or changes a task beyond PENDING.
 """
 
+from swarmlab.scheduling.allocator.addresses import NoAddress
 from swarmlab.scheduling.allocator.allocator import Allocator
-from swarmlab.scheduling.allocator.endpoints import future_networks
+from swarmlab.scheduling.allocator.endpoints import DYNAMIC_PORTS, future_networks
 from swarmlab.scheduling.allocator.networks import (
     LONGEST_PREFIX,
     NODE_LOCAL_DRIVERS,
     PREDEFINED,
     PREDEFINED_LABEL,
+    NoSubnet,
     find_network,
     find_overlap,
     is_ingress,
@@ -23,11 +25,14 @@ from swarmlab.scheduling.allocator.networks import (
 )
 
 __all__ = [
+    "DYNAMIC_PORTS",
     "LONGEST_PREFIX",
     "NODE_LOCAL_DRIVERS",
     "PREDEFINED",
     "PREDEFINED_LABEL",
     "Allocator",
+    "NoAddress",
+    "NoSubnet",
     "find_network",
     "find_overlap",
     "future_networks",

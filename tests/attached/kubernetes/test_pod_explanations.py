@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.cli.diagnosis.pod_names import PodNames
 from swarmlab.control_plane.forecast import compute_forecasts
 from swarmlab.scheduling.facts.service_health import slot_name
-from swarmlab.serving.page.placement_history import PlacementHistory
+from swarmlab.serving.page import PlacementHistory
 
 
 def explain(cluster, name):

@@ -18,7 +18,7 @@ from swarmlab.api import (
     TaskStatus,
     is_dead,
 )
-from swarmlab.control_plane.agent import Reporter, Worker
+from swarmlab.control_plane.agent import TRANSITIONS, Reporter, TaskMachine, Worker
 from swarmlab.control_plane.agent.exec import (
     AddressesFound,
     ControllerOperation,
@@ -29,7 +29,7 @@ from swarmlab.control_plane.agent.exec import (
     Persist,
     TaskRecord,
 )
-from swarmlab.control_plane.agent.task_machine import _FORWARD, _STOPPED, TRANSITIONS, TaskMachine
+from swarmlab.control_plane.agent.task_machine import _FORWARD, _STOPPED
 from swarmlab.framework.component import Effect, SetTimer
 
 S = TaskState

@@ -14,9 +14,9 @@ from swarmlab.control_plane.raft import (
     ConfState,
     EntryKind,
     RaftId,
+    apply_change,
     decode_change,
 )
-from swarmlab.control_plane.raft.membership import apply_change
 
 #: Errors of requests that a member may reject.
 REJECTIONS = (AlreadyExists, NotFound, NotLeader, Precondition, ProposalDropped)

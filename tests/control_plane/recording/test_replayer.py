@@ -8,11 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.api import HOUR, Instant, StateError
-from swarmlab.control_plane.recording import RecorderEvent
+from swarmlab.control_plane.recording import MovesPlanned, RecorderEvent
 from swarmlab.control_plane.recording.frame_writer import FrameWriter
 from swarmlab.control_plane.recording.frames import (
     AnyFrame,
-    MovesPlanned,
     PluginHostConfig,
     RecordingEnd,
     RoundFrame,

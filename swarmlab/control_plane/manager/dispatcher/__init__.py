@@ -8,9 +8,10 @@ Never: decides which node runs a task, or moves tasks of a node that is only dis
 """
 
 from swarmlab.control_plane.manager.dispatcher.dispatcher import (
+    ORPHAN_AFTER,
     Dispatcher,
     ManagersChanged,
     ProcessStalled,
 )
 
-__all__ = ["Dispatcher", "ManagersChanged", "ProcessStalled"]
+__all__ = ["ORPHAN_AFTER", "Dispatcher", "ManagersChanged", "ProcessStalled"]
