@@ -50,13 +50,11 @@ def _load_variable(scope: str) -> QueryVariable:
 
 
 def _nodes_variable(scope: str) -> QueryVariable:
-    """Return the variable `nodes`, the end of the pictures' titles. It has a size only if all arms share it."""
+    """Return the variable `nodes`, the end of the pictures' titles. The count of ready nodes is only approximate."""
     ready = f"sum by (title) (max by (title, measure) {final(_MEASURE, f'{scope},{_READY}')})"
     drawn = f"count by (title) (max by (title, hostname) {final(_TASKS, scope)} >= 0)"
-    size = f'count_values("size", {ready} > {ARM_NODES}) == scalar(count({ready}))'
-    exact = with_label(size, "nodes", f"on {ARM_NODES} of $1 nodes", "size")
-    vague = with_label(f"group({ready} > {drawn})", "nodes", f"on at most {ARM_NODES} nodes")
-    text = f"group by (nodes) {first_of(exact, vague, with_label(ALWAYS, 'nodes', 'per node'))}"
+    sample = with_label(f"group({ready} > {drawn})", "nodes", "on a sample of the nodes")
+    text = f"group by (nodes) {first_of(sample, with_label(ALWAYS, 'nodes', 'per node'))}"
     return ordered_variable("nodes", "Nodes", text, "nodes").hide(VariableHide.HIDE_VARIABLE)
 
 

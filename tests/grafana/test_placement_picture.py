@@ -164,7 +164,7 @@ def test_each_cell_has_the_load_of_its_own_time(stored: Stored, name: str) -> No
 @pytest.mark.parametrize(
     ("name", "title"),
     [
-        ("compare", "spread: tasks on at most 200 nodes"),
+        ("compare", "spread: tasks on a sample of the nodes"),
         ("shadow", "spread: tasks per node"),
         ("scheduler", "Tasks on each node"),
         ("scheduler", "Reserved on each node"),
