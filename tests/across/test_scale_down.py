@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from collections import Counter
+from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
@@ -512,3 +513,10 @@ def test_replicas_leave_a_view_together_as_they_do_singly(asks):
     leaving = ["t1", "t3", "t4"]
     assert describe(view.without_tasks(leaving, web.id)) == describe(view.without_tasks(leaving))
     assert view.without_tasks(leaving, web.id).nodes.tasks_of("web").tolist() == [0, 1, 0]
+
+
+def test_the_example_keeps_its_share_on_spot_nodes(swarm):
+    cluster = swarm(f"--plugin {Path(__file__).parents[2]}/examples/plugins/spot_share.py --set spot_share.share=0.75")
+    cluster.type("node update --label-add kind=spot w1", "service create --name web --replicas 18 nginx")
+    cluster.type("service scale web=8")
+    assert cluster.running("web") == {"w1": 6, "w2": 1, "w3": 1}

@@ -49,6 +49,7 @@ ADDED_HOOKS = {
     (1, 0): "register_strategies register_plugins add_options filter limit gang schedule power speed metrics score "
     "usage affinity observe",
     (1, 1): "rebalance cost measure",
+    (1, 5): "scale_down",
 }
 
 

@@ -72,6 +72,8 @@ HOOKS = (
     "judge",
     "judging",
     "describe_placement",
+    "scale_down",
+    "score_removals",
     "import",
 )
 #: Series of `swarmlab_network_troubles` that name a network. Pairs of nodes grow faster than the cluster.

@@ -231,6 +231,17 @@ def test_swarmlab_usage() -> None:
     assert a_host(third=plugin(usage=lambda: None)).usage(Instant(5)) is None
 
 
+def test_swarmlab_scale_down() -> None:
+    """A plugin that prefers no replica has no part in the result."""
+    host = a_host(
+        own=plugin(scale_down=lambda node_indexes: -node_indexes),
+        equal=plugin(scale_down=lambda tasks: [1] * len(tasks)),
+    )
+    view = a_view(host)
+    [scores] = host.scale_down(view.group_of(WEB.id), ["a", "b"], np.array([0, 1]), view)
+    assert (scores.plugin, scores.values.tolist()) == ("own", [0, -1])
+
+
 def test_swarmlab_rebalance() -> None:
     seen = []
     host = a_host(
