@@ -7,11 +7,13 @@ from swarmlab.plugin import Option, TaskView, hookimpl
 
 
 def is_on_spot(task: TaskView) -> bool:
+    """Return whether the task's node has the label kind=spot."""
     return task.node.labels.get("kind") == "spot"
 
 
 @hookimpl
 def swarmlab_add_options() -> list[Option]:
+    """Let users set the share with `--set spot_share.share=0.7`."""
     return [Option("share", 0.5, "share of the replicas on nodes with the label kind=spot")]
 
 
