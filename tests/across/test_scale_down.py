@@ -355,6 +355,34 @@ def test_one_call_serves_a_strategy_that_removes_in_order(declares, sizes):
     assert seen == sizes
 
 
+def choose_on(host, count, *objects):
+    """Return the nodes of the replicas of `web` that remain."""
+    harness = SchedulerHarness(*objects, host=host)
+    slots = {task.slot: [task] for task in harness.view.tasks_of("web")}
+    context = ServiceContext(harness.view.service("web"), harness.view, harness.now)
+    removals = scale_down.choose_removals(context, slots, count, harness.seen(host), host)
+    return sorted(task.node_id for number, [task] in slots.items() if number not in removals)
+
+
+def test_binpack_does_not_count_the_replicas_that_are_still_starting():
+    web = a_service("web", 2)
+    starting = [a_task(f"s{slot}", web, node="n1", slot=slot, state=api.TaskState.STARTING) for slot in (4, 5)]
+    objects = a_node("n1"), a_node("n2"), web, on_nodes(web, "n1", "n2", "n2"), starting
+    assert choose_on(Host(BinPack()), 2, *objects) == ["n2", "n2"]
+
+
+def test_a_policy_does_not_keep_more_partners_than_there_is_room_for():
+    """Node c serves one follower of a and one of b, so it cannot replace either."""
+    places = {"a": ("1", "1"), "b": ("2", "2"), "c": ("1", "2")}
+    nodes = [a_node(name, labels={"zone": zone, "rack": rack}) for name, (zone, rack) in places.items()]
+    web, followers = a_service("web", 2), []
+    for key in ("zone", "rack"):
+        service = a_service(key, 2, labels={"swarmlab.affinity.a": f"service==web domain=node.labels.{key}"})
+        followers += [service, *(replace(task, id=key + task.id) for task in on_nodes(service, "a", "b"))]
+    plugins = {**Host.load("spread", ["affinity"]).hooks.plugins, "p": plugin(lambda node: node.id != "c")}
+    assert choose_on(Host(Spread(), plugins), 2, nodes, web, on_nodes(web, *places), followers) == ["a", "b"]
+
+
 @pytest.mark.parametrize("leaving", ["w0", "w1"])
 def test_the_policy_chooses_among_the_replicas_that_serve_the_same_followers(leaving):
     lab = Lab(on_node(leaving), cpus=(4, 4))

@@ -29,7 +29,7 @@ def choose_removals(
     choose = partial(choose_slots_to_keep, find_branch=cache(context.find_branch), keeps_running=True)
     stopping = (task for task in view.snapshot.tasks_of(service) if view.is_on_node(task) and not is_active(task))
     view, group = view.with_rooms([*map(room_of, stopping)], 1), view.group_of(service)
-    # A slot with several tasks, or without a running one, is removed first, whatever a policy says.
+    # A slot with several tasks, or without a running one, has no score, and is removed before the others.
     tasks = {number: task for number, (task, *others) in slots.items() if not others and view.is_on_node(task)}
     tasks = {number: task for number, task in tasks.items() if task.status.state is api.TaskState.RUNNING}
     indexes = {number: view.nodes.index(task.node_id) for number, task in tasks.items()}
@@ -46,7 +46,11 @@ def choose_removals(
             nodes = find_slot_nodes(slots)
             order = sorted(nodes, key=lambda number: scores.get(number, (np.inf,)))
             weights = weigh_replicas(service, {number: nodes[number] for number in order}, view)
-        step = surplus if is_ordered else min(1 + surplus * len(slots) // MOST_EXACT, (surplus + 1) // 2)
+            if sum(weight > 0 for weight in weights.values()) > count:  # Another order may need fewer.
+                weights = weigh_replicas(service, nodes, view)
+        step = min(1 + surplus * len(slots) // MOST_EXACT, (surplus + 1) // 2)
+        if is_ordered:  # The order holds once the slots without a score are gone.
+            step = min(surplus, len(slots) - len(asked) or surplus)
         kept = {number: slots[number] for number in choose(slots, len(slots) - step, weights=weights, scores=scores)}
         removed = [number for number in slots if number not in kept]
         preferred = {part.plugin: set(np.compress(part.values > part.values.min(), asked).tolist()) for part in parts}
