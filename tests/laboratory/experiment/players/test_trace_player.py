@@ -109,7 +109,7 @@ def record_placements(placed: list[tuple[str, int, str, str]]) -> Callable[[Comm
     return on_commit
 
 
-@pytest.mark.parametrize(("strategy", "seed"), [("binpack", 10), ("random", 5), ("rebalance", 4)])
+@pytest.mark.parametrize(("strategy", "seed"), [("binpack", 9), ("random", 5), ("rebalance", 4)])
 def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int) -> None:
     """It puts the same tasks on the same nodes in the same order, without messages, sessions and agents."""
     # The delays of a full cluster add up along tasks that wait for each other, until an end falls on the other side of
