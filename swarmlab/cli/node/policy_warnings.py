@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from swarmlab import api
+from swarmlab.api.quantities import natural_sort_key
 from swarmlab.cli.output.formats import print_line, some_names
 
 if TYPE_CHECKING:
@@ -24,7 +25,8 @@ def describe_differences(cluster: api.Cluster | None, nodes: Sequence[api.Node])
     from swarmlab.control_plane.manager.policy import find_differences, find_mixed_versions
 
     if versions := find_mixed_versions(cluster, nodes):
-        parts = (f"{each} on {some_names([*map(api.node_name, versions[each])])}" for each in sorted(versions))
+        oldest_first = sorted(versions, key=natural_sort_key)
+        parts = (f"{each} on {some_names([*map(api.node_name, versions[each])])}" for each in oldest_first)
         yield f"the managers run different versions of swarmlab: {'; '.join(parts)}", _FINISH_UPGRADE
     for node, how in find_differences(cluster, nodes):
         yield (
