@@ -86,9 +86,14 @@ long: $(STAMP)
 	$(LONG) $(PARALLEL) --ignore tests/interop --ignore $(OVERLAY_LOAD); status=$$?; \
 	{ $(LONG) $(OVERLAY_LOAD) || [ $$? = 5 ]; } && exit $$status
 
-# The same, and updates tests/long_durations.txt, which balances the shards.
-long-durations: LONG_FLAGS := --write-durations
-long-durations: long
+# Updates tests/long_durations.txt, which balances the shards; with TESTS, only for these files. It has no SHARD, since
+# each new time can move files to other shards.
+long-durations: $(STAMP)
+ifdef TESTS
+	.ci/test --slow --part=long --timeout 900 --write-durations $(TESTS)
+else
+	$(MAKE) long SHARD=1/1 LONG_FLAGS=--write-durations
+endif
 
 # All random searches with new seeds, for a night: make soak MINUTES=480.
 MINUTES ?= 480
