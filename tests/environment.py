@@ -52,4 +52,5 @@ def set_engine(*, is_visible: bool) -> None:
 
 def installer_environment() -> dict[str, str]:
     """Return the variables for pip, uv and npm, which find the addresses of their registries in the real home."""
-    return os.environ | {"HOME": os.environ["SWARMLAB_TEST_INSTALLER_HOME"]}
+    # `make interop` runs without pytest, so its home is still the real one.
+    return os.environ | {"HOME": os.environ.get("SWARMLAB_TEST_INSTALLER_HOME", str(Path.home()))}

@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from environment import installer_environment
 
 TESTS = """
 import os, pathlib, pytest
@@ -34,3 +35,8 @@ def test_only_the_settings_of_the_tests_are_inherited(workers, tmp_path):
     command = [sys.executable, "-m", "pytest", "-p", "conftest", f"-n{workers}"]
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert "2 passed" in done.stdout, done.stdout + done.stderr
+
+
+def test_installers_also_find_their_home_outside_of_pytest(monkeypatch):
+    monkeypatch.delenv("SWARMLAB_TEST_INSTALLER_HOME")
+    assert installer_environment()["HOME"] == str(Path.home())
