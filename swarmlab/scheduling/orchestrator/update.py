@@ -12,7 +12,7 @@ without it. So it does without the task of a global service on an excluded node.
 
 import heapq
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import islice
+from itertools import dropwhile, islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -147,15 +147,16 @@ class Rollout:
             if not mine or all(task.spec_version == version and not predecessor_of(task) for task in tasks):
                 continue
             self._slots.add(key)
-            first = mine[0]
+            # As in `_on_stopped`, the successor of a task that has stopped with its daemon is monitored in its place.
+            first, *later = list(dropwhile(has_stopped_with_daemon, mine)) or mine
             self._running_since[first.id] = ended_at(first) if first.status.state == api.TaskState.RUNNING else None
-            if self._failed_before(first, mine[1] if len(mine) > 1 else None):
+            if self._failed_before(first, later[0] if later else None):
                 self._fail(first.id)
             last = mine[-1]
             if self._may_park(last, tasks, context.view):
                 self._begin(key, last)
                 self._parked.add(self._active.pop(key))
-            elif last.status.state < api.TaskState.RUNNING and is_live(last):
+            elif is_live(last) and (last.status.state < api.TaskState.RUNNING or has_stopped_with_daemon(last)):
                 self._begin(key, last)
             elif last.status.state == api.TaskState.RUNNING or _has_succeeded(last):
                 self._end(key, ended_at(last))

@@ -293,17 +293,36 @@ def test_graceful_restarts_of_a_daemon_neither_use_nor_return_attempts() -> None
         assert images(harness, web) == replicas_after_a_failure
 
 
-@pytest.mark.parametrize("has_new_leader", [False, True])
-def test_an_update_monitors_the_replacement_after_a_graceful_restart(has_new_leader) -> None:
+@pytest.mark.parametrize(
+    "events",
+    [
+        "restart",
+        "election restart",
+        "restart election",
+        "loss restart election",
+        "restart wait election",
+        "restart wait restart wait election",
+    ],
+)
+def test_an_update_monitors_the_replacement_after_a_graceful_restart(events) -> None:
+    """In a `wait`, the replacement starts. After a `loss` of the leader, there is none until the election."""
     harness, web = with_service(
         1, update=UpdateConfig(parallelism=1, monitor=Duration(30 * S), failure_action=ROLLBACK)
     )
     harness.fails_after = {"v2": Duration(8 * S)}
     change(harness, web, "v2")
     harness.run(4)
-    if has_new_leader:
-        harness.become_leader()
-    restart_daemon(harness, web)
+    for event in events.split():
+        match event:
+            case "restart":
+                restart_daemon(harness, web)
+            case "loss":
+                harness.leaderless = True
+            case "election":
+                harness.leaderless = False
+                harness.become_leader()
+            case "wait":
+                harness.run(8)
     harness.run(90)
     assert (images(harness, web), state(harness, web)) == ("v1", "ROLLBACK_COMPLETED")
 
