@@ -256,6 +256,28 @@ def test_a_task_that_fails_within_the_monitor_time_counts_and_later_ones_do_not(
         assert state(harness, web) == expected
 
 
+def test_a_task_that_fails_after_its_monitor_time_does_not_stop_the_update_of_others() -> None:
+    harness, web = with_service(2, update=UpdateConfig(parallelism=1, monitor=Duration(2 * S)))
+    harness.start_time = Duration(20 * S)
+    change(harness, web, "v2")
+    harness.run(30)
+    [new] = [task for task in harness.running(web) if image_of(task) == "v2"]
+    harness.end(new)
+    harness.run(60)
+    assert (images(harness, web), state(harness, web)) == ("v2 v2", "COMPLETED")
+
+
+def test_a_new_task_that_is_given_up_as_it_ends_has_not_failed() -> None:
+    harness, web = with_service(1, update=UpdateConfig(parallelism=1, monitor=Duration(30 * S)))
+    change(harness, web, "v2")
+    harness.run(10)
+    [new] = harness.running(web)
+    stopped = TaskStatus(timestamp=harness.now, state=TaskState.SHUTDOWN)
+    harness.commit(Update(replace(new, desired_state=TaskState.SHUTDOWN, status=stopped)))
+    harness.run(60)
+    assert (images(harness, web), state(harness, web)) == ("v2", "COMPLETED")
+
+
 def restart_daemon(harness: OrchestratorHarness, web: ServiceId) -> None:
     """End the started tasks as a daemon with the process executor does."""
     stopped = TaskStatus(timestamp=harness.now, state=TaskState.SHUTDOWN, message=STOPPED_WITH_DAEMON)

@@ -132,3 +132,14 @@ def test_explain_names_the_other_order_if_the_old_task_holds_what_the_new_one_ne
     suggestions = harness.scheduler.explain(TaskId("new"), harness.view, harness.now).suggestions
     assert len(suggestions) > 1
     assert "--force --update-order stop-first web" in suggestions[place], suggestions
+
+
+def test_explain_does_not_name_the_other_order_if_another_service_holds_the_port() -> None:
+    db, web = a_service("db", port=80), a_service("web", port=80)
+    harness = SchedulerHarness([a_node("n1")], db, web, a_task("old", db, node="n1", state=TaskState.RUNNING))
+    harness.pass_time(SECOND)
+    harness.create(a_task("db", a_service("db", version=2, port=80)), a_task("web", web))
+    for task, is_named in ("db", True), ("web", False):
+        suggestions = harness.scheduler.explain(TaskId(task), harness.view, harness.now).suggestions
+        assert any("port 80" in each for each in suggestions), suggestions
+        assert any("stop-first" in each for each in suggestions) == is_named, suggestions

@@ -221,6 +221,13 @@ def test_a_limit_that_a_later_task_raises_gives_no_reason_but_another_round():
     assert ([change.object.id for [change] in found.changes.actions], found.awaits_placement) == (["huge.1"], True)
 
 
+def test_a_task_that_fits_no_node_awaits_no_placement_under_a_filter():
+    harness = SchedulerHarness(N1, host=Host.load("spread", ["flapping"]), lead=False)
+    harness.pass_time(api.SECOND)
+    harness.create(*new("huge", cpus=9))
+    assert not decide(harness).awaits_placement
+
+
 def test_global_tasks_are_counted_and_refused_node_by_node():
     agent = a_service("agent", mode="global", cpus=1)
     harness = SchedulerHarness([N1, DRAINED, agent], [a_task(node, agent, slot=0, node=node) for node in ("n1", "old")])
