@@ -147,8 +147,8 @@ class Rollout:
             if not mine or all(task.spec_version == version and not predecessor_of(task) for task in tasks):
                 continue
             self._slots.add(key)
-            # As in `_on_stopped`, the successor of a task that has stopped with its daemon is monitored in its place.
-            first, *later = list(dropwhile(has_stopped_with_daemon, mine)) or mine
+            # As in `_on_stopped`, the successor of an interrupted task is monitored in its place.
+            first, *later = list(dropwhile(self._was_interrupted, mine)) or mine
             self._running_since[first.id] = ended_at(first) if first.status.state == api.TaskState.RUNNING else None
             if self._failed_before(first, later[0] if later else None):
                 self._fail(first.id)
@@ -156,7 +156,7 @@ class Rollout:
             if self._may_park(last, tasks, context.view):
                 self._begin(key, last)
                 self._parked.add(self._active.pop(key))
-            elif is_live(last) and (last.status.state < api.TaskState.RUNNING or has_stopped_with_daemon(last)):
+            elif is_live(last) and (last.status.state < api.TaskState.RUNNING or self._was_interrupted(last)):
                 self._begin(key, last)
             elif last.status.state == api.TaskState.RUNNING or _has_succeeded(last):
                 self._end(key, ended_at(last))
@@ -174,7 +174,15 @@ class Rollout:
         """Return whether an ended task was rejected, or ended within the monitor time, according to the store."""
         if not ended_without_shutdown(task, successor) or _has_succeeded(task):
             return False
-        return task.status.state == api.TaskState.REJECTED or ended_at(task) <= created_at(task) + self._monitor
+        return task.status.state == api.TaskState.REJECTED or self._has_ended_early(task)
+
+    def _was_interrupted(self, task: api.Task) -> bool:
+        """Return whether the task has stopped with its daemon within the monitor time, according to the store."""
+        return has_stopped_with_daemon(task) and self._has_ended_early(task)
+
+    def _has_ended_early(self, task: api.Task) -> bool:
+        """Return whether the task has ended within the monitor time of its creation. The store lacks its start."""
+        return ended_at(task) <= created_at(task) + self._monitor
 
     def on_task_change(self, key: SlotKey, change: api.Change, view: Snapshot, now: api.Instant) -> bool:
         """Take the change of a task in the slot. Return whether it may affect this update."""

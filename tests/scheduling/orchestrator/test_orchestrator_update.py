@@ -278,11 +278,11 @@ def test_a_new_task_that_is_given_up_as_it_ends_has_not_failed() -> None:
     assert (images(harness, web), state(harness, web)) == ("v2", "COMPLETED")
 
 
-def restart_daemon(harness: OrchestratorHarness, web: ServiceId) -> None:
-    """End the started tasks as a daemon with the process executor does."""
+def restart_daemon(harness: OrchestratorHarness, web: ServiceId, slot: int | None = None) -> None:
+    """End the started tasks, or those of one slot, as a daemon with the process executor does."""
     stopped = TaskStatus(timestamp=harness.now, state=TaskState.SHUTDOWN, message=STOPPED_WITH_DAEMON)
     started = [task for task in harness.tasks(web) if task.status.state <= task.desired_state == TaskState.RUNNING]
-    harness.commit(*(Update(replace(task, status=stopped)) for task in started))
+    harness.commit(*(Update(replace(task, status=stopped)) for task in started if slot in (None, task.slot)))
 
 
 @pytest.mark.parametrize(("seconds", "new_state"), [(1, TaskState.READY), (4, TaskState.RUNNING)])
@@ -347,6 +347,35 @@ def test_an_update_monitors_the_replacement_after_a_graceful_restart(events) -> 
                 harness.run(8)
     harness.run(90)
     assert (images(harness, web), state(harness, web)) == ("v1", "ROLLBACK_COMPLETED")
+
+
+def test_a_new_leader_does_not_monitor_the_replacement_of_a_task_that_had_passed() -> None:
+    config = UpdateConfig(parallelism=1, monitor=Duration(30 * S), delay=Duration(25 * S), failure_action=ROLLBACK)
+    harness, web = with_service(6, update=config)
+    change(harness, web, "v2")
+    harness.run(60)
+    restart_daemon(harness, web, slot=1)
+    harness.run(10)
+    [successor] = [task for task in harness.running(web) if task.slot == 1]
+    harness.end(successor)
+    harness.run(20)
+    assert state(harness, web) == "UPDATING"
+    harness.become_leader()
+    harness.run(200)
+    assert (images(harness, web), state(harness, web)) == ("v2 v2 v2 v2 v2 v2", "COMPLETED")
+
+
+def test_a_new_leader_does_not_wait_for_the_replacement_of_a_task_that_had_passed() -> None:
+    harness, web = with_service(3, update=UpdateConfig(parallelism=1, monitor=Duration(5 * S), failure_action=ROLLBACK))
+    harness.start_time = Duration(20 * S)
+    change(harness, web, "v2")
+    harness.run(55)
+    harness.leaderless, harness.unplaceable = True, {"v2"}
+    restart_daemon(harness, web, slot=1)
+    harness.leaderless = False
+    harness.become_leader()
+    harness.run(900)
+    assert (images(harness, web), state(harness, web)) == ("- v2 v2", "COMPLETED")
 
 
 def test_a_graceful_restart_revives_no_attempt_from_before_the_window() -> None:
