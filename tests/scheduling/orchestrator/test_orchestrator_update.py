@@ -278,6 +278,19 @@ def test_a_new_task_that_is_given_up_as_it_ends_has_not_failed() -> None:
     assert (images(harness, web), state(harness, web)) == ("v2", "COMPLETED")
 
 
+def test_a_new_leader_counts_an_early_failure_from_before_its_election() -> None:
+    harness, web = with_service(2, update=UpdateConfig(parallelism=1, monitor=Duration(30 * S), delay=Duration(20 * S)))
+    change(harness, web, "v2")
+    harness.run(10)
+    [new] = [task for task in harness.running(web) if image_of(task) == "v2"]
+    harness.leaderless = True
+    harness.end(new)
+    harness.leaderless = False
+    harness.become_leader()
+    harness.run(90)
+    assert (images(harness, web), state(harness, web)) == ("v2 v1", "PAUSED")
+
+
 def restart_daemon(harness: OrchestratorHarness, web: ServiceId, slot: int | None = None) -> None:
     """End the started tasks, or those of one slot, as a daemon with the process executor does."""
     stopped = TaskStatus(timestamp=harness.now, state=TaskState.SHUTDOWN, message=STOPPED_WITH_DAEMON)
