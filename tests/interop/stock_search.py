@@ -197,7 +197,7 @@ class StockScenarioRun:
         self._wait(lambda swarm: any(version_of(task["Spec"]) for task in swarm.running(name)), f"a new task of {name}")
 
     def clear(self) -> None:
-        """Remove all services, and restore the nodes."""
+        """Remove all services and the stored state of swarmlab, and restore the nodes."""
         self._swarm.docker("service", "rm", *self._first.services)
         self._wait(lambda swarm: all("JobIteration" in task for task in swarm.tasks), "the tasks are gone")
         if (swarm := self._read()).tasks:  # Engine 20.10 keeps those of a job until another manager leads.
@@ -208,6 +208,9 @@ class StockScenarioRun:
         with contextlib.closing(self._swarm.api()) as client:
             for network in client.networks(filters={"label": "com.docker.stack.namespace"}):
                 client.remove_network(network["Id"])
+            # After a stored halt, no later scenario would move a task.
+            for config in client.configs(filters={"name": "swarmlab-state"}):
+                client.remove_config(config["ID"])
             for node in client.nodes():
                 if node["Spec"] != (spec := self._first.nodes[node["ID"]]["Spec"]):
                     client.update_node(node["ID"], node["Version"]["Index"], spec)
