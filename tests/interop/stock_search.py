@@ -43,6 +43,8 @@ from interop.stock_scenarios import (
 from interop.stock_stage import Stage
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 
+from swarmlab.attached.swarm.state_config import NAME as STATE_CONFIG
+
 #: A scenario ends after so many of swarmlab's readings without a write: if all is well, and if not.
 QUIET_READINGS, LAST_READINGS = 6, 45
 #: Timeout of a scenario, and how long it goes on after its first harm.
@@ -209,7 +211,7 @@ class StockScenarioRun:
             for network in client.networks(filters={"label": "com.docker.stack.namespace"}):
                 client.remove_network(network["Id"])
             # After a stored halt, no later scenario would move a task.
-            for config in client.configs(filters={"name": "swarmlab-state"}):
+            for config in client.configs(filters={"name": STATE_CONFIG}):
                 client.remove_config(config["ID"])
             for node in client.nodes():
                 if node["Spec"] != (spec := self._first.nodes[node["ID"]]["Spec"]):
