@@ -1,0 +1,136 @@
+"""Tests of tasks that stop with their daemon: they fail no update, and use no restart attempt."""
+
+import pytest
+from msgspec.structs import replace
+from orchestrator_harness import OrchestratorHarness, image_of
+from updated_service import change, images, state, with_service
+
+from swarmlab.api import (
+    MINUTE,
+    SECOND,
+    Duration,
+    FailureAction,
+    RestartCondition,
+    RestartPolicy,
+    ServiceId,
+    TaskState,
+    TaskStatus,
+    Update,
+    UpdateConfig,
+)
+from swarmlab.api.nodes import STOPPED_WITH_DAEMON
+
+S = SECOND
+ROLLBACK = FailureAction.ROLLBACK
+
+
+def restart_daemon(harness: OrchestratorHarness, web: ServiceId, slot: int | None = None) -> None:
+    """End the started tasks, or those of one slot, as a daemon with the process executor does."""
+    stopped = TaskStatus(timestamp=harness.now, state=TaskState.SHUTDOWN, message=STOPPED_WITH_DAEMON)
+    started = [task for task in harness.tasks(web) if task.status.state <= task.desired_state == TaskState.RUNNING]
+    harness.commit(*(Update(replace(task, status=stopped)) for task in started if slot in (None, task.slot)))
+
+
+@pytest.mark.parametrize(("seconds", "new_state"), [(1, TaskState.READY), (4, TaskState.RUNNING)])
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_a_graceful_restart_of_a_daemon_fails_no_update(seconds, new_state, has_new_leader) -> None:
+    harness, web = with_service(
+        3, update=UpdateConfig(parallelism=1, monitor=Duration(20 * S), failure_action=ROLLBACK)
+    )
+    harness.start_time = Duration(3 * S)
+    change(harness, web, "v2")
+    harness.run(seconds)
+    assert new_state in [task.status.state for task in harness.tasks(web) if image_of(task) == "v2"]
+    restart_daemon(harness, web)
+    if has_new_leader:
+        harness.become_leader()
+    harness.run(90)
+    assert (images(harness, web), state(harness, web)) == ("v2 v2 v2", "COMPLETED")
+
+
+def test_graceful_restarts_of_a_daemon_neither_use_nor_return_attempts() -> None:
+    harness, web = with_service(
+        1, restart=RestartPolicy(condition=RestartCondition.ANY, delay=Duration(0), max_attempts=1)
+    )
+    for replicas_after_a_failure in "v1", "-":
+        for _ in range(3):
+            restart_daemon(harness, web)
+            harness.run(5)
+        harness.end(harness.running(web)[0])
+        harness.run(5)
+        assert images(harness, web) == replicas_after_a_failure
+
+
+@pytest.mark.parametrize(
+    "events",
+    [
+        "restart",
+        "election restart",
+        "restart election",
+        "loss restart election",
+        "restart wait election",
+        "restart wait restart wait election",
+    ],
+)
+def test_an_update_monitors_the_replacement_after_a_graceful_restart(events) -> None:
+    """In a `wait`, the replacement starts. After a `loss` of the leader, there is none until the election."""
+    harness, web = with_service(
+        1, update=UpdateConfig(parallelism=1, monitor=Duration(30 * S), failure_action=ROLLBACK)
+    )
+    harness.fails_after = {"v2": Duration(8 * S)}
+    change(harness, web, "v2")
+    harness.run(4)
+    for event in events.split():
+        match event:
+            case "restart":
+                restart_daemon(harness, web)
+            case "loss":
+                harness.leaderless = True
+            case "election":
+                harness.leaderless = False
+                harness.become_leader()
+            case "wait":
+                harness.run(8)
+    harness.run(90)
+    assert (images(harness, web), state(harness, web)) == ("v1", "ROLLBACK_COMPLETED")
+
+
+def test_a_new_leader_does_not_monitor_the_replacement_of_a_task_that_had_passed() -> None:
+    config = UpdateConfig(parallelism=1, monitor=Duration(30 * S), delay=Duration(25 * S), failure_action=ROLLBACK)
+    harness, web = with_service(6, update=config)
+    change(harness, web, "v2")
+    harness.run(60)
+    restart_daemon(harness, web, slot=1)
+    harness.run(10)
+    [successor] = [task for task in harness.running(web) if task.slot == 1]
+    harness.end(successor)
+    harness.run(20)
+    assert state(harness, web) == "UPDATING"
+    harness.become_leader()
+    harness.run(200)
+    assert (images(harness, web), state(harness, web)) == ("v2 v2 v2 v2 v2 v2", "COMPLETED")
+
+
+def test_a_new_leader_does_not_wait_for_the_replacement_of_a_task_that_had_passed() -> None:
+    harness, web = with_service(3, update=UpdateConfig(parallelism=1, monitor=Duration(5 * S), failure_action=ROLLBACK))
+    harness.start_time = Duration(20 * S)
+    change(harness, web, "v2")
+    harness.run(55)
+    harness.leaderless, harness.unplaceable = True, {"v2"}
+    restart_daemon(harness, web, slot=1)
+    harness.leaderless = False
+    harness.become_leader()
+    harness.run(900)
+    assert (images(harness, web), state(harness, web)) == ("- v2 v2", "COMPLETED")
+
+
+def test_a_graceful_restart_revives_no_attempt_from_before_the_window() -> None:
+    rule = RestartPolicy(condition=RestartCondition.ANY, delay=Duration(0), max_attempts=1, window=MINUTE)
+    harness, web = with_service(1, restart=rule)
+    harness.end(harness.running(web)[0])
+    harness.run(600)
+    restart_daemon(harness, web)
+    harness.run(10)
+    harness.end(harness.running(web)[0])
+    harness.run(5)
+    assert images(harness, web) == "v1"
