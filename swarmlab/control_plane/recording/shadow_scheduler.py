@@ -18,7 +18,7 @@ from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.scheduling.scheduler.round import SchedulingRound
 from swarmlab.scheduling.scheduler.run_times import find_runs, is_counting, with_runs
-from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 

@@ -11,6 +11,7 @@ Begin with `scheduler`, the component. It runs a `round` on a `view`, which appl
 `scheduler` to `queue/`, `explain/`, the modules without a folder, `pods/` and `columns/`, in this order.
 """
 
-from swarmlab.scheduling.scheduler.scheduler import Scheduler, SchedulerColumns
+from swarmlab.scheduling.scheduler.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
 
 __all__ = ["Scheduler", "SchedulerColumns"]

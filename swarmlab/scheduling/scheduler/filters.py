@@ -36,9 +36,10 @@ from swarmlab.scheduling.facts.constraint import (
     unmet_constraints,
 )
 from swarmlab.scheduling.facts.network_troubles import unreached_nodes
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.demand import has_cluster_volumes
 from swarmlab.scheduling.scheduler.columns.devices import WHOLES, WIDEST
-from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.pods.pod_filter import HOST_PORTS as HOST_PORTS
 from swarmlab.scheduling.scheduler.pods.pod_filter import (
     PODS_ALLOWED,

@@ -13,8 +13,9 @@ from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules
 from swarmlab.plugin import Ints
 from swarmlab.scheduling.scheduler.affinity import to_violation
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.node_traits import NODE_SELECTOR
 from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
 from swarmlab.scheduling.scheduler.pods.pod_filter import (

@@ -17,7 +17,7 @@ from swarmlab.framework.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.framework.store import BecameLeader, Committed, Snapshot, diff_snapshots
+from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 from swarmlab.plugin import (
     NOT_SEARCHED,
     Decision,
@@ -39,7 +39,6 @@ from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.orchestrator.services import PolicyChoice
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
-from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.awaited_tasks import weigh_replicas
 from swarmlab.scheduling.scheduler.backlog import Backlog
 from swarmlab.scheduling.scheduler.columns.demand import (
@@ -50,10 +49,7 @@ from swarmlab.scheduling.scheduler.columns.demand import (
     occupies_node,
     to_group,
 )
-from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
-from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns
-from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
-from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
+from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
@@ -62,8 +58,8 @@ from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.scheduling.scheduler.replica_scores import has_placement_rules
 from swarmlab.scheduling.scheduler.round import SchedulingRound
 from swarmlab.scheduling.scheduler.scale_down import RemovalPace, choose_removals
+from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
 from swarmlab.scheduling.scheduler.view import SchedulerView
-from swarmlab.scheduling.scheduler.view_state import SharedViewState
 
 #: {state of a circuit breaker: its event}
 _EVENTS = {"open": "plugin-left-out", "half-open": "plugin-tried", "closed": "plugin-back"}
@@ -633,52 +629,3 @@ def regret_records(evaluation: PlanEvaluation) -> list[Record]:
             },
         )
     ]
-
-
-class SchedulerColumns(NodeColumns):
-    """Node columns that create views. Each component that decides has its own, and applies every commit to it."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        #: Terms of the services. `cluster_view` updates them, so a view is valid until the next one is created.
-        self.affinity_index = AffinityIndex()
-        self._followed: Snapshot | None = None
-
-    @property
-    def has_attraction(self) -> bool:
-        """Whether a pending task may fit after another one got its node."""
-        return self.affinity_index.has_attraction or self.pod_services.has_attraction
-
-    def reset(self, view: Snapshot) -> None:
-        super().reset(view)
-        self.affinity_index.clear()
-
-    def apply_commit(
-        self, view: Snapshot, changes: Iterable[api.Change], formerly_pending: Iterable[api.Task] = ()
-    ) -> tuple[RepeatedFailure, ...]:
-        changes = tuple(changes)
-        self.affinity_index.apply_commit(changes)
-        for kind in (NodeTaskLists, TaskCounts):
-            if kind in self._node_cache:
-                formerly_pending = tuple(formerly_pending)
-                states: list[object] = [*formerly_pending]
-                for change in changes:
-                    states += change.old, change.object
-                self._node_cache[kind].apply_commit(self.version, view.version, states)
-        return super().apply_commit(view, changes, formerly_pending)
-
-    def follow(self, view: Snapshot) -> None:
-        """Apply all changes since the last call, in place of each commit. Failures and losses are then incomplete."""
-        before, self._followed = self._followed, view
-        if before is None or before.table(api.Node) is not view.table(api.Node):
-            super().reset(view)
-            self.affinity_index.apply_commit(diff_snapshots(before, view) if before else ())
-        elif before is not view:
-            self.apply_commit(view, diff_snapshots(before, view))
-
-    def cluster_view(self, view: Snapshot, now: api.Instant, rng: random.Random, host: Host) -> SchedulerView:
-        """Return the cluster at `view`, the last applied commit, with the filters and plugins of `host`."""
-        result = SchedulerView(SharedViewState(BaseColumns(self, view, now), rng, host, self.affinity_index))
-        self.affinity_index.refresh(view, host, result)
-        host.plugin_notes.on_nodes(self._node_cache, result.nodes)
-        return result

@@ -24,8 +24,9 @@ from swarmlab.plugin import (
 from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.scheduler.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.branches import BranchCache, View
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
-from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
 from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
 from swarmlab.scheduling.scheduler.object_views import ServiceViewCache, TaskViewCache

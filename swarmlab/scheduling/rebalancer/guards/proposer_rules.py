@@ -19,7 +19,7 @@ from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.preference_guard import PreferenceGuard
 from swarmlab.scheduling.rebalancer.guards.rules import ExcludedTasks, SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
-from swarmlab.scheduling.scheduler.scheduler import SchedulerColumns
+from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 

@@ -11,7 +11,8 @@ from swarmlab.api.label_keys import to_label_key
 from swarmlab.formats.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
 from swarmlab.plugin import Flags, Group, Host, Ints, PodPreferences, Refusals, Scores, Term
-from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.pods import default_spread
 from swarmlab.scheduling.scheduler.pods.pod_filter import DomainLimit, PodFilter, filter_of
 from swarmlab.scheduling.scheduler.pods.pod_preferences import pod_preferences, preference_scores, soft_taints

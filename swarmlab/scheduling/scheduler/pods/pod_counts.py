@@ -7,7 +7,8 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Ints, read_only
-from swarmlab.scheduling.scheduler.columns.node_table import AddedTasks, BaseColumns, BranchNodeTable, Lineage
+from swarmlab.scheduling.scheduler.columns.base_columns import AddedTasks, BaseColumns
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable, Lineage
 from swarmlab.scheduling.scheduler.columns.service_index import ServiceSet
 
 _NO_ROWS: Mapping[int, int] = {}

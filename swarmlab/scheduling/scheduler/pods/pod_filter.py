@@ -24,7 +24,8 @@ from swarmlab.formats.kubernetes.rules import (
     pod_rules,
 )
 from swarmlab.plugin import Flags, Group, Ints, Refusals, read_only
-from swarmlab.scheduling.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS, LabelDomains, TraitColumns
 from swarmlab.scheduling.scheduler.columns.service_index import PodServiceIndex, ServiceSet
 from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
