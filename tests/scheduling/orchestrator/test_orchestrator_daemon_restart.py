@@ -111,6 +111,32 @@ def test_a_new_leader_does_not_monitor_the_replacement_of_a_task_that_had_passed
     assert (images(harness, web), state(harness, web)) == ("v2 v2 v2 v2 v2 v2", "COMPLETED")
 
 
+@pytest.mark.parametrize("max_attempts", [1, 2, 3])
+@pytest.mark.parametrize("restarts", [1, 2, 3])
+@pytest.mark.parametrize("is_rollback", [False, True])
+def test_a_short_history_does_not_make_a_replacement_the_first_new_task(max_attempts, restarts, is_rollback) -> None:
+    """A slot keeps one task more than `max_attempts`. The first new task has passed, so no later failure counts."""
+    config = UpdateConfig(parallelism=1, monitor=Duration(30 * S), delay=Duration(25 * S))
+    rule = RestartPolicy(condition=RestartCondition.ANY, delay=S, max_attempts=max_attempts)
+    harness, web = with_service(6, restart=rule, update=config, rollback=config)
+    change(harness, web, "v2")
+    harness.run(200)
+    if is_rollback:
+        harness.roll_back(web)
+    else:
+        change(harness, web, "v3")
+    harness.run(60)
+    for _ in range(restarts):
+        restart_daemon(harness, web, slot=1)
+        harness.run(5)
+    harness.become_leader()
+    harness.run(5)
+    [successor] = [task for task in harness.running(web) if task.slot == 1]
+    harness.end(successor)
+    harness.run(200)
+    assert state(harness, web) == ("ROLLBACK_COMPLETED" if is_rollback else "COMPLETED")
+
+
 def test_a_new_leader_does_not_wait_for_the_replacement_of_a_task_that_had_passed() -> None:
     harness, web = with_service(3, update=UpdateConfig(parallelism=1, monitor=Duration(5 * S), failure_action=ROLLBACK))
     harness.start_time = Duration(20 * S)
