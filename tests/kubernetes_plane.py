@@ -20,6 +20,7 @@ from kubernetes_builders import GATE, deployment, is_ready, node, pod
 from kubernetes_kubelets import FakeKubelets
 from waiting import wait_until
 
+from swarmlab.attached.kubernetes.state_config_map import NAME as STATE_CONFIG_MAP
 from swarmlab.edges.kubernetes.local_plane import (
     API_SERVER,
     CONTROLLERS,
@@ -151,8 +152,8 @@ class KubernetesPlane(ControlPlanePrograms, AdminClient):
             return found
 
         wait_until(lambda: not delete_all(), lambda: f"these come back: {delete_all()}")
-        for each in self.list("configmaps", fieldSelector="metadata.name=swarmlab-state"):
-            self.delete("configmaps", "swarmlab-state", each["metadata"]["namespace"])
+        for each in self.list("configmaps", fieldSelector=f"metadata.name={STATE_CONFIG_MAP}"):
+            self.delete("configmaps", STATE_CONFIG_MAP, each["metadata"]["namespace"])
         self.kubelets.release()
 
     def _remove_finalizers(self, resource: str, metadata: dict) -> None:

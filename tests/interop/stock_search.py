@@ -87,6 +87,7 @@ class StockScenarioRun:
 
     def run(self) -> list[str]:
         """Return the harms."""
+        assert STATE_CONFIG not in self._swarm.docker("config", "ls"), "an earlier scenario has left its state"
         self._create_services()
         self._create_fragile_bystanders()
         self._first = self._read()
