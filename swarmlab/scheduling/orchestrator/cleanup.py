@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import groupby
 
 from msgspec.structs import replace
 
@@ -25,7 +24,6 @@ from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
     has_stopped,
-    has_stopped_with_daemon,
     is_live,
     is_overlay_attachment,
     slot_of,
@@ -255,25 +253,13 @@ def tasks_to_delete(slot: Sequence[api.Task], service: api.Service, limit: int) 
     if limit < 0 or excess <= 0:
         return
     needed = _needed(slot, service)
-    policy = api.restart_policy(service.spec.task)
-    if policy.max_attempts and not policy.window:  # With a window, the next task dates each failure.
-        slot = list(_daemon_stops_first(slot))
     # Restarts are counted from the newest tasks, so an older one that still runs must not displace them.
-    for task in slot[:excess] if policy.max_attempts else slot:
+    for task in slot[:excess] if api.restart_policy(service.spec.task).max_attempts else slot:
         if excess <= 0:
             return
         if task.id not in needed and _cannot_run(task):
             excess -= 1
             yield task.id
-
-
-def _daemon_stops_first(slot: Sequence[api.Task]) -> Iterator[api.Task]:
-    """Yield the tasks of a slot in an order of deletion in which the restarts of a daemon displace no failure.
-
-    The spec versions keep their order, because a new leader takes the task after an old one for the first of an update.
-    """
-    for _, tasks in groupby(slot, key=lambda task: task.spec_version):
-        yield from sorted(tasks, key=has_stopped_with_daemon, reverse=True)
 
 
 def _needed(slot: Sequence[api.Task], service: api.Service) -> set[api.TaskId]:

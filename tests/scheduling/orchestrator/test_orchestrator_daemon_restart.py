@@ -13,6 +13,7 @@ from swarmlab.api import (
     RestartCondition,
     RestartPolicy,
     ServiceId,
+    Task,
     TaskState,
     TaskStatus,
     Update,
@@ -48,17 +49,67 @@ def test_a_graceful_restart_of_a_daemon_fails_no_update(seconds, new_state, has_
     assert (images(harness, web), state(harness, web)) == ("v2 v2 v2", "COMPLETED")
 
 
-def test_graceful_restarts_of_a_daemon_neither_use_nor_return_attempts() -> None:
-    harness, web = with_service(
-        1, restart=RestartPolicy(condition=RestartCondition.ANY, delay=Duration(0), max_attempts=1)
-    )
-    for replicas_after_a_failure in "v1", "-":
-        for _ in range(3):
-            restart_daemon(harness, web)
-            harness.run(5)
+def lose_node_for_a_while(harness: OrchestratorHarness, task: Task) -> None:
+    """Let the node of the task fail until it has a replacement. At its return, the node reports the task as failed."""
+    harness.down(task.node_id)
+    harness.run(15)
+    harness.end(task)
+    harness.up(task.node_id)
+
+
+def count_restarts_left(harness: OrchestratorHarness, web: ServiceId) -> int:
+    """Let the only replica fail until it is not restarted any more."""
+    for count in range(10):
         harness.end(harness.running(web)[0])
         harness.run(5)
-        assert images(harness, web) == replicas_after_a_failure
+        if not harness.running(web):
+            return count
+    raise AssertionError("the restarts do not end")
+
+
+@pytest.mark.parametrize("max_attempts", [1, 3])
+@pytest.mark.parametrize("restarts", [1, 2, 5])
+@pytest.mark.parametrize("was_lost", [False, True])
+def test_graceful_restarts_of_a_daemon_use_no_attempt(max_attempts, restarts, was_lost) -> None:
+    rule = RestartPolicy(condition=RestartCondition.ANY, delay=S, max_attempts=max_attempts)
+    harness, web = with_service(1, restart=rule)
+    if was_lost:
+        lose_node_for_a_while(harness, harness.running(web)[0])
+    for _ in range(restarts):
+        restart_daemon(harness, web)
+        harness.run(5)
+    assert count_restarts_left(harness, web) == max_attempts
+
+
+@pytest.mark.parametrize(("restarts", "attempts_left"), [(0, 1), (1, 2), (2, 2)])
+def test_an_attempt_returns_when_its_failure_leaves_the_history(restarts, attempts_left) -> None:
+    """The slot keeps three tasks, whatever has ended them."""
+    harness, web = with_service(1, restart=RestartPolicy(condition=RestartCondition.ANY, delay=S, max_attempts=2))
+    harness.end(harness.running(web)[0])
+    harness.run(5)
+    for _ in range(restarts):
+        restart_daemon(harness, web)
+        harness.run(5)
+    assert count_restarts_left(harness, web) == attempts_left
+
+
+@pytest.mark.parametrize("restarts", [1, 2, 3])
+def test_a_new_leader_counts_no_lost_task_as_a_failure_after_graceful_restarts(restarts) -> None:
+    config = UpdateConfig(parallelism=1, monitor=Duration(30 * S), delay=Duration(25 * S))
+    rule = RestartPolicy(condition=RestartCondition.ANY, delay=S, max_attempts=1)
+    harness, web = with_service(8, restart=rule, update=config)
+    change(harness, web, "v2")
+    harness.run(4)
+    [new] = [task for task in harness.running(web) if image_of(task) == "v2"]
+    lose_node_for_a_while(harness, new)
+    harness.run(60)
+    for _ in range(restarts):
+        restart_daemon(harness, web, slot=new.slot)
+        harness.run(5)
+    assert state(harness, web) == "UPDATING"
+    harness.become_leader()
+    harness.run(300)
+    assert state(harness, web) == "COMPLETED"
 
 
 @pytest.mark.parametrize(
