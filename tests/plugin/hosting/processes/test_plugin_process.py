@@ -64,6 +64,13 @@ class Careful(Strategy):
         return Plan(tuple(found))
 
     def rebalance(self, view, trigger):
+        assert view.nodes.index(None) is None
+        try:
+            view.nodes.label("node.hostname", default="")
+        except TypeError:
+            pass
+        else:
+            raise AssertionError("an unknown argument was ignored")
         tasks = [task for service in view.services for task in view.tasks_of(service)]
         to = view.nodes.ids[-1]
         return Moves(moves=tuple(Move(task.id, to, trigger.kind) for task in tasks if task.node_id != to)[:2])
