@@ -9,6 +9,7 @@ import socket
 import struct
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from random import Random
 
 from swarmlab import api
 from swarmlab.own_cluster.overlay.state import OverlaySite
@@ -22,6 +23,11 @@ _HEAD = struct.Struct("?4s")
 _SMALL, _STEPS = 68, (*range(600, 1500, 20), *range(1500, 9000, 500))
 #: Rounds for which an answer shows that a machine is alive, and that a size passes; rounds after which a probe fails.
 _ALIVE, _PASSES, _FAILS = 3, 6, 8
+#: Rounds after which a probe through WireGuard fails if its peer has never answered. After two handshakes have crossed,
+#: WireGuard can wait 15 s before it tries another.
+_FIRST_HANDSHAKE_FAILS = 20
+#: Mean seconds between two rounds, for each `_PEERS` peers.
+_ROUND_SECONDS, _PEERS = 1.0, 100
 
 #: (whether through WireGuard, address of a machine)
 ProbedPeer = tuple[bool, str]
@@ -44,11 +50,16 @@ class ProbeHistory:
         }
         self._answers = {peer: self._answers.get(peer, {}) for peer in peers}
 
-    def __len__(self) -> int:
-        return len(self._peers)
-
     def __contains__(self, peer: ProbedPeer) -> bool:
         return peer in self._peers
+
+    def draw_pause(self, rng: Random) -> float:
+        """Return the seconds until the next round, with jitter.
+
+        All machines begin at the same event. With equal pauses, the probes of two machines would start two handshakes
+        of WireGuard at once, which cancel each other, and then two retries at once.
+        """
+        return _ROUND_SECONDS * max(1, len(self._peers) / _PEERS) * rng.uniform(0.5, 1.5)
 
     def next_round(self) -> Iterator[tuple[ProbedPeer, int]]:
         """Begin a round, and yield its probes with their sizes."""
@@ -78,8 +89,13 @@ class ProbeHistory:
                 max((one for one in self._answers[peer] if self._age(peer, one) <= _PASSES), default=0),
             )
             for peer, (sizes, since) in sorted(self._peers.items())
-            if min(self._round - since, self._age(peer, max(sizes))) > _FAILS
+            if min(self._round - since, self._age(peer, max(sizes))) > self._patience(peer)
         )
+
+    def _patience(self, peer: ProbedPeer) -> int:
+        """Return the rounds after which a probe of the peer fails."""
+        is_encrypted, _ = peer
+        return _FIRST_HANDSHAKE_FAILS if is_encrypted and not self._answers[peer] else _FAILS
 
     def _age(self, peer: ProbedPeer, size: int) -> float:
         return self._round - self._answers[peer].get(size, -float("inf"))

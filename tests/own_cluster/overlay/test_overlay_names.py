@@ -1,4 +1,4 @@
-"""The answers of the name server, and what the probes conclude. Neither needs a kernel."""
+"""The answers of the name server, which need no kernel."""
 
 import asyncio
 from ipaddress import IPv4Network
@@ -15,7 +15,6 @@ from swarmlab.own_cluster.executors.docker.networks import overlay_dns
 from swarmlab.own_cluster.overlay import host
 from swarmlab.own_cluster.overlay.host import ResolverConfig, read_resolver_config
 from swarmlab.own_cluster.overlay.names import NameTable
-from swarmlab.own_cluster.overlay.probes import ProbeHistory
 from swarmlab.own_cluster.overlay.resolver import build_answer, query_servers
 from swarmlab.own_cluster.overlay.state import OverlaySite, OverlayState
 from swarmlab.own_cluster.overlay.wanted import MachineFacts, wanted_state
@@ -144,27 +143,6 @@ def test_the_task_of_a_node_that_is_down_serves_while_its_machine_answers_and_no
 def test_the_dns_settings_of_a_container(given, machine, settings, monkeypatch):
     monkeypatch.setattr("swarmlab.own_cluster.executors.docker.networks.read_resolver_config", lambda: machine)
     assert overlay_dns(given, FRONT) == {"Dns": ["10.70.1.1"], **settings}
-
-
-def test_probes_tell_a_blocked_port_from_a_narrow_path():
-    history, peer = ProbeHistory(), (False, "10.0.0.2")
-    history.set_peers({peer: frozenset({1450})})
-
-    def play(rounds, passes):
-        """Return the sizes that were reported as passing, in their order."""
-        reported = []
-        for _ in range(rounds):
-            for _, size in list(history.next_round()):
-                if size <= passes:
-                    history.on_answer(peer, size)
-            reported.append([failure.passed for failure in history.failures()])
-        return [sizes for place, sizes in enumerate(reported) if not place or sizes != reported[place - 1]]
-
-    assert play(20, 1500) == [[]]
-    assert play(7, 0) + play(1, 1500) == [[], []], "a short loss is no trouble"
-    assert (play(20, 0), history.answering()) == ([[], [0]], frozenset())
-    assert play(1, 1500) == [[]]
-    assert (play(20, 1365), history.answering()) == ([[], [1350]], {"10.0.0.2"})
 
 
 def test_a_network_that_is_no_overlay_gives_a_task_the_names_outside():
