@@ -23,9 +23,6 @@ _HEAD = struct.Struct("?4s")
 _SMALL, _STEPS = 68, (*range(600, 1500, 20), *range(1500, 9000, 500))
 #: Rounds for which an answer shows that a machine is alive, and that a size passes; rounds after which a probe fails.
 _ALIVE, _PASSES, _FAILS = 3, 6, 8
-#: Rounds after which a probe through WireGuard fails if its peer has never answered. After two handshakes have crossed,
-#: WireGuard can wait 15 s before it tries another.
-_FIRST_HANDSHAKE_FAILS = 20
 #: Mean seconds between two rounds, for each `_PEERS` peers.
 _ROUND_SECONDS, _PEERS = 1.0, 100
 
@@ -89,13 +86,8 @@ class ProbeHistory:
                 max((one for one in self._answers[peer] if self._age(peer, one) <= _PASSES), default=0),
             )
             for peer, (sizes, since) in sorted(self._peers.items())
-            if min(self._round - since, self._age(peer, max(sizes))) > self._patience(peer)
+            if min(self._round - since, self._age(peer, max(sizes))) > _FAILS
         )
-
-    def _patience(self, peer: ProbedPeer) -> int:
-        """Return the rounds after which a probe of the peer fails."""
-        is_encrypted, _ = peer
-        return _FIRST_HANDSHAKE_FAILS if is_encrypted and not self._answers[peer] else _FAILS
 
     def _age(self, peer: ProbedPeer, size: int) -> float:
         return self._round - self._answers[peer].get(size, -float("inf"))

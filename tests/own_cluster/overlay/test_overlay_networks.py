@@ -7,6 +7,7 @@ import sys
 import time
 from contextlib import contextmanager
 from functools import partial
+from itertools import pairwise
 
 import pytest
 from interop.hosts import engine_programs
@@ -272,6 +273,28 @@ def test_a_blocked_port_is_named_and_its_node_avoided(stack):
     host.run("nft", "delete", "table", "ip", "firewall")
     stack.wait_mended()
     assert stack.nodes_of_new_service() == set(NODES)
+
+
+@pytest.mark.long
+def test_a_blocked_port_of_wireguard_is_named(stack):
+    host = stack.hosts["n3"]
+    rule = f"type filter hook input priority 0; iifname eth0 udp dport {PORT + 1} drop;"
+    host.run("nft", f"table ip firewall {{ chain inbound {{ {rule} }}; }}")
+    stack.wait_trouble(f"network s_secret: UDP port {PORT + 1} is blocked between n1 .* and n3")
+    host.run("nft", "delete", "table", "ip", "firewall")
+    stack.wait_mended()
+
+
+@pytest.mark.long
+def test_a_machine_probes_at_uneven_intervals(stack):
+    """With even ones, all machines stay in step, and their handshakes of WireGuard cross."""
+    # Behind the headers of UDP and VXLAN and two MAC addresses: the Ethernet type, and whether it is an answer.
+    small_probes = f"udp dst port {PORT} and dst 10.0.0.2 and udp[28:2] = 0x88b5 and udp[30] = 0 and less 200"
+    printed = stack.hosts["n1"].run("tcpdump", "-i", "eth0", "-n", "-tt", "-c", "12", small_probes)
+    times = map(float, re.findall(r"^\d+\.\d+", printed, re.MULTILINE))
+    pauses = [later - earlier for earlier, later in pairwise(times)]
+    assert len(pauses) == 11
+    assert max(pauses) - min(pauses) > 0.1
 
 
 @pytest.mark.long

@@ -36,16 +36,11 @@ def test_probes_tell_a_blocked_port_from_a_narrow_path():
     assert (play(history, 20, 1365), history.answering()) == ([[], [1350]], {"10.0.0.2"})
 
 
-@pytest.mark.parametrize(
-    ("peer", "has_answered", "rounds"),
-    [(PLAIN, False, 8), (PLAIN, True, 8), (ENCRYPTED, False, 20), (ENCRYPTED, True, 8)],
-)
-def test_only_the_first_handshake_of_wireguard_gets_more_time(peer, has_answered, rounds):
-    """Two `wireguard-go` whose handshakes have crossed can pass nothing for 16 s, with all ports open."""
+@pytest.mark.parametrize("peer", [PLAIN, ENCRYPTED])
+def test_a_port_that_was_never_open_is_reported_in_the_ninth_round(peer):
+    """A retry of a handshake takes 5 s. Until the report, new tasks go to the node."""
     history = history_of(peer)
-    if has_answered:
-        play(history, 1, 1500)
-    assert play(history, rounds, 0) == [[]]
+    assert play(history, 8, 0) == [[]]
     assert play(history, 1, 0) == [[0]]
 
 
