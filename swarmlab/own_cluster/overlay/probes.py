@@ -53,8 +53,8 @@ class ProbeHistory:
     def draw_pause(self, rng: Random) -> float:
         """Return the seconds until the next round, with jitter.
 
-        All machines begin at the same event. With equal pauses, the probes of two machines would start two handshakes
-        of WireGuard at once, which cancel each other, and then two retries at once.
+        All machines begin to probe when the first overlay is created. With equal pauses, two of them would start their
+        handshakes of WireGuard at once, which cancel each other, and then their retries too.
         """
         return _ROUND_SECONDS * max(1, len(self._peers) / _PEERS) * rng.uniform(0.5, 1.5)
 

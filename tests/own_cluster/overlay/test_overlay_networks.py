@@ -119,6 +119,17 @@ class OverlayStack:
         return nodes
 
     @contextmanager
+    def blocking(self, node, port):
+        """Drop what arrives at a UDP port of a host, until the end of the context."""
+        host = self.hosts[node]
+        rule = f"type filter hook input priority 0; iifname eth0 udp dport {port} drop;"
+        host.run("nft", f"table ip firewall {{ chain inbound {{ {rule} }}; }}")
+        try:
+            yield
+        finally:
+            host.run("nft", "delete", "table", "ip", "firewall")
+
+    @contextmanager
     def capture(self, node):
         """Yield a file that has all frames of a host's interface after the context."""
         host = self.hosts[node]
@@ -264,24 +275,18 @@ def test_rules_return_after_a_firewall_has_deleted_them(stack):
 
 @pytest.mark.long
 def test_a_blocked_port_is_named_and_its_node_avoided(stack):
-    host = stack.hosts["n3"]
-    rule = f"type filter hook input priority 0; iifname eth0 udp dport {PORT} drop;"
-    host.run("nft", f"table ip firewall {{ chain inbound {{ {rule} }}; }}")
-    stack.wait_trouble(rf"UDP port {PORT} is blocked between n1 \(10.0.0.1\) and n3 \(10.0.0.3\); open")
-    stack.wait_trouble("between n2 .* and n3")
-    assert stack.nodes_of_new_service() == {"n1", "n2"}
-    host.run("nft", "delete", "table", "ip", "firewall")
+    with stack.blocking("n3", PORT):
+        stack.wait_trouble(rf"UDP port {PORT} is blocked between n1 \(10.0.0.1\) and n3 \(10.0.0.3\); open")
+        stack.wait_trouble("between n2 .* and n3")
+        assert stack.nodes_of_new_service() == {"n1", "n2"}
     stack.wait_mended()
     assert stack.nodes_of_new_service() == set(NODES)
 
 
 @pytest.mark.long
 def test_a_blocked_port_of_wireguard_is_named(stack):
-    host = stack.hosts["n3"]
-    rule = f"type filter hook input priority 0; iifname eth0 udp dport {PORT + 1} drop;"
-    host.run("nft", f"table ip firewall {{ chain inbound {{ {rule} }}; }}")
-    stack.wait_trouble(f"network s_secret: UDP port {PORT + 1} is blocked between n1 .* and n3")
-    host.run("nft", "delete", "table", "ip", "firewall")
+    with stack.blocking("n3", PORT + 1):
+        stack.wait_trouble(f"network s_secret: UDP port {PORT + 1} is blocked between n1 .* and n3")
     stack.wait_mended()
 
 

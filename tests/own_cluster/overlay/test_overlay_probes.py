@@ -38,7 +38,7 @@ def test_probes_tell_a_blocked_port_from_a_narrow_path():
 
 @pytest.mark.parametrize("peer", [PLAIN, ENCRYPTED])
 def test_a_port_that_was_never_open_is_reported_in_the_ninth_round(peer):
-    """A retry of a handshake takes 5 s. Until the report, new tasks go to the node."""
+    """WireGuard gets no extra rounds: until the report, new tasks go to the node."""
     history = history_of(peer)
     assert play(history, 8, 0) == [[]]
     assert play(history, 1, 0) == [[0]]
