@@ -255,7 +255,7 @@ class NodeTable(ABC):
         return read_only(np.stack(rows) if rows else np.zeros((0, len(self)), np.int64))
 
     def reserved_share(self, kind: str) -> Floats:
-        """Return the reserved share of a resource, from 0.0 (empty) to 1.0 (full). Since swarmlab 0.8.
+        """Return the reserved share of a resource, from 0.0 (empty) to 1.0 (full).
 
         `kind` is `"cpu"`, `"memory"`, a generic resource, or a device family such as `"gpu"`. A node without the
         resource counts as full.

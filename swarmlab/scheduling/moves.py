@@ -273,8 +273,7 @@ MOVE_SINCE = "swarmlab.move.since"
 #: Labels of the new task of a stop-first move: its order; and that the old task stops before the new one has a place.
 MOVE_ORDER = "swarmlab.move.order"
 MOVE_RELEASES = "swarmlab.move.releases"
-#: Label beside `REPLACES` if the order is stop-first. A manager of swarmlab 0.6.0 would take a task with `MOVE_ORDER`
-#: for that of a move.
+#: Label beside `REPLACES` if the order is stop-first.
 REPLACES_ORDER = "swarmlab.replaces.order"
 #: Label for `Move.goes_ahead`.
 MOVE_AHEAD = "swarmlab.move.ahead"

@@ -1,7 +1,6 @@
 """The pauses of the rebalancer: one without a holder, and one for each holder, such as a deployment.
 
-All are stored as one text, the reason of the pause: `maintenance [holder ci-7] release 3 [holder ci-8]`. A manager of
-0.5.0 drops unknown fields when it writes the state, but keeps that text, and obeys it.
+All are stored as one text, the reason of the pause: `maintenance [holder ci-7] release 3 [holder ci-8]`.
 """
 
 import re
