@@ -7,6 +7,7 @@ from swarmlab import api
 from swarmlab.control_plane.manager.policy import read_policy
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of
+from swarmlab.plugin.hosting.registry import upgrade_choice
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.scheduler import warning_records
@@ -73,7 +74,8 @@ class PluginAdmin:
             group = self._scheduler.view_for(view, self._clock(), self._host).group_of(service_id)
             resolved = registry.select(group)
             if resolved.source == "service":
-                return (self._to_chosen_strategy("service", resolved.strategy, group.labels[STRATEGY_LABEL], ""),)
+                text = upgrade_choice(group.labels[STRATEGY_LABEL])
+                return (self._to_chosen_strategy("service", resolved.strategy, text, ""),)
             pool = pool_of(group.constraints) if resolved.source not in ("start", "cluster") else ""
             return (chosen(resolved.source, resolved.strategy, pool),)
         source = "start" if self._host.strategy is registry.initial else "cluster"

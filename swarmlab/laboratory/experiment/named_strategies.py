@@ -9,6 +9,7 @@ from swarmlab.laboratory.experiment.execution.candidate_process import are_built
 from swarmlab.laboratory.traces.trace import Trace
 from swarmlab.plugin import STRATEGY_LABEL, Host, parse_choice
 from swarmlab.plugin.hosting.loading import is_file
+from swarmlab.plugin.hosting.registry import upgrade_choice
 
 
 def list_trace_strategies(trace: Trace) -> tuple[str, ...]:
@@ -40,7 +41,7 @@ def describe_ignored_labels(trace: Trace, host: Host) -> list[str]:
     sentences = []
     for text, owner in owners.items():
         try:
-            host.registry.get_or_create(text)
+            host.registry.get_or_create(upgrade_choice(text))
         except (api.InvalidSpec, api.PluginError) as error:
             sentences.append(f"The label {STRATEGY_LABEL} of {owner} has no effect: {error}")
     return sentences

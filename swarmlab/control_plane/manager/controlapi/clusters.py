@@ -13,6 +13,7 @@ from swarmlab.control_plane.manager.controlapi.lookup import EVERYTHING, filter_
 from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import by_label, choices_of, parse_choice, with_choice
+from swarmlab.plugin.hosting.registry import upgrade_choice
 
 _POOL = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 #: Shortest validity of a node certificate. Source: SwarmKit `ca.MinNodeCertExpiration`.
@@ -76,6 +77,8 @@ def choose_strategy(
     if pool and not _POOL.fullmatch(pool):
         raise api.InvalidSpec(f"pool {pool!r}, wanted: letters, digits, '.', '-' and '_'")
     text = parse_choice(choice).text if choice else ""
+    if (kept := upgrade_choice(text)) != text:  # Later checks read the label, which drops such a parameter.
+        raise api.InvalidSpec(f"strategy {text!r} has a parameter that was removed, wanted: {kept!r}")
     annotations = cluster.spec.annotations
     labels = with_choice(annotations.labels, pool, text, f"{by or 'somebody'} {_format_time(now)}")
     updated = replace(cluster, spec=replace(cluster.spec, annotations=replace(annotations, labels=labels)))
