@@ -6,6 +6,7 @@
 #
 #     kubectl apply -f examples/kubernetes/swarmlab.yml -f examples/kubernetes/attach.yml
 #     kubectl exec --namespace swarmlab deployment/swarmlab -- swarmlab status
+#     kubectl port-forward --namespace swarmlab deployment/swarmlab 9377
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: swarmlab, namespace: swarmlab}
@@ -22,12 +23,12 @@ spec:
       containers:
         - name: swarmlab
           image: swarmlab
-          command: [swarmlab, attach, --kube, --state-dir=/state/swarmlab, --metrics=0.0.0.0]
+          command: [swarmlab, attach, --kube, --state-dir=/state/swarmlab]
           args: [--auto, --strategy=rebalance]
           env:
             - {name: SWARMLAB_SOCKET, value: /state/swarmlab/control.sock}
           ports:
-            - {name: metrics, containerPort: 9377}
+            - {name: metrics, containerPort: 9377}  # Other pods cannot reach it. See `swarmlab help monitoring`.
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           resources:
             requests: {cpu: 100m, memory: 256Mi}

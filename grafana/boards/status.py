@@ -107,7 +107,8 @@ def _status(attached: str, kubernetes: str, note: str) -> list[str]:
             sentence(
                 ALWAYS,
                 "red",
-                "Prometheus reaches no cluster. Start one with 'swarmlab'. Stored runs are on 'Compare placements'.",
+                "Prometheus reaches no cluster. Start one with 'swarmlab', or 'swarmlab attach --metrics bridge'. "
+                "Stored runs are on 'Compare placements'.",
             ),
             sentence(
                 ALWAYS,

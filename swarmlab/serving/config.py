@@ -10,11 +10,14 @@ from swarmlab.plugin import DeadlineRunner, Host, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import FaultPolicy
 from swarmlab.plugin.hosting.host import LIMITS, PREEMPTION_BUDGET
 
+#: The metrics address that adds Docker's bridge to the loopback. Containers then read the metrics, but not the web UI.
+BRIDGE = "bridge"
+
 
 class MetricsConfig(api.Value, frozen=True, kw_only=True):
     """Address and TLS settings of a metrics server."""
 
-    #: HOST or HOST:PORT; empty: the default port on the loopback and on Docker's bridge, or the next free one.
+    #: HOST, HOST:PORT or `BRIDGE`; empty: the loopback. The last two use the default port, or the next free one.
     address: str = ""
     #: PEM files for HTTPS; both or neither.
     certificate: Path | None = None

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from swarmlab import api
 from swarmlab.edges.network_address import parse_address
 from swarmlab.edges.tls.https_context import https_context
-from swarmlab.serving.config import MetricsConfig
+from swarmlab.serving.config import BRIDGE, MetricsConfig
 from swarmlab.serving.http import PORT, MetricsServer, MetricsSource, ScrapeTarget, bridge_address
 from swarmlab.serving.http.metrics_server import TRIES
 from swarmlab.serving.page import PageSource
@@ -27,10 +27,10 @@ def metrics_server(
         tls = https_context("the metrics", config.certificate, config.key, config.clients)
     elif config.certificate or config.key or config.clients:
         raise api.InvalidSpec("HTTPS for metrics needs a certificate and its key, but one of them is missing")
-    if config.address:
+    if config.address not in ("", BRIDGE):
         address = parse_address("metrics address", config.address, PORT)
         return MetricsServer(address.host, address.port, own, targets, others=others, tls=tls, page=page)
     # A Prometheus in a container reaches this machine by the bridge, since its loopback is its own.
-    bridge = bridge_address()
+    bridge = bridge_address() if config.address == BRIDGE else ""
     also = (bridge,) if bridge else ()
     return MetricsServer("127.0.0.1", PORT, own, targets, others=others, tls=tls, tries=TRIES, also=also, page=page)

@@ -287,7 +287,9 @@ def test_without_a_cluster_the_boards_name_the_remedy(tmp_path: Path) -> None:
         for name in OF_A_CLUSTER:
             board = OpenBoard(server, name, time.time() - 1800)
             assert set(board.colours("Status").values()) == {"red"}
-            assert re.search("reaches no cluster.*firewall.*SWARMLAB_HOST", " ".join(board.last("Status")))
+            assert re.search(
+                "reaches no cluster.*--metrics bridge.*firewall.*SWARMLAB_HOST", " ".join(board.last("Status"))
+            )
             assert "green" not in colours_of_stats(board)
         [sentence] = OpenBoard(server, "compare", time.time() - 1800).last("Verdict")
         assert "Open the link that --grafana prints" in sentence

@@ -44,7 +44,7 @@ def run_arguments(parser: Parser) -> None:
     )
     add_published_ports(parser, "127.0.0.1; 0.0.0.0 opens them to other machines")
     add_docker_api(parser)
-    add_metrics(parser, "127.0.0.1:9377, or the next free port")
+    add_metrics(parser, "bridge, on port 9377 or the next free one")
     add_log(parser)
     parser.switch(
         "--plain", "print events as lines instead of the live view; the default if the output is not a terminal"
@@ -107,7 +107,12 @@ def add_docker_api(parser: Parser) -> None:
 
 def add_metrics(parser: Parser, otherwise: str) -> None:
     """Add the flags of the metrics endpoint; `otherwise` describes the default of --metrics."""
-    parser.value("--metrics", "ADDR", f"serve Prometheus metrics at HOST or HOST:PORT, or {OFF} (default {otherwise})")
+    parser.value(
+        "--metrics",
+        "ADDR",
+        f"serve Prometheus metrics at HOST or HOST:PORT, or {OFF}; bridge: at 127.0.0.1, and to containers on Docker's "
+        f"bridge (default {otherwise})",
+    )
     parser.value("--metrics-cert", "FILE", "serve metrics over HTTPS with this certificate, PEM")
     parser.value("--metrics-key", "FILE", "private key of --metrics-cert, PEM")
     parser.value("--metrics-client-ca", "FILE", "require client certificates signed by this CA for metrics, PEM")

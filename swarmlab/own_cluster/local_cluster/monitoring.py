@@ -2,11 +2,13 @@
 
 from collections.abc import Callable, Iterable, Mapping
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.own_cluster.daemon import Daemon
 from swarmlab.own_cluster.local_cluster.local_node import LocalNode, daemons_of
-from swarmlab.serving.config import MetricsConfig
+from swarmlab.serving.config import BRIDGE, MetricsConfig
 from swarmlab.serving.http import MetricsServer, MetricsSource, ScrapeTarget, process_metrics, with_cluster
 from swarmlab.serving.monitoring import metrics_server
 from swarmlab.serving.page import PageSource
@@ -58,4 +60,6 @@ def cluster_metrics_server(
         found = {name: MetricsSource(daemon.metrics_snapshot, checks) for name, daemon in active().items()}
         return {PROCESS: MetricsSource(process, checks), **found}
 
+    # The Compose Prometheus finds a local cluster without a flag.
+    config = replace(config, address=config.address or BRIDGE)
     return metrics_server(config, MetricsSource(process_and_leader, checks), targets, others, page)
