@@ -10,7 +10,7 @@ import sys
 
 import pytest
 from command_line import SWARMLAB, run_command
-from compat.releases import find_lost_fields, for_each_file, for_each_release, list_fields
+from compat.releases import RELEASES, find_lost_fields, for_each_file, for_each_release, list_fields
 from fleet.earlier_release import unpack_release
 
 #: The A/B test of outputs.tar.gz and cache.tar.gz. Of the three runs of a seed, the two built-in ones are cached.
@@ -163,6 +163,14 @@ def test_a_copy_of_a_built_in_strategy_still_runs(release, tmp_path, scenario, s
     release.unpack(tmp_path / "copies", "copies")
     tasks = play_stored_scenario(tmp_path / "copies", scenario, f"--strategy={strategy}")
     assert {service: [*filter(None, nodes.values())] for service, nodes in tasks.items()} == counts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("copy", ["refill", "tight.py", "even.py"])
+def test_a_copy_from_the_last_release_passes_the_check(tmp_path, copy):
+    RELEASES[-1].unpack(tmp_path, "copies")
+    found = run_command(["plugin", "check", str(tmp_path / copy), "--cases=5"])
+    assert found.code == 0, found
 
 
 @pytest.mark.slow
