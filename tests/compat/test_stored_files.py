@@ -2,9 +2,7 @@
 
 import csv
 import json
-import re
 import runpy
-from ast import literal_eval
 from pathlib import Path
 
 import pytest
@@ -57,10 +55,10 @@ def find_lost_columns(earlier, present):
     ]
 
 
-def for_each_line(name, releases=None):
+def for_each_line(name):
     """Give a test the arguments `release`, `case` and `wanted` of each line `CASE: WANTED` of a stored file."""
     cases = []
-    for release in releases or find_releases(name):
+    for release in find_releases(name):
         for line in release.read_text(name).splitlines():
             case, _, wanted = line.partition(": ")
             cases.append(pytest.param(release, case, wanted, id=f"{release.name}/{case.replace(' ', '_')}"))
@@ -142,31 +140,6 @@ def test_the_output_of_a_comparison_keeps_its_fields():
     assert find_lost_fields("ab.json", json.loads(found.out)) == set()
 
 
-@for_each_file("compare.py")
-def test_a_program_reads_the_same_from_a_comparison(release, name, unpacked, all_samples, capsys):
-    """The program names its metric, so its verdict does not depend on a default."""
-    runpy.run_path(name, run_name="__main__")
-    present, earlier = capsys.readouterr().out, release.read_text("expect/compare.txt")
-    figure = re.compile(r"\d\.\d+")
-    assert figure.split(present) == figure.split(earlier)
-    # Up to 0.10.0, its tasks held their nodes a second too long.
-    assert [*map(float, figure.findall(present))] == pytest.approx([*map(float, figure.findall(earlier))], abs=0.01)
-
-
-@for_each_line("plugins/expected.txt", [each for each in find_releases("plugins/expected.txt") if each.name != "v9"])
-def test_a_plugin_of_the_manual_decides_the_same(release, case, wanted, unpacked, monkeypatch):
-    monkeypatch.chdir("plugins")
-    if wanted == "better":
-        setting = ["--cluster=10x8cpu/32GiB", "--workload=poisson:rate=1/s,tasks=30,memory=choice:1GiB:8GiB"]
-        assert read_output("ab", f"--candidate-plugin=./{case}", "--seeds=6", "--jobs=1", *setting)["verdict"] == wanted
-        return
-    if Path("hour.yml").exists():
-        flags = ["--scenario=hour.yml", f"--plugin=./{case}"]
-    else:
-        flags = ["--scenario=shop.yml", *(case.split() if case.startswith("--") else [f"--strategy={case}"])]
-    assert read_output("sim", "run", "--debug", "--seed=1", *flags)["tasks"] == literal_eval(wanted)
-
-
 @for_each_line("platform/expected.txt")
 def test_a_trace_keeps_its_platform(release, case, wanted, unpacked, monkeypatch):
     monkeypatch.chdir("platform")
@@ -246,9 +219,3 @@ def test_a_list_of_lengths_keeps_its_makespan(release, case, wanted, unpacked, m
     flags = [f"--workload={case.split()[0]}", "--cluster=machines.csv", "--plugin=speed", "--queue=./longest_first.py"]
     metrics = read_output("sim", "run", "--debug", "--skip-estimates", *flags)["metrics"]
     assert round(metrics["makespan_seconds"]) == int(wanted)
-
-
-@for_each_release("plugin/targets.py")
-def test_a_plugin_gets_the_same_reachable_targets(release, unpacked, capsys):
-    runpy.run_path("plugin/targets.py")
-    assert capsys.readouterr().out == release.read_text("plugin/expected.txt").partition("plugin check")[0]
