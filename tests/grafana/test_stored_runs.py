@@ -281,14 +281,13 @@ def test_each_run_is_imported_once_also_while_prometheus_runs(tmp_path: Path) ->
 
 
 @needs_prometheus
-def test_an_arm_of_an_earlier_version_has_numbered_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_run_without_samples_is_drawn_from_its_heat_map(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = simulation.simulate
-    monkeypatch.setattr(simulation, "simulate", lambda *a, **more: replace(run(*a, **more), samples=(), heat_nodes=()))
+    monkeypatch.setattr(simulation, "simulate", lambda *a, **more: replace(run(*a, **more), samples=()))
     result = run_command([*PACKING, "--cluster", "5x4cpu/16GiB", "--grafana"])
-    assert "binpack have numbers in place of names: it runs an earlier version" in result.err
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, re.findall(r"http://\S+", result.out)[0])
-        assert "node-004" in board.last(board.picture("binpack"))
+        assert len(board.last(board.picture("binpack"))) == 5
 
 
 @needs_prometheus

@@ -82,8 +82,6 @@ def describe_setting(pairs: RunPairs) -> Iterator[str]:
     if old is not None and new is not None and old != new:
         names = ", ".join(name for name in sorted({*old, *new}) if old.get(name) != new.get(name))
         yield f"the arms differ in how jobs run or are measured ({names})"
-    if len({"unserved_waiting" in run.metrics for run in pairs[0]}) > 1:
-        yield "overload is not judged, since the version of one arm ignores the usage of the workload"
     outages = [{run.has_outages for run in arm} for arm in zip(*pairs, strict=True)]
     if {False} in outages and True in outages[0] | outages[1]:
         yield f"machines fail only for the {'baseline' if True in outages[0] else 'candidate'}"

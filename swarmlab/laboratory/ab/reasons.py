@@ -35,7 +35,7 @@ class DifferenceFinder:
         self._found: dict[str, tuple[int, str]] = {}
 
     def add(self, arm: str, seed: int, reasons: RunReasons | None) -> None:
-        """Add a run, in any order. A failed one, or one of an earlier version, has no record."""
+        """Add a run, in any order. A failed one has no record."""
         runs, baseline = self._open.setdefault(seed, {}), self._baseline
         runs[arm] = reasons
         for candidate in self._candidates:
@@ -133,8 +133,6 @@ def describe_waits(pairs: Sequence[tuple[RunResult, RunResult]], names: Sequence
 
     If one arm waits longer, it is the cause that adds most to its waits: one that both arms share explains nothing.
     """
-    if any(run.reasons is None for pair in pairs for run in pair):
-        return ""  # An earlier version records no causes, but its tasks may wait just as long.
     waits = [[wait for pair in pairs if (reasons := pair[side].reasons) for wait in reasons.waits] for side in (0, 1)]
     totals = [sum(wait.seconds for wait in own) for own in waits]
     side = int(totals[1] >= totals[0])

@@ -50,7 +50,7 @@ def describe_empty_start(run: Run, trace: Trace) -> list[str]:
         return []
     why = "nothing arrives, fails or moves, so a strategy would have no task to place"
     if run.start == "empty":
-        why = "the version of one arm cannot begin with a placement" if run.reasons else "--start is empty"
+        why = "--start is empty"
     return [f"The start is an empty cluster, and not the placement in {trace.start.source}: {why}"]
 
 

@@ -2,7 +2,7 @@
 
 import itertools
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -44,7 +44,6 @@ def comparison_series(
     report: TrialReport,
     outcomes: Mapping[str, Mapping[int, RunResult]],
     labels: Mapping[str, str],
-    on_note: Callable[[str], None],
     *,
     unique: bool = False,
 ) -> RunSeries:
@@ -54,7 +53,6 @@ def comparison_series(
         report: The comparison.
         outcomes: {arm: {seed: result}}
         labels: Added to all series; `run` is the name of the run.
-        on_note: Called with a sentence for each arm whose nodes have numbers in place of names.
         unique: A name from `labels` gets a digest, as the default name does.
     """
     report = replace(report, comparisons=tuple(map(_with_waits_as_metrics, report.comparisons)))
@@ -80,8 +78,6 @@ def comparison_series(
             if result.samples:
                 samples = with_series(dict(result.samples), result, {"packing", *judged})
             else:
-                if not result.heat_nodes:
-                    on_note(f"the nodes of {arm.name} have numbers in place of names: it runs an earlier version")
                 samples = with_series(_heat_samples(result), result, {*_MEASURES, *judged})
             run.add_arm(of[arm.name], position, samples, result)
             _add_cluster(run, arm.name, samples, result)
@@ -151,10 +147,9 @@ def _with_waits_as_metrics(comparison: Comparison) -> Comparison:
 
 def _heat_samples(result: RunResult) -> dict[float, ArmSample]:
     """Return samples without services, from the heat map."""
-    names = result.heat_nodes or [f"node-{number:03}" for number in range(len(result.heat))]
     found = {}
     for place, at in enumerate(result.at):
-        nodes = {name: tasks[place] for name, tasks in zip(names, result.heat, strict=True)}
+        nodes = {name: tasks[place] for name, tasks in zip(result.heat_nodes, result.heat, strict=True)}
         empty = sum(not tasks for tasks in nodes.values())
         if len(nodes) == len(result.nodes) and "nodes_used" in result.series:
             empty = len(nodes) - int(result.series["nodes_used"][place])  # Without tasks that belong to their node.

@@ -89,7 +89,7 @@ def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGri
 
 def _read_history(run: RunResult, load: ShownLoad) -> _NodeHistory | None:
     history = _read_samples(run, load)
-    # A result from a folder, or of an earlier version, has no samples.
+    # A result from a folder has no samples.
     is_coarse = history is None or (len(history.seconds) < _FEW_SAMPLES and not history.cells[:, -1].any())
     if is_coarse and load == "tasks" and run.heat:
         numbers = [str(row) for row in range(len(run.heat))]

@@ -240,7 +240,6 @@ def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "
         report.without_misleading_intervals(),
         {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms},
         export_labels(options),
-        lambda note: print_line(f"Note: {note}", error=True),
         unique=bool(options.grafana),
     )
     if options.grafana:
