@@ -1,13 +1,14 @@
 """Plugin `images`: a simulated task starts when its node has pulled the layers of its image that it lacks."""
 
 import csv
+import io
 import math
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from swarmlab.plugin import Option, TaskStart, hookimpl
+from swarmlab.plugin import Option, TaskStart, decode_text, hookimpl
 
 #: The image of a task whose workload names none, as `TaskStart` and as other hooks have it.
 NO_IMAGES = ("", "workload")
@@ -85,7 +86,7 @@ def _read_table(path: str) -> dict[str, dict[str, float]]:
     images: dict[str, dict[str, float]] = {}
     sizes: dict[str, float] = {}
     digests: dict[str, str] = {}
-    with Path(path).expanduser().open(encoding="utf-8-sig", newline="") as file:
+    with io.StringIO(decode_text(Path(path).expanduser().read_bytes(), path), newline="") as file:
         rows = csv.DictReader(file, restval="", skipinitialspace=True)
         columns = rows.fieldnames = [name.strip().lower() for name in rows.fieldnames or ()]
         if not {"image", "megabytes"} <= set(columns):

@@ -84,13 +84,6 @@ def test_directory_is_reported(tmp_path: Path) -> None:
         load_scenario(tmp_path)
 
 
-def test_invalid_utf8_is_reported(tmp_path: Path) -> None:
-    path = tmp_path / "story.yml"
-    path.write_bytes(b"description: \xff\xfe\n")
-    with pytest.raises(InvalidSpec, match="not YAML"):
-        load_scenario(path)
-
-
 @pytest.mark.parametrize(
     ("text", "message"),
     [

@@ -4,7 +4,7 @@ import csv
 from pathlib import Path
 from typing import NamedTuple
 
-from swarmlab.plugin import InvalidSpec
+from swarmlab.plugin import InvalidSpec, decode_text
 
 #: {part of a header: the part that replaces it}. The headers follow the names in `format=`.
 _SHORT = {" ": "", "peruser": "pu", "peraccount": "pa", "peracct": "pa", "perjob": "", "duration": ""}
@@ -31,7 +31,7 @@ def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
     if not file:
         return []
     try:
-        text = _decode(Path(file).expanduser().read_bytes())
+        text = decode_text(Path(file).expanduser().read_bytes(), file)
     except OSError as error:
         raise InvalidSpec(f"{file}: {error.strerror}, wanted: the output of `{command}`") from error
     lines = [(number, line) for number, line in enumerate(text.splitlines(), 1) if line.strip()]
@@ -53,12 +53,6 @@ def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
     if len(clusters := sorted({row.get("Cluster") for row in rows})) > 1:
         raise InvalidSpec(f"{file}: rows of the clusters {', '.join(clusters)}, wanted: one, as with cluster=NAME")
     return rows
-
-
-def _decode(data: bytes) -> str:
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
-        return data.decode("utf-16", "replace")
-    return data.decode({0: "utf-16-be", 1: "utf-16-le"}.get(data[:2].find(0), "utf-8-sig"), "replace")
 
 
 def _split(line: str, delimiter: str) -> list[str]:

@@ -5,7 +5,6 @@ them (`proxy-url`, `tls-server-name`, `disable-compression`, impersonation) or r
 """
 
 import base64
-import codecs
 import ipaddress
 import os
 import ssl
@@ -23,6 +22,8 @@ from lightkube.config.kubeconfig import SERVICE_ACCOUNT, KubeConfig, SingleConfi
 from lightkube.config.models import User
 from lightkube.core.exceptions import ConfigError
 
+from swarmlab.api import InvalidSpec
+from swarmlab.api.text_encoding import decode_text
 from swarmlab.api.yaml_limits import YamlLimits
 from swarmlab.edges.kubernetes.credentials import KubernetesCredentials
 from swarmlab.edges.kubernetes.errors import KubernetesError
@@ -139,20 +140,22 @@ for _tag in ("int", "float"):
     _KubeconfigLoader.add_constructor(f"tag:yaml.org,2002:{_tag}", _construct_number)
 
 
-def _parse(data: bytes) -> object:
+def _parse(text: str) -> object:
     """Parse JSON, or else the first document of YAML. kubectl ignores the others, too."""
     try:
-        return msgspec.json.decode(data.removeprefix(codecs.BOM_UTF8))
+        return msgspec.json.decode(text)
     except msgspec.DecodeError:
-        return next(yaml.load_all(data, _KubeconfigLoader), None)
+        return next(yaml.load_all(text, _KubeconfigLoader), None)
 
 
 def _read_file(path: Path) -> _KubeconfigFile:
     """Decode one file. The parser's message is not used, since it quotes the text."""
     try:
-        return msgspec.convert(_parse(path.read_bytes()) or {}, _KubeconfigFile)
+        return msgspec.convert(_parse(decode_text(path.read_bytes(), path)) or {}, _KubeconfigFile)
     except OSError as error:
         raise KubernetesError(f"cannot read the kubeconfig {path}: {error.strerror}; check KUBECONFIG") from None
+    except InvalidSpec as error:
+        raise KubernetesError(f"cannot read the kubeconfig {error}; check KUBECONFIG") from None
     except (yaml.YAMLError, ValueError) as error:
         mark = getattr(error, "problem_mark", None)
         cause = f"line {mark.line + 1} is not YAML" if mark else "it is not YAML"

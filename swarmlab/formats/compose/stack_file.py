@@ -5,7 +5,6 @@
 
 import os
 import re
-import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -19,7 +18,7 @@ from swarmlab.formats.compose.networks import read_networks
 from swarmlab.formats.compose.parts import declared_name, read_volume
 from swarmlab.formats.compose.service import AFFINITY, Declared, read_service
 from swarmlab.formats.compose.yaml_document import Item, Section, YamlDocument
-from swarmlab.formats.notation.key_values import read_text
+from swarmlab.formats.notation.key_values import read_standard_input, read_text
 from swarmlab.formats.notation.paths import absolute_path, working_directory
 from swarmlab.formats.notation.references import ServiceRequest
 from swarmlab.settings import SERVICE_SETTINGS, SettingType
@@ -224,7 +223,7 @@ def stack_name(file: str) -> str:
 
 def _name_and_text(file: str) -> tuple[str, str]:
     if file == "-":
-        return "standard input", sys.stdin.read()
+        return "standard input", read_standard_input()
     return file, read_text(file)
 
 

@@ -1,21 +1,21 @@
 """Parsers for KEY=VALUE texts (environment, labels, options), fields with commas, and text files of users."""
 
-import codecs
 import csv
 import os
 import re
+import sys
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from pathlib import Path
 from typing import TypeVar
 
+from swarmlab.api.errors import InvalidSpec
+from swarmlab.api.text_encoding import decode_text
 from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_names
 from swarmlab.formats.notation.file_reads import report_read
 
 V = TypeVar("V")
 E = TypeVar("E", bound=Enum)
-
-_MARKS = {codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16"}
 
 
 def read_bytes(path: str | Path, flag: str = "") -> bytes:
@@ -28,18 +28,20 @@ def read_bytes(path: str | Path, flag: str = "") -> bytes:
 
 
 def read_text(path: str | Path) -> str:
-    """Return the text of a file. Without a byte-order mark it is UTF-8.
+    """Return the text of a file. Raises InvalidInput if it cannot be read or decoded."""
+    return _decode(read_bytes(path), path)
 
-    Raises:
-        InvalidInput: The file cannot be read, or has another encoding.
-    """
-    data = read_bytes(path)
-    encoding = next((encoding for mark, encoding in _MARKS.items() if data.startswith(mark)), "utf-8-sig")
+
+def read_standard_input() -> str:
+    """Return the text of standard input. Raises InvalidInput if it cannot be decoded."""
+    return _decode(sys.stdin.buffer.read(), "standard input")
+
+
+def _decode(data: bytes, name: str | Path) -> str:
     try:
-        return data.decode(encoding)
-    except UnicodeDecodeError as error:
-        wanted = encoding.removesuffix("-sig").upper()
-        raise InvalidInput(f"{path}: not {wanted}: {error.reason} at byte {error.start}") from error
+        return decode_text(data, name)
+    except InvalidSpec as error:
+        raise InvalidInput(str(error)) from error
 
 
 def key_of(text: str) -> str:

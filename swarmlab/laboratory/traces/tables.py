@@ -364,7 +364,7 @@ def read_table(
         InvalidSpec: The table is invalid or lacks a required column.
     """
     share, left_out = settings.share, left_out or SkippedRows()
-    text = read_text(path, note=left_out.note) if share == 1 else read_text(path, START)
+    text = read_text(path, -1 if share == 1 else START, note=left_out.note)
     if prepare:
         text = "".join(prepare(io.StringIO(text, newline="")))
     if text.lstrip().startswith(("{", "[")):

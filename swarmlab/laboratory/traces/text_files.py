@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from swarmlab import api
+from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.file_reads import report_read
 
 #: {first bytes: function that opens the compressed stream}
@@ -38,6 +39,8 @@ _OTHER = {
     b"7z\xbc\xaf": "a 7z archive, wanted: gzip, bzip2, xz, zip or tar",
     b"%PDF": "a PDF document, wanted: the table as CSV",
 }
+#: Bytes that decide the encoding of a file that is read line by line.
+_ENCODING_BYTES = 1 << 20
 #: Files that programs add to archives.
 _ADDED = ("__MACOSX/", "._", ".DS_Store", "Thumbs.db")
 #: Offset and text of the mark of a tar archive.
@@ -52,7 +55,7 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
     Args:
         path: The file. It may be compressed, or an archive that contains one file.
         most: Number of bytes to read; -1: all.
-        note: Called with a remark if the encoding is a guess. Without it, such a file is refused.
+        note: Called with a remark if the encoding is a guess.
 
     Raises:
         NotFound: The file does not exist.
@@ -64,7 +67,7 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
         report_read(path)
     try:
         with open_content(path, is_whole=most < 0) as file:
-            data = file.read(most)
+            data = file.read() if most < 0 else _read_start(file, most)
     except (EOFError, OSError, zlib.error, lzma.LZMAError, tarfile.TarError, zipfile.BadZipFile) as error:
         kind = "gzip " if path.suffix == ".gz" or isinstance(error, EOFError) else "compressed "
         raise api.InvalidSpec(f"{path}: the {kind}file is truncated or damaged: {error}") from error
@@ -73,22 +76,19 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
     for magic, what in _OTHER.items():
         if data.startswith(magic):
             raise api.InvalidSpec(f"{path}: {what}")
-    text = _decode(path, data, "strict" if most < 0 else "ignore", note)
-    if "\0" in text:
-        raise api.InvalidSpec(f"{path}: binary data, wanted: text, plain or compressed")
-    return text
+    return decode_text(data, path, note=note)
 
 
 def open_lines(path: Path) -> Iterator[str]:
     """Yield the lines of a text file with their ends. `read_text` has accepted its beginning.
 
     Raises:
-        InvalidSpec: The file is truncated, expands past the limit, or has another encoding than UTF-8 and UTF-16.
+        InvalidSpec: The file is truncated, expands past the limit, or changes its encoding after its beginning.
     """
     report_read(path)
     try:
         with open_content(path) as file:
-            encoding = _encoding(file.read(200))
+            encoding = find_encoding(_read_start(file, _ENCODING_BYTES), path)
             file.seek(0)
             lines = io.TextIOWrapper(file, encoding, newline="")
             yield from lines
@@ -190,32 +190,14 @@ def _only_file(path: Path, names: Sequence[str]) -> str:
     return found[0]
 
 
-def _decode(path: Path, data: bytes, errors: str, note: Callable[[str], None] | None) -> str:
-    try:
-        return data.decode(_encoding(data), errors)
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        seen = f"byte 0x{data[error.start]:02x} in line {line} is invalid in {error.encoding}"
-        if note is not None and error.encoding == "utf-8":
-            try:
-                text = data.decode("cp1252")
-            except UnicodeDecodeError:
-                pass
-            else:
-                note(f"{path}: {seen}; read as Windows-1252")
-                return text
-        raise api.InvalidSpec(f"{path}: {seen}, wanted: a file saved as UTF-8") from error
-
-
-def _encoding(data: bytes) -> str:
-    if data[:2] in (b"\xff\xfe", b"\xfe\xff"):
-        return "utf-16"
-    # UTF-16 without a byte order mark: in ASCII text every other byte is 0.
-    for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
-        start = data[:200]
-        if len(start) > 3 and not any(start[first::2]) and all(start[1 - first :: 2]):
-            return encoding
-    return "utf-8-sig"
+def _read_start(file: IO[bytes], most: int) -> bytes:
+    """Read up to `most` bytes, without ending inside a character."""
+    data = file.read(most)
+    if not file.read(1):
+        return data
+    # In each encoding, a character ends at a multiple of 4 bytes if the last two are below 128.
+    ends = range(most - most % 4, 0, -4)
+    return data[: next((end for end in ends if data[end - 2 : end].isascii()), most)]
 
 
 def find_dumped_pods(folder: Path) -> list[Path]:

@@ -14,6 +14,7 @@ import yaml
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.api.quantities import parse_bytes, parse_duration
+from swarmlab.api.text_encoding import decode_text
 from swarmlab.api.validation import check_service_spec
 from swarmlab.api.yaml_limits import YamlLimits
 from swarmlab.framework.component.virtual_time import RandomDuration
@@ -159,10 +160,11 @@ def load_scenario(path: Path) -> Scenario:
         InvalidSpec: The file cannot be read, is not YAML or not a valid scenario. The message names the file and place.
     """
     try:
-        document = yaml.load(path.read_text(encoding="utf-8"), Loader=_Loader)  # noqa: S506, it is a SafeLoader
+        text = decode_text(path.read_bytes(), f"scenario {path}")
+        document = yaml.load(text, Loader=_Loader)  # noqa: S506, it is a SafeLoader
     except OSError as error:
         raise api.InvalidSpec(f"scenario {path}: {error.strerror}") from error
-    except (yaml.YAMLError, UnicodeError) as error:
+    except yaml.YAMLError as error:
         raise api.InvalidSpec(f"scenario {path}: not YAML: {error}{_EXAMPLE}") from error
     if document is None:
         raise api.InvalidSpec(f"scenario {path}: the file is empty, wanted `nodes`, `services` and `until`{_EXAMPLE}")

@@ -14,6 +14,7 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
+from swarmlab.api.text_encoding import decode_text
 from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
 from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.plugin import WHOLE, Floats, Ints
@@ -47,7 +48,7 @@ class PackingInstance(api.Value, frozen=True):
 def read_instances(path: Path) -> list[PackingInstance]:
     """Read {"Weibull 5k": [{"capacity": 100, "items": [...]}, ...]}. Raises InvalidSpec."""
     try:
-        sets = msgspec.json.decode(path.read_bytes(), type=dict[str, msgspec.Raw])
+        sets = msgspec.json.decode(decode_text(path.read_bytes(), path), type=dict[str, msgspec.Raw])
         return msgspec.json.decode(
             sets.get(SET, b"[]"), type=Annotated[list[PackingInstance], msgspec.Meta(min_length=1)]
         )

@@ -7,6 +7,7 @@ Each GPU is a device (gpu_0, gpu_1 ...), and tasks request `gpu_any`.
 
 import csv
 import inspect
+import io
 import statistics
 import time
 from collections import Counter
@@ -17,6 +18,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.text_encoding import decode_text
 from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
 from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask, gpu_models
@@ -196,7 +198,7 @@ def published_allocation(path: Path, workload: str, arrived: int) -> dict[str, f
     if not path.is_file():
         raise api.NotFound(f"{path}: no such file")
     found: dict[str, list[float]] = {}
-    with path.open(newline="", encoding="utf-8") as file:
+    with io.StringIO(decode_text(path.read_bytes(), path), newline="") as file:
         for row in csv.DictReader(file):
             try:
                 if row["workload"] == workload and row["metric"] == "gpu_allocation_pct":

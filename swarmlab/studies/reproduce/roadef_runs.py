@@ -22,6 +22,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.text_encoding import decode_text
 from swarmlab.studies.reproduce.roadef import (
     Ints64,
     Search,
@@ -320,8 +321,9 @@ class _Writer:
 
 
 def _read(path: Path) -> bytes:
+    """Return the text of a file in UTF-8."""
     try:
-        return path.read_bytes()
+        return decode_text(path.read_bytes(), path).encode()
     except OSError as error:
         raise api.StateError(f"{path}: cannot read the file: {error.strerror}") from error
 

@@ -215,7 +215,8 @@ def test_a_plan_file_is_sent_as_it_is(planned: CliHarness, tmp_path: Path, monke
     order = planned.served.lab.orders[-1]
     assert (order.check_index, order.given) == (7, True)
     assert [(move.task, move.target) for move in order.moves] == [(TASK.id, W2.id)]
-    monkeypatch.setattr("sys.stdin", io.StringIO(file.read_text().replace('"check_index": 7', '"check_index": 6')))
+    older = file.read_bytes().replace(b'"check_index": 7', b'"check_index": 6')
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(older)))
     stale = planned.cli("rebalance", "apply", "-")
     assert stale.code == Exit.CONFLICT
     assert "the plan is stale, and nothing was done: task t1 is gone" in stale.err

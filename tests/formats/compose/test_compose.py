@@ -555,8 +555,8 @@ def test_a_secret_whose_file_is_not_there() -> None:
 def test_a_file_that_cannot_be_read(tmp_path: Path) -> None:
     with pytest.raises(InvalidInput, match=r"none.yml: No such file or directory$"):
         read_stack(str(tmp_path / "none.yml"), "s")
-    (tmp_path / "bad.yml").write_bytes(b"services: \xff")
-    with pytest.raises(InvalidInput, match=r"bad.yml: not UTF-8: invalid start byte at byte 10$"):
+    (tmp_path / "bad.yml").write_bytes(b"services: \x81")
+    with pytest.raises(InvalidInput, match=r"bad.yml: not text in UTF-8, UTF-16 or Windows-1252"):
         read_stack(str(tmp_path / "bad.yml"), "s")
 
 

@@ -60,7 +60,7 @@ def test_detection_checks_the_size_of_archives_only(packed: Path) -> None:
         with pytest.raises(api.InvalidSpec, match="expands"):
             text_files.read_text(packed, 7)
     else:
-        assert text_files.read_text(packed, 7) == "arrival"
+        assert text_files.read_text(packed, 8) == "arrival,"
 
 
 def test_text_is_refused_as_a_recording_before_its_end(tmp_path: Path) -> None:

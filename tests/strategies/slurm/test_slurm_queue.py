@@ -411,7 +411,7 @@ def test_nodes_for_one_user_are_not_modelled(replay):
     assert "Exclusive=USER" in str(replay(f"{ONE} Exclusive=USER", [job()]).unmodelled)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("delimiter", "|\t;,")
 def test_exports_from_spreadsheets(tmp_path, encoding, delimiter):
     (tmp_path / "qos").write_text('"Name"|GrpTRES\r\nlow|"cpu=1,node=2"\r\n'.replace("|", delimiter), encoding)

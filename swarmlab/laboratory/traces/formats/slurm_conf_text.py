@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.api.text_encoding import decode_text
 from swarmlab.formats.notation.file_reads import report_read
 from swarmlab.laboratory.traces.machines import MAX_MACHINES
 from swarmlab.laboratory.traces.text_files import read_text
@@ -54,9 +55,9 @@ def read_records(path: Path) -> list[ConfRecord]:
     included: list[Path] = []
 
     def read(file: Path, parents: tuple[Path, ...]) -> None:
-        # Comments have any encoding, and an included file may be empty.
+        # An included file may be empty.
         report_read(file)
-        text = file.read_text(errors="replace") if parents else read_text(file, note=lambda _: None)
+        text = decode_text(file.read_bytes(), file) if parents else read_text(file)
         is_shown = _SHOWN.search(re.sub("#.*", "", text)) is not None
         for number, line in _join_lines(text, is_shown=is_shown):
             where = f"{file}:{number}"

@@ -295,13 +295,12 @@ SHEET = "Arrival,Lifetime,Service,CPUs,Memory\n0,10m,web,0.5,512MiB\n12.5,600,,1
         SHEET.encode(),
         SHEET.encode("utf-8-sig"),
         SHEET.encode("utf-16"),
-        SHEET.encode("utf-16-le"),
         gzip.compress(SHEET.encode()),
         SHEET.replace(",", ";").replace(".", ",").replace("\n", "\r\n").encode(),
         SHEET.replace(",", "\t").replace("12.5", "1.25E+01").encode(),
         ("Our cluster\n\n" + SHEET + ",,,,\n").encode(),
     ],
-    ids=["plain", "mark", "utf-16", "utf-16 without mark", "gzip", "semicolons", "tabs", "title"],
+    ids=["plain", "mark", "utf-16", "gzip", "semicolons", "tabs", "title"],
 )
 def test_spreadsheet_is_read_in_all_encodings_and_dialects(data: bytes, tmp_path: Path) -> None:
     file = tmp_path / "sheet"
@@ -331,7 +330,7 @@ def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
     [
         (b"", "the file is empty"),
         (b"hello world\n", "unknown format, seen: 'hello world', wanted: one of json, csv, azure"),
-        (b"\x7fELF\0\0\0", "binary data, wanted: text"),
+        (b"\x7fELF\0\0\0", "binary data, or UTF-16 without a byte order mark"),
         (gzip.compress(SHEET.encode() * 3000)[:-20], "the gzip file is truncated or damaged"),
         (b"arrival,cpus\n", "no row below the header"),
         (b"arrival,cpus\n0,-1\n", "no valid row, 1 skipped; the first: .*:2: cpus is '-1'"),
@@ -339,7 +338,7 @@ def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
             b"arrival,cpus\n9999999999,1\n",
             "arrival is '9999999999', wanted: seconds or a duration .*, at most 100 years",
         ),
-        (b"arrival,cpus\n0,caf\x81\n", "byte 0x81 in line 2 is invalid in utf-8, wanted: a file saved as UTF-8"),
+        (b"arrival,cpus\n0,caf\x81\n", "not text in UTF-8, UTF-16 or Windows-1252, wanted: a file saved as UTF-8"),
         (b'arrival,cpus\n0,"1\n', "invalid CSV"),
         (b'{"format": "swarmlab-trace", "version": 6, "name": "x"}', "version is 6, wanted: 1 to 5"),
         (b'{"format": "swarmlab-trace", "version": 1}', "missing required field `name`"),

@@ -16,7 +16,7 @@ from swarmlab.control_plane.recording.frames import RecordingEnd, SnapshotStart,
 from swarmlab.edges.disk.recording import RecordingFile
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces import ENDLESS, Trace, text_files
 from swarmlab.laboratory.traces.formats.recording_trace import read_recording
 from swarmlab.laboratory.traces.sources import open_machines, open_trace
 
@@ -156,11 +156,28 @@ def test_archives_of_one_file_are_read(data: bytes, tmp_path: Path) -> None:
     assert seconds(open_trace(str(tmp_path / "table"))) == [(0, 60)]
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-32"])
+def test_the_start_of_a_file_never_ends_inside_a_character(encoding: str, tmp_path: Path) -> None:
+    text = "name,site\n" + "web,é😀東京\n" * 9 + "db,é"
+    size = (tmp_path / "table.csv").write_bytes(text.encode(encoding))
+    for most in range(8, size):
+        start = text_files.read_text(tmp_path / "table.csv", most)
+        assert text.startswith(start)
+        assert len(start.encode(encoding)) > most - 30
+    assert text_files.read_text(tmp_path / "table.csv", size) == text
+
+
+def test_a_streamed_table_that_changes_its_encoding_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "table.csv").write_bytes(b"arrival,cpus,name\n" + b"0,1,%b\n" % (b"w" * 999) * 1100 + b"0,1,caf\xe9\n")
+    with pytest.raises(InvalidSpec, match=r"table\.csv: invalid utf-8, wanted: a file saved as UTF-8"):
+        open_trace(f"{tmp_path}/table.csv?thin=0.5")
+
+
 def test_a_code_page_of_windows_is_read_with_a_note(tmp_path: Path) -> None:
     (tmp_path / "table.csv").write_bytes("arrival,cpus,name\n0,1,café\n".encode("cp1252"))
     trace = open_trace(str(tmp_path / "table.csv"))
     assert trace.kinds[0].name == "café"
-    assert trace.about["notes"][0].endswith("byte 0xe9 in line 2 is invalid in utf-8; read as Windows-1252")
+    assert trace.about["notes"][0].endswith("table.csv: not UTF-8; read as Windows-1252")
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,132 @@
+"""Each kind of input file gives the same result in each encoding, and an unreadable one is named."""
+
+import io
+import re
+from pathlib import Path
+
+import pytest
+from swarmlab_plugins.images import ImageCaches
+from swarmlab_strategies.queues.slurm.exports import read_export
+
+from swarmlab import api
+from swarmlab.cli.rebalance.commands import _read_plan
+from swarmlab.edges.kubernetes.errors import KubernetesError
+from swarmlab.edges.kubernetes.kubeconfig import _read_file
+from swarmlab.formats.compose.stack_file import read_stack
+from swarmlab.formats.notation.errors import InvalidInput
+from swarmlab.formats.notation.key_values import environment_file
+from swarmlab.laboratory.traces.formats.slurm_conf_text import read_records
+from swarmlab.laboratory.traces.sources import open_machines, open_trace
+from swarmlab.sim.scenarios.scenario_loader import load_scenario
+
+WORD = "Zürich"
+FORMS = {
+    "bom": lambda text: text.encode("utf-8-sig"),
+    "crlf": lambda text: text.replace("\n", "\r\n").encode(),
+    "utf-16": lambda text: text.replace("\n", "\r\n").encode("utf-16"),
+    "windows-1252": lambda text: text.replace("\n", "\r\n").encode("cp1252"),
+}
+STACK = """\
+services:
+  web:
+    image: nginx
+    deploy:
+      replicas: 2
+      labels:
+        site: Zürich
+"""
+MANIFEST = """\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      nodeSelector: {site: Zürich}
+      containers: [{name: web, image: nginx, resources: {requests: {cpu: 500m}}}]
+"""
+SCENARIO = """\
+description: Zürich
+nodes: [{name: w1}]
+services: {web: {replicas: 2}}
+until: 1m
+"""
+PLAN = '{"check_index": 7,\n "moves": [{"task": "t1", "to": "n2", "reason": "Zürich"}]}\n'
+
+
+def read_tasks(name):
+    trace = open_trace(name)
+    return trace.kinds, trace.at.tolist(), trace.lifetime.tolist()
+
+
+def read_images(name):
+    options = {"table": name, "megabytes": 1, "megabytes_per_second": 10, "cache_megabytes": 500}
+    caches = ImageCaches({f"images.{key}": value for key, value in options.items()})
+    return {WORD: caches.pull("w1", WORD), "db": caches.pull("w1", "db")}
+
+
+def read_include(name):
+    Path("slurm.conf").write_text(f"Include {name}\n")
+    return read_records(Path("slurm.conf"))
+
+
+#: {file name: (its text, function that reads it)}
+INPUTS = {
+    "tasks.csv": ("arrival,lifetime,cpus,name\n0,60,1,db\n5,30,2,Zürich\n", read_tasks),
+    "nodes.csv": ("name,cpus,memory\nw1,2,4GiB\nZürich,4,8GiB\n", lambda name: open_machines(name)[0]),
+    "images.csv": ("image,layer,megabytes\nZürich,base,100\ndb,base,100\ndb,own,20\n", read_images),
+    "scenario.yml": (SCENARIO, lambda name: load_scenario(Path(name))),
+    "stack.yml": (STACK, lambda name: read_stack(name, "shop").services),
+    "workload-stack.yml": (STACK, read_tasks),
+    "manifest.yaml": (MANIFEST, read_tasks),
+    "plan.json": (PLAN, _read_plan),
+    "web.env": ("SITE=Zürich\nPORT=80\n", lambda name: environment_file(Path(name))),
+    "kubeconfig": ('{"current-context":\n "Zürich"}\n', lambda name: _read_file(Path(name))),
+    "qos.txt": ("Name|Priority\nZürich|10\n", lambda name: read_export(name, "sacctmgr", "Name")),
+    "nodes.conf": ("NodeName=c1 CPUs=4 Features=Zürich\n", read_include),
+}
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("name", INPUTS)
+def test_a_file_gives_the_same_result_in_each_form(name, form):
+    text, read = INPUTS[name]
+    Path(name).write_bytes(text.encode())
+    wanted = read(name)
+    assert WORD in repr(wanted)
+    Path(name).write_bytes(FORMS[form](text))
+    assert read(name) == wanted
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_standard_input_is_decoded_like_a_file(form, monkeypatch):
+    for text, read in (INPUTS["stack.yml"], INPUTS["plan.json"]):
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(FORMS[form](text))))
+        assert WORD in repr(read("-"))
+
+
+@pytest.mark.parametrize("damage", [b"\x81", b"\0"])
+@pytest.mark.parametrize("name", INPUTS)
+def test_a_file_that_cannot_be_read_is_named(name, damage):
+    text, read = INPUTS[name]
+    Path(name).write_bytes(text.encode() + damage)
+    message = f"{re.escape(name)}: .*wanted: a file saved as UTF-8"
+    with pytest.raises((api.InvalidSpec, InvalidInput, KubernetesError), match=message):
+        read(name)
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_a_thinned_table_is_streamed_in_each_form(form):
+    text = "arrival,lifetime,cpus,name\n" + "".join(f"{row},60,1,Zürich\n" for row in range(40))
+    Path("tasks.csv").write_bytes(text.encode())
+    wanted = read_tasks("tasks.csv?thin=0.5")
+    Path("tasks.csv").write_bytes(FORMS[form](text))
+    assert read_tasks("tasks.csv?thin=0.5") == wanted
