@@ -407,6 +407,9 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     gated_deployments: tuple[str, ...] = ()
     #: {extended resource that no node lists: a pod that waits for it}
     unlisted: Mapping[str, str] = field(default_factory=dict)
+    #: {gated pod that the watchdog skips: the plugin that refuses nodes for it}, and the number of such pods.
+    held: Mapping[str, str] = field(default_factory=dict)
+    held_count: int = 0
 
 
 class LabStatus(Value, frozen=True, kw_only=True):
