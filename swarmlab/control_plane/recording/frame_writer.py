@@ -97,7 +97,7 @@ class FrameWriter:
                 cluster=cluster.id if cluster is not None else api.ClusterId(""),
                 version=view.version,
                 objects=sum(map(view.count, api.KINDS)),
-                cast=PluginHostConfig.of(self._host),
+                cast=self._redactor.redact_config(PluginHostConfig.of(self._host)),
                 memory=state.memory,
                 chance=state.rng_states["scheduler"],
                 debounce=state.debounce,

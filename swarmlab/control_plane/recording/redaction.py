@@ -7,9 +7,10 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.mount_sources import is_bound_volume
+from swarmlab.api.logins import hide_logins
+from swarmlab.control_plane.recording.frames import PluginHostConfig
 from swarmlab.scheduling.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
-from swarmlab.scheduling.facts.mounts import find_own_name
+from swarmlab.scheduling.facts.mounts import redact_mount
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import PROMISE_KIND, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
@@ -43,6 +44,12 @@ class Redactor:
         self._salt = salt
         #: {(service, spec version): (spec, redacted spec)}
         self._specs: dict[tuple[str, int], tuple[api.TaskSpec, api.TaskSpec]] = {}
+
+    def redact_config(self, config: PluginHostConfig) -> PluginHostConfig:
+        """Return the configuration without the logins of URLs. Without a salt they stay, as shadows need them."""
+        if self._salt is None:
+            return config
+        return replace(config, parameters=_without_logins(config.parameters), options=_without_logins(config.options))
 
     def redact_change(self, change: api.Change) -> api.Change:
         """Return the change without secrets. The old state may be missing, as a reader has it."""
@@ -119,7 +126,7 @@ class Redactor:
         )
 
     def _redact_container(self, spec: api.ContainerSpec) -> api.ContainerSpec:
-        redacted = replace(spec, pull_options=None, privileges=None, mounts=tuple(map(_redact_mount, spec.mounts)))
+        redacted = replace(spec, pull_options=None, privileges=None, mounts=tuple(map(redact_mount, spec.mounts)))
         if self._salt is None:
             return redacted
         pairs = (line.partition("=") for line in spec.env)
@@ -138,16 +145,8 @@ class Redactor:
         return blake2s(text.encode(errors="surrogateescape"), key=self._salt, digest_size=6).hexdigest()
 
 
-def _redact_mount(mount: api.Mount) -> api.Mount:
-    options = mount.volume_options
-    if options is None or options.driver_config is None:
-        return mount
-    driver = options.driver_config
-    kept = {key: value for key, value in driver.options.items() if key == "type"}
-    kept |= {key: name for key, value in driver.options.items() if (name := find_own_name(value))}
-    if is_bound_volume(driver):
-        kept |= {"o": "bind", "device": driver.options.get("device", "")}
-    return replace(mount, volume_options=replace(options, driver_config=api.Driver(driver.name, kept)))
+def _without_logins(values: Mapping[str, object]) -> dict[str, object]:
+    return {key: hide_logins(value) if isinstance(value, str) else value for key, value in values.items()}
 
 
 def _redact_network(network: api.Network) -> api.Network:

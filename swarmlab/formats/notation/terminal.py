@@ -1,7 +1,7 @@
 """Text of others on a terminal: control characters, line breaks and direction marks become visible escapes."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from enum import Enum
 from typing import TypeVar
 
@@ -25,20 +25,25 @@ def printable_lines(text: str) -> str:
 
 def printable_texts(value: T) -> T:
     """Return an object, list or map in which all texts are printable, for output as text."""
+    return map_texts(printable, value)
+
+
+def map_texts(change: Callable[[str], str], value: T) -> T:
+    """Return an object, list or map with `change` applied to all of its strings."""
     import msgspec  # not needed by a command that only prints a message
 
     found: object = value
     if isinstance(value, Enum | bytes):
         return value
     if isinstance(value, str):
-        found = printable(value)
+        found = change(value)
     elif isinstance(value, msgspec.Struct):
         fields = {name: getattr(value, name) for name in value.__struct_fields__}
-        found = msgspec.structs.replace(value, **{name: printable_texts(field) for name, field in fields.items()})
+        found = msgspec.structs.replace(value, **{name: map_texts(change, field) for name, field in fields.items()})
     elif isinstance(value, Mapping):
-        found = {printable_texts(key): printable_texts(item) for key, item in value.items()}
+        found = {map_texts(change, key): map_texts(change, item) for key, item in value.items()}
     elif isinstance(value, tuple) and hasattr(value, "_fields"):
-        found = type(value)(*map(printable_texts, value))
+        found = type(value)(*(map_texts(change, item) for item in value))
     elif isinstance(value, tuple | list):
-        found = type(value)(map(printable_texts, value))
+        found = type(value)(map_texts(change, item) for item in value)
     return found  # type: ignore[return-value]  # the same type as `value`

@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from posixpath import normpath
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.api.mount_sources import ENGINE_SOCKETS, WITHOUT_DATA, find_driver, find_source, is_bound_volume
 from swarmlab.formats.kubernetes.pod_mounts import VOLUME_KIND
@@ -73,7 +75,7 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
         if is_bound_volume(driver):
             kind = "bind"
         elif driver.options.get("type") in _NETWORK_TYPES or any(part in driver.name for part in _NETWORK_DRIVERS):
-            is_local = bool(_OWN_SERVER.search(f"{driver.options.get('o', '')},{driver.options.get('device', '')}"))
+            is_local = _is_own_server(driver)
         without_data = (*WITHOUT_DATA, *ENGINE_SOCKETS, *(_SYSTEM_FILES if mount.readonly else ()))
         if kind != "bind" or not is_below(source, without_data):
             named = mount.volume_options.labels.get(VOLUME_KIND) if mount.volume_options is not None else None
@@ -84,6 +86,25 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
             yield MountedData(
                 named or kind, source, mount.target, is_local or bool(template), not mount.readonly, template, is_plain
             )
+
+
+def _is_own_server(driver: api.Driver) -> bool:
+    return bool(_OWN_SERVER.search(f"{driver.options.get('o', '')},{driver.options.get('device', '')}"))
+
+
+def redact_mount(mount: api.Mount) -> api.Mount:
+    """Return the mount without driver options, which may have passwords. `find_mounted_data` judges both alike."""
+    options = mount.volume_options
+    if options is None or options.driver_config is None:
+        return mount
+    driver = options.driver_config
+    kept = {key: value for key, value in driver.options.items() if key == "type"}
+    kept |= {key: name for key, value in driver.options.items() if (name := find_own_name(value))}
+    if is_bound_volume(driver):
+        kept |= {"o": "bind", "device": driver.options.get("device", "")}
+    elif _is_own_server(driver):
+        kept["o"] = f"{kept.get('o', '')},addr=localhost".lstrip(",")
+    return replace(mount, volume_options=replace(options, driver_config=api.Driver(driver.name, kept)))
 
 
 def find_own_name(*texts: str) -> str:

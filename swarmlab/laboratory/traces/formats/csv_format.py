@@ -4,7 +4,6 @@ A folder has one or more of `tasks.csv`, `machines.csv`, `events.csv` and `usage
 lists the columns, and `column_names.py` other usual names of them. "|" separates constraints or labels.
 """
 
-import gzip
 import io
 import math
 import re
@@ -43,6 +42,7 @@ from swarmlab.laboratory.traces.trace import (
     machine_trace,
     with_doubt,
 )
+from swarmlab.laboratory.traces.trace_files import write_trace_file
 from swarmlab.laboratory.traces.usage.samples import USAGE_COLUMNS
 from swarmlab.laboratory.traces.user_tables import NEEDED, choose_table, detect_table, read_user_table
 
@@ -158,14 +158,18 @@ def _has_amounts(table: TextTable, column: str, parse: Callable[[str, str], int]
         return False
 
 
+#: The files that `write_csv` replaces or deletes.
+TABLE_FILES = (*NEEDED, USAGE)
+
+
 def write_csv(trace: Trace, folder: Path) -> None:
     """Write a trace as CSV files into `folder`. Files without rows are not written."""
     folder.mkdir(parents=True, exist_ok=True)
     found = _tables(trace)
-    for name in (*NEEDED, USAGE):
+    for name in TABLE_FILES:
         (folder / name).unlink(missing_ok=True)
         if name in found:
-            (folder / name).write_text(found[name], encoding="utf-8", newline="")
+            write_trace_file(trace, folder / name, found[name].encode())
 
 
 def write_table(trace: Trace, path: Path) -> None:
@@ -180,8 +184,7 @@ def write_table(trace: Trace, path: Path) -> None:
             f"{path}: {len(found)} tables ({', '.join(found)}), wanted: a directory, or a name that ends in .json"
         )
     [text] = found.values()
-    data = text.encode()
-    path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix == ".gz" else data)
+    write_trace_file(trace, path, text.encode())
 
 
 def _tables(trace: Trace) -> dict[str, str]:

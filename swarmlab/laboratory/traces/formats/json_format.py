@@ -1,6 +1,5 @@
 """JSON format for traces; docs/reference/trace-formats.md describes its fields."""
 
-import gzip
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -9,11 +8,14 @@ from typing import Annotated, Any, Literal
 import msgspec
 import numpy as np
 from msgspec import Meta, field
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.formats.docker_json.specs import service_spec_from_json, service_spec_to_json
+from swarmlab.formats.notation.json_text import decode_names
+from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.laboratory.traces.dependencies import check_cycles
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.notes import NoteCode
@@ -32,7 +34,9 @@ from swarmlab.laboratory.traces.trace import (
     TraceStart,
     build_trace,
 )
+from swarmlab.laboratory.traces.trace_files import write_trace_file
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves, count_curves
+from swarmlab.scheduling.facts.mounts import redact_mount
 
 #: {part of a note: its code}, for the traces of releases up to 0.8, which have no codes.
 _EARLIER_NOTES = {
@@ -102,7 +106,7 @@ class _KindJson(_MachineJson, frozen=True, kw_only=True):
 
     def to_kind(self) -> TaskKind:
         rules = None if self.spec is None else service_spec_from_json(self.spec, f"{self.name}.spec")
-        return msgspec.structs.replace(msgspec.convert(self, TaskKind, from_attributes=True), rules=rules)
+        return replace(msgspec.convert(self, TaskKind, from_attributes=True), rules=rules)
 
 
 class _MachineEventJson(_Sized, frozen=True, kw_only=True):
@@ -310,8 +314,8 @@ def write_json(trace: Trace, path: Path) -> None:
     found = _TraceJson(
         format="swarmlab-trace",
         version=_START_VERSION if trace.start else version,
-        name=trace.name,
-        about=trace.about,
+        name=decode_names(trace.name),
+        about=map_texts(decode_names, trace.about),
         machines=tuple(_MachineJson(**_fields(machine)) for machine in trace.machines),
         events=tuple(
             _MachineEventJson(**{**_fields(event), "machine": trace.machines[event.machine].name})
@@ -329,10 +333,9 @@ def write_json(trace: Trace, path: Path) -> None:
             node=trace.node.tolist() if trace.start else None,
         ),
         usage=_to_usage_json(trace.usage) if trace.usage else None,
-        start=trace.start,
+        start=map_texts(decode_names, trace.start),
     )
-    data = msgspec.json.encode(found)
-    path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix == ".gz" else data)
+    write_trace_file(trace, path, msgspec.json.encode(found))
 
 
 def _fields(value: TraceMachine | MachineEvent | TaskKind) -> dict[str, Any]:
@@ -341,9 +344,16 @@ def _fields(value: TraceMachine | MachineEvent | TaskKind) -> dict[str, Any]:
     found.pop("aliases", None)
     found.pop("columns", None)
     if rules := found.pop("rules", None):
-        found["spec"] = service_spec_to_json(rules)
+        found["spec"] = service_spec_to_json(_without_mount_options(rules))
     resources = found.pop("resources")
     return found if resources is None else {**found, **_sizes(resources)}
+
+
+def _without_mount_options(rules: api.ServiceSpec) -> api.ServiceSpec:
+    if rules.task.container is None:
+        return rules
+    container = replace(rules.task.container, mounts=tuple(map(redact_mount, rules.task.container.mounts)))
+    return replace(rules, task=replace(rules.task, container=container))
 
 
 def _sizes(resources: api.Resources) -> dict[str, Any]:
