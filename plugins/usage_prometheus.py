@@ -9,11 +9,12 @@ for nodes those of node-exporter.
 import json
 import threading
 import time
+from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.error import HTTPError
-from urllib.parse import urlencode, urlsplit
-from urllib.request import urlopen
+from urllib.parse import unquote_to_bytes, urlencode, urlsplit
+from urllib.request import Request, urlopen
 
 from swarmlab.plugin import MINUTE, SECOND, Duration, Instant, Option, Sample, Samples, hookimpl
 
@@ -52,12 +53,27 @@ def _node_query(machines: str, containers: str) -> str:
 class Settings(NamedTuple):
     """Server and queries of a source."""
 
+    #: Without the login, so that no error can repeat it.
     url: str
+    #: USER:PASSWORD in base64, for HTTP basic authentication; empty without one.
+    login: str
     #: Seconds.
     interval: float
     window: float
     #: (cores, bytes) of nodes, and of services.
     queries: tuple[tuple[str, str], tuple[str, str]]
+
+
+def _split_login(url: str) -> tuple[str, str]:
+    """Return `Settings.url` and `Settings.login`. The login ends at the last @: a password may have a slash."""
+    start, sign, place = url.rpartition("@")
+    if not sign:
+        return url, ""
+    scheme, slashes, login = start.partition("://")
+    if not slashes:
+        return place, ""
+    user, _, password = login.partition(":")
+    return f"{scheme}://{place}", b64encode(unquote_to_bytes(f"{user}:{password}")).decode()
 
 
 class Source:
@@ -123,15 +139,19 @@ class Source:
 
     def _series(self, query: str, start: float, end: float) -> dict[tuple[str, float], float]:
         """Return {(value of the label, Unix time): amount}."""
+        url = self.settings.url
         query_string = urlencode({"query": query, "start": start, "end": end, "step": self.settings.interval})
+        request = Request(f"{url}/api/v1/query_range?{query_string}")  # noqa: S310
+        if self.settings.login:
+            request.add_unredirected_header("Authorization", f"Basic {self.settings.login}")
         try:
-            with urlopen(f"{self.settings.url}/api/v1/query_range?{query_string}", timeout=TIMEOUT) as response:  # noqa: S310
+            with urlopen(request, timeout=TIMEOUT) as response:  # noqa: S310
                 body = json.load(response)
         except HTTPError as error:
             # The body explains what is wrong with the query.
-            raise ValueError(f"{self.settings.url}: {error}: {error.read(500).decode(errors='replace')}") from error
+            raise ValueError(f"{url}: {error}: {error.read(500).decode(errors='replace')}") from error
         except OSError as error:
-            raise ConnectionError(f"{self.settings.url}: {error}") from error
+            raise ConnectionError(f"{url}: {error}") from error
         found: dict[tuple[str, float], float] = {}
         for series in body["data"]["result"]:
             if len(series["metric"]) != 1:
@@ -153,7 +173,11 @@ class UsagePrometheus:
         """Return the options: the server and the queries."""
         average = "avg by ({0}) ({1})"
         return (
-            Option("url", "http://127.0.0.1:9090", "address of the Prometheus server"),
+            Option(
+                "url",
+                "http://127.0.0.1:9090",
+                "address of the Prometheus server, with USER:PASSWORD@ if it needs a login",
+            ),
             Option("interval", 15.0, "seconds between two samples of a node"),
             Option("minutes", 10.0, "maximum age of samples, in minutes"),
             Option("node_cpu", _node_query(_MACHINE_CPU, _CPU), "PromQL: cores in use, by node"),
@@ -172,12 +196,11 @@ class UsagePrometheus:
     def swarmlab_usage(self, now: Instant, options: Mapping[str, Any]) -> Samples:
         """Return the latest samples. Raises the last error if they are stale."""
         get = {name.partition(".")[2]: value for name, value in options.items() if name.startswith("usage_prometheus.")}
-        if urlsplit(get["url"]).scheme not in ("http", "https") or get["interval"] <= 0:
-            raise ValueError(
-                f"url is {get['url']!r} and interval {get['interval']:g}, wanted http(s)://HOST and more than 0"
-            )
+        url, login = _split_login(get["url"].rstrip("/"))
+        if urlsplit(url).scheme not in ("http", "https") or get["interval"] <= 0:
+            raise ValueError(f"url is {url!r} and interval {get['interval']:g}, wanted http(s)://HOST and more than 0")
         queries = ((get["node_cpu"], get["node_memory"]), (get["service_cpu"], get["service_memory"]))
-        settings = Settings(get["url"].rstrip("/"), get["interval"], get["minutes"] * MINUTE / SECOND, queries)
+        settings = Settings(url, login, get["interval"], get["minutes"] * MINUTE / SECOND, queries)
         source = self._source
         if source is None or not source.serves(settings):
             source = self._source = Source(settings)

@@ -33,6 +33,8 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
+from swarmlab.api.logins import hide_logins
+
 
 class SwarmlabError(Exception):
     """Base class of all errors."""
@@ -98,6 +100,7 @@ class PluginError(SwarmlabError):
     """A plugin or strategy returned an invalid result, or raised an exception."""
 
     def __init__(self, plugin: str, hook: str, message: str) -> None:
+        message = hide_logins(message)  # The errors of HTTP libraries repeat their URL.
         super().__init__(f"{plugin}: {hook}: {message}" if hook else f"{plugin}: {message}")
         self.plugin = plugin
         self.hook = hook

@@ -85,17 +85,18 @@ def _exit_code(words: list[str], on_loaded: Callable[[], None] | None) -> int:
 def _complain(error: Exception, words: list[str]) -> int:
     """Print the error on standard error and return its exit code. Any other exception is a bug: it is raised again."""
     from swarmlab import api
+    from swarmlab.api.logins import hide_logins
     from swarmlab.formats.notation.terminal import printable_lines
 
     error = api.single_exception(error)
     if not isinstance(error, CommandError | api.SwarmlabError):
         raise error
-    print(printable_lines(f"Error: {error}"), file=sys.stderr)
+    print(printable_lines(hide_logins(f"Error: {error}")), file=sys.stderr)
     if isinstance(error, api.PluginError):
         from swarmlab.plugin.hosting.tracebacks import format_traceback
 
         if traceback := format_traceback(error):
-            print(printable_lines(traceback), file=sys.stderr)
+            print(printable_lines(hide_logins(traceback)), file=sys.stderr)
             if words[:2] == ["sim", "run"] and "--debug" not in words:
                 print("For all frames, or to use breakpoint(), add --debug.", file=sys.stderr)
     if isinstance(error, UsageError) and error.see:

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.edges import log_output
 
 #: Maximum number of stored events.
@@ -34,7 +35,7 @@ class EventLog:
     def record(self, component: str, name: str, fields: Mapping[str, Any]) -> None:
         """Add an event, and write it to the process log."""
         log_output.log_event(component, name, self._with_names(fields) if self._find_name else fields)
-        text = msgspec.json.encode(fields, order="deterministic").decode()
+        text = hide_logins(msgspec.json.encode(fields, order="deterministic").decode())
         self._events.append(
             api.LabEvent(index=self._next, at=self._clock(), component=component, name=name, fields=text)
         )

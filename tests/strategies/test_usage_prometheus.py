@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import threading
 import time
+from base64 import b64encode
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -35,6 +36,7 @@ class Prometheus(ThreadingHTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.up = True
+        self.logins: set[str | None] = set()
         self.url = f"http://127.0.0.1:{self.server_port}"
 
 
@@ -42,6 +44,7 @@ class _Handler(BaseHTTPRequestHandler):
     server: Prometheus
 
     def do_GET(self) -> None:
+        self.server.logins.add(self.headers["Authorization"])
         asked = urlsplit(self.path)
         given = {name: values[0] for name, values in parse_qs(asked.query).items()}
         assert asked.path == "/api/v1/query_range"
@@ -120,6 +123,25 @@ def test_nodes_and_tasks_of_services_are_read_by_a_thread(prometheus: Prometheus
     assert moments == sorted(set(moments))
 
 
+@pytest.mark.parametrize(
+    ("login", "sent"), [("", None), ("ann:p%40%C3%AB@", "ann:p@ë"), ("ann:a/b@c#d@", "ann:a/b@c#d"), ("key@", "key:")]
+)
+def test_a_login_is_sent_and_not_repeated_in_errors(prometheus: Prometheus, login: str, sent: str | None) -> None:
+    prometheus.up = False
+    host, errors = a_host(prometheus.url.replace("//", f"//{login}")), []
+
+    def failed() -> bool:
+        try:
+            asked(host)
+        except PluginError as error:
+            errors.append(str(error))
+        return bool(errors)
+
+    wait_until(failed, lambda: prometheus.logins)
+    assert f" {prometheus.url}: HTTP Error 503" in errors[0]
+    assert prometheus.logins == {sent and f"Basic {b64encode(sent.encode()).decode()}"}
+
+
 def test_a_server_that_fails_is_named_when_its_samples_are_old_and_it_may_come_back(prometheus: Prometheus) -> None:
     host = a_host(prometheus.url)
     wait_until(lambda: bool(asked(host).samples), lambda: asked(host))
@@ -141,6 +163,7 @@ def test_a_server_that_fails_is_named_when_its_samples_are_old_and_it_may_come_b
     ("options", "message"),
     [
         ({"url": "localhost:9090"}, r"url is 'localhost:9090' and interval 0.1, wanted http\(s\)://HOST"),
+        ({"url": "ann:plum@localhost:9090"}, "url is 'localhost:9090' and"),
         ({"url": "http://127.0.0.1:1"}, "ConnectionError: http://127.0.0.1:1: .*refused"),
         ({"node_cpu": "too short", "service_cpu": "too short"}, "'too short' gives no series, although the other"),
     ],

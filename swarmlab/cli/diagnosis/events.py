@@ -3,6 +3,7 @@
 import argparse
 import json
 import re
+import sys
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
@@ -13,6 +14,7 @@ from swarmlab.cli.output.filters import parse_filters
 from swarmlab.cli.output.formats import format_instant, print_line
 from swarmlab.cli.output.table import on_terminal, uses_color
 from swarmlab.cli.service.logs import parse_since
+from swarmlab.formats.notation.json_text import format_json
 from swarmlab.formats.notation.terminal import printable
 
 #: Number of earlier events that --follow shows first, unless --tail or --since chooses them.
@@ -64,7 +66,7 @@ class _EventPrinter:
         if self._output == "name":
             print_line(f"{event.component}.{event.name}")
         elif self._output not in ("table", "wide"):
-            print(json.dumps(event_document(event), ensure_ascii=False), flush=True)
+            print(format_json(event_document(event), sys.stdout), flush=True)
         elif on_terminal() and self._output == "table":
             await self._look_up(event)
             print(event_line(event, colour=uses_color(), names=self._names), flush=True)

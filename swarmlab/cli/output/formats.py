@@ -8,7 +8,6 @@ Tables, names and messages show control characters as escapes; JSON and `-o yaml
 """
 
 import base64
-import json
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -23,7 +22,8 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.formats.notation.terminal import printable
+from swarmlab.formats.notation.json_text import decode_names, format_json, is_utf8
+from swarmlab.formats.notation.terminal import map_texts, printable
 
 if TYPE_CHECKING:
     from argparse import Namespace
@@ -85,12 +85,13 @@ def show_data(names: Iterable[str], value: object, output: str) -> bool:
     elif output == "yaml":
         import yaml
 
-        print(yaml.safe_dump(plain(value), sort_keys=False, allow_unicode=True, default_flow_style=False), end="")
+        document = map_texts(decode_names, plain(value))
+        print(yaml.safe_dump(document, sort_keys=False, allow_unicode=is_utf8(sys.stdout)), end="")
     elif output == "jsonl":
         for document in value if isinstance(value, list | tuple) else [value]:
-            print(json.dumps(plain(document), ensure_ascii=False))
+            print(format_json(plain(document), sys.stdout))
     else:
-        print(json.dumps(plain(value), ensure_ascii=False, indent=2))
+        print(format_json(plain(value), sys.stdout, indent=2))
     return True
 
 
@@ -125,8 +126,8 @@ def output_file(flag: str, file: str | None) -> Path | None:
 def write_file(flag: str, path: Path, text: str) -> None:
     """Write the file that a flag names. Raises StateError."""
     try:
-        # A name of a file that is not UTF-8 has lone surrogates. In JSON, their escapes are valid, too.
-        path.write_text(text, encoding="utf-8", errors="backslashreplace")
+        # Other lone surrogates become escapes, which are valid in JSON, too.
+        path.write_text(decode_names(text), encoding="utf-8", errors="backslashreplace")
     except OSError as error:
         raise api.StateError(f"{flag}: {path}: {error.strerror}") from error
 
@@ -238,7 +239,7 @@ def show_pretty(objects: Sequence[tuple[str, object]]) -> None:
         if place:
             print()
         print_line(f"{name}:")
-        text = yaml.dump(plain(value), Dumper=Dumper, sort_keys=False, allow_unicode=True)
+        text = yaml.dump(plain(value), Dumper=Dumper, sort_keys=False, allow_unicode=is_utf8(sys.stdout))
         for line in text.rstrip("\n").split("\n"):
             print_line(f"  {line}")
 

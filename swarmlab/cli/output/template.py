@@ -1,13 +1,14 @@
 """`--format`: Go templates with docker's placeholders, for lists the columns of the table, for `inspect` the fields."""
 
-import json
 import re
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from swarmlab.api.go_template import FUNCTIONS, GoTemplate, TemplateError, TemplateLabels
 from swarmlab.cli.output.table import Column, align, on_terminal
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.json_text import format_json
 from swarmlab.formats.notation.terminal import printable, printable_texts
 
 T = TypeVar("T")
@@ -84,7 +85,7 @@ def _json(value: Any) -> str:
     """Return a value as JSON; the labels of a row are in `Labels`."""
     if isinstance(value, Mapping):
         value = {key: item for key, item in value.items() if key != "Label"}
-    return json.dumps(value, ensure_ascii=False, sort_keys=True, separators=(",", ":"))
+    return format_json(value, sys.stdout, sort_keys=True, separators=(",", ":"))
 
 
 #: Docker's functions besides those of Go.

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.cli.connection.client import connect, find_service
 from swarmlab.cli.output.formats import print_line, show_data, show_names
 from swarmlab.cli.output.formats import show as show_rows
@@ -108,7 +109,7 @@ def show_installed(options: argparse.Namespace) -> None:
     given = labels("--set", options.set)
     host = Host.load(options.name, plugins=tuple(options.plugin), parameters=given)
     strategy = next(one for one in host.strategies() if one.active)
-    own = {name: value for name, value in given.items() if "." not in name}
+    own = {name: hide_logins(value) for name, value in given.items() if "." not in name}
     strategy = replace(strategy, parameters={**strategy.parameters, **own})
     if not show_data([strategy.name], strategy, options.output):
         print(f"{strategy.name}: {strategy.summary}")
@@ -117,6 +118,6 @@ def show_installed(options: argparse.Namespace) -> None:
         print(f"  formula:    {strategy.formula or 'none'}")
         for plugin in host.hooks.plugins:
             settings = [f"{key}={value}" for key, value in host.hooks.options.items() if key.startswith(f"{plugin}.")]
-            print(f"  plugin:     {' '.join([plugin, *settings])}")
+            print(f"  plugin:     {hide_logins(' '.join([plugin, *settings]))}")
         for name, value in sorted(strategy.parameters.items()):
             print(f"  --set {name}={value}")

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.manager.policy import read_policy
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of
@@ -125,6 +126,7 @@ class PluginAdmin:
         parameters = dict(parse_choice(text).parameters) if text else {}
         if source == "start":
             parameters = {key: str(value) for key, value in self._host.registry.sources.parameters.items()}
+        parameters = {key: hide_logins(value) for key, value in parameters.items()}
         formula = strategy.formula() or "unknown"
         if scorers := dict.fromkeys(scorer.plugin for scorer in self._host.hooks.scorers):
             formula += f"; added: weight x score of {', '.join(scorers)}"

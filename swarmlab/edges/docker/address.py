@@ -11,6 +11,7 @@ from docker.tls import TLSConfig
 from docker.utils import kwargs_from_env, parse_host
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 
 DEFAULT_URL = "unix:///var/run/docker.sock"
 
@@ -27,9 +28,9 @@ class EngineAddress(NamedTuple):
         try:
             parts = urlsplit(parse_host(self.url, tls=self.tls is not None))
         except (DockerException, ValueError) as error:
-            raise api.ExecutorError(f"engine {self.url}: {error}") from error
+            raise api.ExecutorError(hide_logins(f"engine {self.url}: {error}")) from None
         if parts.scheme not in ("http+unix", "http", "https", "ssh"):
-            raise api.ExecutorError(f"engine {self.url}: wanted unix://, tcp:// or ssh://")
+            raise api.ExecutorError(f"engine {hide_logins(self.url)}: wanted unix://, tcp:// or ssh://")
         return parts
 
 

@@ -12,6 +12,7 @@ import aiohttp
 import msgspec
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.agent.exec import LogOptions
 from swarmlab.edges.closing_connector import ClosingConnector
 from swarmlab.edges.docker import address as addresses
@@ -33,8 +34,8 @@ CONNECT_SECONDS = 5.0
 
 
 def engine_url() -> str:
-    """Return the address of the engine of the environment."""
-    return find_engine().url
+    """Return the address of the engine of the environment, without its login."""
+    return hide_logins(find_engine().url)
 
 
 async def check_engine(url: str | None = None, seconds: float = 30) -> EngineAddress:
@@ -70,7 +71,8 @@ class Engine:
     def __init__(self, address: EngineAddress | str | None = None, *, has_own_version: bool = False) -> None:
         self._has_own_version = has_own_version
         self.address = address if isinstance(address, EngineAddress) else find_engine(address)
-        self.url = self.address.url
+        #: For messages.
+        self.url = hide_logins(self.address.url)
         self._session: aiohttp.ClientSession | None = None
         self._ssh: SshDialer | None = None
         self._slots = asyncio.Semaphore(REQUESTS)

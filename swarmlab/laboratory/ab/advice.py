@@ -5,6 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.logins import has_login, hide_logins
+from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
@@ -46,7 +48,9 @@ def with_advice(report: TrialReport, trial: Trial, own: Catalog | None = None) -
         hints = tuple(_suggest_objectives(comparison, arms))
         comparisons.append(replace(comparison, standstill=standstill, why_same=why_same, objective_hints=hints))
     report = _with_run_commands(replace(report, comparisons=tuple(comparisons)), trial)
-    return _with_commands(report, trial, own)
+    report = _with_commands(report, trial, own)
+    values = (value for arm in arms.values() for value in arm.parameters.values())
+    return map_texts(hide_logins, report) if any(map(has_login, values)) else report
 
 
 def _with_run_commands(report: TrialReport, trial: Trial) -> TrialReport:

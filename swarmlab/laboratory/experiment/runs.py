@@ -9,6 +9,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, MAKESPAN, MetricInfo, metric_info
@@ -519,7 +520,7 @@ def _list_names(
     }
     names: list[str] = []
     for arm in arms:
-        own = [f"{key}={value}" for key, value in arm.parameters.items() if key not in common]
+        own = [f"{key}={hide_logins(value)}" for key, value in arm.parameters.items() if key not in common]
         words = [shorten(arm.strategy)]
         if any(other.cluster != arm.cluster for other in arms) and arm.cluster:
             own.append(f"on {arm.cluster if arm.cluster[0].isdecimal() else Path(arm.cluster).name}")

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.label_keys import to_label_key, with_label_keys
+from swarmlab.api.logins import hide_logins
 from swarmlab.api.quantities import format_duration, parse_bytes, parse_duration
 from swarmlab.control_plane.manager.controlapi import (
     create_service,
@@ -263,7 +264,7 @@ def _to_flags(host: Host, settings: Mapping[str, str]) -> Iterator[str]:
         yield f"--rebalance={sources.rebalance_strategy}"
     yield from (f"--plugin={sources.plugins.get(name, name)}" for name in plugins)
     given = {**sources.parameters, **sources.rebalance_parameters, **options}
-    yield from (f"--set={key}={value}" for key, value in given.items())
+    yield from (hide_logins(f"--set={key}={value}") for key, value in given.items())
     yield from (f"--set={SETTING_PREFIX}{key}={text}" for key, text in settings.items())
 
 

@@ -154,3 +154,11 @@ def test_flags_that_were_outvoted_do_not_win_when_others_are_left_out():
     for flags in ((A, None, A), (A, None, B), (None, None, B)):
         stored = choose_policy(stored, dict(zip("123", flags, strict=True)))
     assert stored.policy == A
+
+
+def test_options_with_a_login_stay_on_the_manager_that_has_them(load):
+    url = "https://ann:plum@example.org"
+    own = load(plugins=("zone",), parameters={"zone.key": f"node.labels.{url}"})
+    assert "plum" not in to_label(StoredPolicy(own.policy))
+    own.follow(replace(own.policy, strategy="binpack"))
+    assert own.host.hooks.options["zone.key"].endswith(url)

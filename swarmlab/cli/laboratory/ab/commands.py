@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from swarmlab.api.logins import hide_logins
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab.next_command import write_next_command
 from swarmlab.cli.laboratory.ab.plans import create_plans
@@ -185,7 +186,8 @@ def _run_trials(
                 report = trials[-1].run(backend, progress)
             report = replace(report, reused=backend.reused - sum(earlier.reused for earlier in reports))
             report = with_next_tests(report, partial(write_next_command, options, swept_workloads(options)[place]))
-            reports.append(replace(with_advice(report, trials[-1]), command=options.line, version=version()))
+            report = with_advice(report, trials[-1])
+            reports.append(replace(report, command=hide_logins(options.line), version=version()))
             if reports[-1].interrupted:
                 break
     return trials, reports

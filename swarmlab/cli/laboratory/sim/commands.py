@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
 from swarmlab.cli.laboratory.sim.end_state import EXPLAINED_NODES, EndState, print_explanations, print_placement
@@ -20,6 +21,7 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags, limits_of
 from swarmlab.formats.notation.errors import InvalidInput, UsageError
 from swarmlab.formats.notation.key_values import labels
+from swarmlab.formats.notation.terminal import map_texts
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.players.player import RunObserver
@@ -196,7 +198,8 @@ def _export(options: argparse.Namespace, runs: Sequence["Run"]) -> MetricsExport
         return None
     is_named = options.workload or options.strategy or options.grafana or len(runs) > 1
     arms = [
-        [run.strategy if is_named else "as-the-scenario-says", run.rebalance, run.queue, *options.set] for run in runs
+        [run.strategy if is_named else "as-the-scenario-says", run.rebalance, run.queue, *map(hide_logins, options.set)]
+        for run in runs
     ]
     name = f"{options.workload or Path(options.scenario).stem}@{runs[0].seed}"
     return MetricsExport(options, name, [" ".join(filter(None, words)) for words in arms])
@@ -332,7 +335,7 @@ def _show(
     metrics, recorded = dict(sorted(outcome.metrics.items())), recorded_metrics(outcome)
     # Without the time series, which are for plots; --output writes them.
     document = {
-        "run": outcome.run,
+        "run": map_texts(hide_logins, outcome.run),
         "metrics": {**metrics, **dict.fromkeys(outcome.failed_estimates)},
         **({"recorded": recorded} if recorded else {}),
         "ends": outcome.ends,

@@ -28,7 +28,10 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
+from swarmlab.formats.notation.json_text import decode_names
+from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.notes import Note
@@ -129,6 +132,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
         manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
+        manifest_fields = map_texts(hide_logins, map_texts(decode_names, manifest_fields))
         text = msgspec.json.format(msgspec.json.encode(manifest_fields), indent=2)
         (directory / MANIFEST).write_bytes(text + b"\n")
         rows = [(name, repr(value), outcome.describe(name).better) for name, value in sorted(outcome.metrics.items())]
