@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 #: Beginnings of the variables that no test inherits.
-HIDDEN = ("SWARMLAB_", "DOCKER_", "KUBE", "RAY_", "XDG_", "GIT_")
+HIDDEN = ("SWARMLAB_", "DOCKER_", "COMPOSE_", "KUBE", "RAY_", "XDG_", "GIT_")
 HIDDEN += ("DISPLAY", "WAYLAND_DISPLAY", "NO_COLOR", "FORCE_COLOR", "PY_COLORS", "MAKEFLAGS")
 #: Those among them that are settings of the tests.
 KEPT = ("SWARMLAB_DATA", "SWARMLAB_KUBERNETES_BIN", "SWARMLAB_TEST_", "SWARMLAB_PARTITION_SECONDS")

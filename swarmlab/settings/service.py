@@ -655,7 +655,6 @@ IGNORED_KEYS = {
     **dict.fromkeys(("network_mode", "oom_kill_disable", "pid", "userns_mode", "uts"), ""),
     "container_name": "the cluster names containers after their tasks",
     "privileged": "the container gets no more rights than cap_add gives it",
-    "profiles": "the service is deployed in any case",
 }
 #: Why a device is refused, and what to write instead.
 _GENERIC_RESOURCES = (

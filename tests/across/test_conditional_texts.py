@@ -30,7 +30,7 @@ def test_classes_of_jobs_are_named_by_their_property(tmp_path):
 
 def test_an_unset_variable_is_a_doubt_only_if_it_decides_the_placement(tmp_path):
     (stack := tmp_path / "stack.yml").write_text(
-        "services: {web: {image: a, profiles: [x], labels: {a: $UNSET_A}, deploy: {replicas: '1$UNSET_B'}}}"
+        "services: {web: {image: a, labels: {a: $UNSET_A}, deploy: {replicas: '1$UNSET_B'}}, b: {profiles: [x]}}"
     )
     result = run_workload(str(stack), "1x1cpu/1GiB")
     assert ["UNSET_B" in each for each in result.doubts] == [True]

@@ -85,7 +85,11 @@ async def deploy_stack(
     if prune:
         wanted = {request.spec.annotations.name for request in stack.services}
         for name, service in sorted(present.items()):
-            if name not in wanted and _stack_of(service) == stack.name:
+            if name in wanted or _stack_of(service) != stack.name:
+                continue
+            if name in stack.skipped:  # For Compose it is no orphan either: a forgotten variable must remove nothing.
+                print_line(f"Kept skipped service {name}; 'swarmlab service rm {name}' removes it")
+            else:
                 await client.remove_service(service.id)
                 print_line(f"Removed service {name}")
     return ids

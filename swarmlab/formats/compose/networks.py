@@ -1,5 +1,6 @@
 """Parser for the networks of a stack file."""
 
+from collections.abc import Collection
 from functools import partial
 
 from msgspec.structs import replace
@@ -14,11 +15,15 @@ from swarmlab.formats.docker_json.networks import OVERLAY
 _KEYS = ("attachable", "driver", "driver_opts", "enable_ipv4", "enable_ipv6", "internal", "ipam", "labels")
 
 
-def read_networks(root: Section, stack: str) -> tuple[dict[str, str], tuple[api.NetworkSpec, ...]]:
-    """Return {key: full name} of the networks of a file, and the specs of those that the stack creates."""
+def read_networks(
+    root: Section, stack: str, skipped: Collection[str]
+) -> tuple[dict[str, str], tuple[api.NetworkSpec, ...]]:
+    """Return {key: full name} of the networks of a file but the `skipped`, and the specs of those that it creates."""
     names: dict[str, str] = {}
     specs = []
     for key, item in root["networks"].entries():
+        if key in skipped:
+            continue
         names[key], spec = item.parse(partial(_read_network, key=key, stack=stack))
         specs += [spec] if spec is not None else []
     return names, tuple(specs)

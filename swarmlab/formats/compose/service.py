@@ -87,6 +87,7 @@ def read_service(section: Section, key: str, declared: Declared) -> ServiceReque
         )
     secrets = read_files(section, "secrets", declared.secret_names, "/run/secrets")
     configs = read_files(section, "configs", declared.config_names, "/")
+    section.get("profiles")  # They have selected the service.
     section.finish(ignored=IGNORED_KEYS)
     return ServiceRequest(spec, secrets, configs)
 

@@ -5,7 +5,7 @@
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -16,8 +16,10 @@ from swarmlab import api
 from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.formats.compose.networks import read_networks
 from swarmlab.formats.compose.parts import declared_name, read_volume
+from swarmlab.formats.compose.profiles import find_skipped_objects, find_skipped_services
 from swarmlab.formats.compose.service import AFFINITY, Declared, read_service
 from swarmlab.formats.compose.yaml_document import Item, Section, YamlDocument
+from swarmlab.formats.notation.errors import InvalidInput
 from swarmlab.formats.notation.key_values import read_standard_input, read_text
 from swarmlab.formats.notation.paths import absolute_path, working_directory
 from swarmlab.formats.notation.references import ServiceRequest
@@ -183,6 +185,8 @@ class Stack(NamedTuple):
     warnings: tuple[str, ...]
     #: The networks that the stack creates. Others must exist.
     network_specs: tuple[api.NetworkSpec, ...] = ()
+    #: Full names of the services without an active profile, sorted.
+    skipped: tuple[str, ...] = ()
 
     @property
     def external_networks(self) -> tuple[str, ...]:
@@ -199,9 +203,12 @@ def read_stack(
     The keys of the files in `overrides` are laid over it. Relative paths in all files start at the folder of the first.
 
     Raises:
-        InvalidInput: A value is invalid; the message begins with FILE:LINE: KEY.
+        InvalidInput: A value is invalid; the message begins with FILE:LINE: KEY. Or profiles skip all services.
     """
-    return parse_stack(load_document(file, variables, overrides), stack)
+    found = parse_stack(load_document(file, variables, overrides), stack)
+    if found.skipped and not found.services:
+        raise InvalidInput("\n".join([f"{file}: no service has an active profile", *found.warnings]))
+    return found
 
 
 def load_document(file: str, variables: Mapping[str, str] | None, overrides: Sequence[str]) -> YamlDocument:
@@ -234,10 +241,6 @@ def parse_stack(document: YamlDocument, stack: str) -> Stack:
         root.get(key)
     if (item := root.get("include")) is not None:
         raise item.error("not supported; write everything into one file")
-    networks, network_specs = read_networks(root, stack)
-    volumes = {key: item.parse(partial(read_volume, key=key, stack=stack)) for key, item in root["volumes"].entries()}
-    secret_names, secrets = _files(root["secrets"], stack)
-    config_names, configs = _files(root["configs"], stack)
     services = root.get("services")
     entries = {}
     for key, item in root["services"].entries():
@@ -245,6 +248,13 @@ def parse_stack(document: YamlDocument, stack: str) -> Stack:
             item.warn("not deployed: it has no image")  # keys that other services merge in
         else:
             entries[key] = item
+    skipped = find_skipped_services(entries)
+    enabled = {key: item for key, item in entries.items() if key not in skipped}
+    find_unused = partial(find_skipped_objects, enabled=enabled.values(), skipped=skipped.values())
+    networks, network_specs = read_networks(root, stack, find_unused("networks"))
+    volumes = {key: item.parse(partial(read_volume, key=key, stack=stack)) for key, item in root["volumes"].entries()}
+    secret_names, secrets = _files(root["secrets"], stack, find_unused("secrets"))
+    config_names, configs = _files(root["configs"], stack, find_unused("configs"))
     if not entries and not (networks or secret_names or config_names or root.get("volumes")):
         raise (
             root.error("services is missing")
@@ -253,7 +263,7 @@ def parse_stack(document: YamlDocument, stack: str) -> Stack:
         )
     names = {key: f"{stack}_{key}" for key in entries}
     declared = Declared(stack, networks, volumes, secret_names, config_names, names)
-    requests = [read_service(item.section(), key, declared) for key, item in entries.items()]
+    requests = [read_service(item.section(), key, declared) for key, item in enabled.items()]
     root.finish(ignored=("models",))
     return Stack(
         name=stack,
@@ -263,12 +273,14 @@ def parse_stack(document: YamlDocument, stack: str) -> Stack:
         networks=tuple(sorted(networks.values())),
         warnings=tuple(each.text for each in (*document.warnings, *document.dotenv_warnings())),
         network_specs=network_specs,
+        skipped=tuple(sorted(names[key] for key in skipped)),
     )
 
 
-def _files(section: Item, stack: str) -> tuple[dict[str, str], tuple[FileSource, ...]]:
-    """Return {key: full name} of the secrets or configs, and those that the stack creates."""
-    found = {key: item.parse(partial(_file, key=key, stack=stack)) for key, item in section.entries()}
+def _files(section: Item, stack: str, skipped: Collection[str]) -> tuple[dict[str, str], tuple[FileSource, ...]]:
+    """Return {key: full name} of the secrets or configs but the `skipped`, and those that the stack creates."""
+    entries = {key: item for key, item in section.entries() if key not in skipped}
+    found = {key: item.parse(partial(_file, key=key, stack=stack)) for key, item in entries.items()}
     made = (source for _, source in found.values() if source is not None)
     return {key: name for key, (name, _) in found.items()}, tuple(sorted(made, key=lambda source: source.name))
 

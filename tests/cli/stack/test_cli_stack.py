@@ -281,6 +281,18 @@ def test_stack_prune_removes_services_that_are_not_in_the_file(ground: CliHarnes
     assert [service.spec.annotations.name for service in ground.view.services()] == ["s_api", "s_other"]
 
 
+def test_prune_keeps_a_service_whose_profile_is_inactive(
+    ground: CliHarness, stack_file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stack_file.write_text("services: {api: {image: img}, debug: {image: img, profiles: [debug]}}\n")
+    assert deploy(ground, stack_file) == ["Created service s_api"]
+    monkeypatch.setenv("COMPOSE_PROFILES", "debug")
+    assert deploy(ground, stack_file) == ["Unchanged service s_api", "Created service s_debug"]
+    monkeypatch.delenv("COMPOSE_PROFILES")
+    assert deploy(ground, stack_file, "--prune")[1].startswith("Kept skipped service s_debug")
+    assert {service.spec.annotations.name for service in ground.view.services()} == {"s_api", "s_debug"}
+
+
 def test_data_of_secrets_and_configs_never_changes(ground: CliHarness, stack_file: Path) -> None:
     deploy(ground, stack_file)
     (stack_file.parent / "key.txt").write_text("other")

@@ -70,6 +70,8 @@ def read_workload(path: Path, options: Mapping[str, str]) -> Trace:
                 kinds.append(_to_kind(spec, stack))
                 counts.append(spec.replicated.replicas if spec.replicated is not None else 1)
     name = "+".join(stack.name for stack, _ in stacks.values())
+    if not kinds and any(stack.skipped for stack, _ in stacks.values()):
+        raise api.InvalidSpec(f"{path}: no service has an active profile; name one in COMPOSE_PROFILES, or * for all")
     if not 0 < sum(counts) <= MAX_TASKS:
         raise api.InvalidSpec(f"{path}: its services have {sum(counts):,} replicas, wanted: 1 to {MAX_TASKS:,}")
     kind = np.repeat(np.arange(len(kinds), dtype=np.int32), counts)
@@ -130,6 +132,7 @@ def _read_services(path: Path, name: str, overrides: list[str], report: SkippedR
         stack = parse_stack(document, name)
         services = document.root()["services"].entries()
         names = {f"{name}_{key}": item.section().text_at("container_name") for key, item in services}
+        names = {service: container for service, container in names.items() if service not in stack.skipped}
     except CommandError as error:
         last = [*document.warnings[-1:], *document.dotenv_warnings()] if document else []
         unset = [each.text for each in last if each.code in ("unset", "dotenv")]
