@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.edges.disk.recording import is_recording
 from swarmlab.laboratory.experiment.runs import SEED, fill_seed
 from swarmlab.laboratory.traces.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import path_of, split_workload
@@ -108,7 +109,8 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
         )
     for file in (file for path in paths for file in (path, *sorted(path.rglob("*"))) if file.is_file()):
         try:
-            with open_content(file) as lines:
+            # A recording is compressed under any name.
+            with file.open("rb") if is_recording(file) else open_content(file) as lines:
                 for line in filter(None, map(bytes.rstrip, lines)):
                     digest.update(line + b"\n")
         except Exception as error:  # Each kind of archive has its own.

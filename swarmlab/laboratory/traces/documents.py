@@ -11,7 +11,14 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.laboratory.traces.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
+from swarmlab.laboratory.traces.text_files import (
+    MisnamedFile,
+    expand_glob,
+    find_dumped_pods,
+    is_glob,
+    plain_name,
+    read_text,
+)
 from swarmlab.laboratory.traces.trace import SkippedRows
 
 _BLANK = re.compile(r"\s*")
@@ -132,6 +139,8 @@ def _read_possible_stack(file: Path) -> str:
 def _read_start(file: Path, size: int = _START) -> str:
     try:
         return read_text(file, size)
+    except MisnamedFile:
+        raise  # It may be a part of the workload.
     except api.InvalidSpec:
         return ""  # Such as an empty or a binary file.
 

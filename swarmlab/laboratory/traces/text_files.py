@@ -1,4 +1,4 @@
-"""Reads text files as people save and publish them: plain, compressed or alone in an archive, in any encoding."""
+"""Reads text files as people save and publish them: plain, compressed or alone in an archive."""
 
 import bz2
 import glob
@@ -6,27 +6,44 @@ import gzip
 import io
 import lzma
 import os
+import re
 import shlex
 import tarfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.file_reads import report_read
 
-#: {first bytes: function that opens the compressed stream}
-_COMPRESSED: dict[bytes, Callable[[Any], Any]] = {
-    b"\x1f\x8b": gzip.open,
-    b"BZh": bz2.open,
-    b"\xfd7zXZ\0": lzma.open,
+
+class MisnamedFile(api.InvalidSpec):
+    """The suffix of a file does not match its compression."""
+
+
+class _Packing(NamedTuple):
+    """A compression, or a kind of archive."""
+
+    description: str
+    #: Regular expression for the first bytes. It only explains an error: the suffix decides how a file is read.
+    signature: bytes
+    #: Shell command that prints the content.
+    command: str
+
+
+_PACKINGS = {
+    ".gz": _Packing("compressed with gzip", rb"\x1f\x8b", "gzip -dc"),
+    ".bz2": _Packing("compressed with bzip2", rb"BZh[1-9]", "bzip2 -dc"),
+    ".xz": _Packing("compressed with xz", rb"\xfd7zXZ\0", "xz -dc"),
+    ".zip": _Packing("a zip archive", rb"PK\x03\x04", "unzip -p"),
+    ".tar": _Packing("a tar archive", rb"(?s).{257}ustar *\0", "tar -xOf"),
 }
-#: {first bytes: command that prints the content}
-_UNPACKERS = {b"\x1f\x8b": "gzip -dc", b"BZh": "bzip2 -dc", b"\xfd7zXZ\0": "xz -dc", b"PK\x03\x04": "unzip -p"}
+_DECOMPRESSORS: dict[str, Callable[[Any], Any]] = {".gz": gzip.open, ".bz2": bz2.open, ".xz": lzma.open}
+_SHORT_SUFFIXES = {".tgz": ".tar.gz", ".tbz2": ".tar.bz2", ".txz": ".tar.xz"}
 #: A file may expand to this many bytes, or by this factor if that is more.
 MAX_UNPACKED_BYTES, MAX_EXPANSION = 500_000_000, 100
 #: {first bytes: what the file is, and what to do with it}
@@ -40,26 +57,22 @@ _OTHER = {
     b"%PDF": "a PDF document, wanted: the table as CSV",
 }
 #: Bytes that decide the encoding of a file that is read line by line.
-_ENCODING_BYTES = 1 << 20
+_ENCODING_BYTES = 1 << 16
 #: Files that programs add to archives.
 _ADDED = ("__MACOSX/", "._", ".DS_Store", "Thumbs.db")
-#: Offset and text of the mark of a tar archive.
-_TAR = 257, b"ustar"
-#: Suffixes that do not change the kind of a file.
-_PACKED = (".gz", ".bz2", ".xz", ".zip", ".tar", ".tgz")
 
 
 def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None = None) -> str:
     """Read a text file, or about its first `most` bytes.
 
     Args:
-        path: The file. It may be compressed, or an archive that contains one file.
+        path: The file. Its suffix says whether it is compressed, or an archive that contains one file.
         most: Number of bytes to read; -1: all.
         note: Called with a remark if the encoding is a guess.
 
     Raises:
         NotFound: The file does not exist.
-        InvalidSpec: The file is empty, truncated or no text, or expands past the limit.
+        InvalidSpec: The file is empty, truncated, misnamed or no text, or expands past the limit.
     """
     if not path.is_file():
         raise api.NotFound(f"{path}: {'a directory, wanted a file' if path.is_dir() else 'no such file'}")
@@ -69,8 +82,7 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
         with open_content(path, is_whole=most < 0) as file:
             data = file.read() if most < 0 else _read_start(file, most)
     except (EOFError, OSError, zlib.error, lzma.LZMAError, tarfile.TarError, zipfile.BadZipFile) as error:
-        kind = "gzip " if path.suffix == ".gz" or isinstance(error, EOFError) else "compressed "
-        raise api.InvalidSpec(f"{path}: the {kind}file is truncated or damaged: {error}") from error
+        raise api.InvalidSpec(f"{path}: {_describe_failure(error)}") from error
     if not data.strip():
         raise api.InvalidSpec(f"{path}: the file is empty")
     for magic, what in _OTHER.items():
@@ -95,15 +107,27 @@ def open_lines(path: Path) -> Iterator[str]:
     except UnicodeDecodeError as error:
         raise api.InvalidSpec(f"{path}: invalid {error.encoding}, wanted: a file saved as UTF-8") from error
     except (EOFError, OSError, zlib.error, lzma.LZMAError) as error:
-        raise api.InvalidSpec(f"{path}: the compressed file is truncated or damaged: {error}") from error
+        raise api.InvalidSpec(f"{path}: {_describe_failure(error)}") from error
+
+
+def _describe_failure(error: Exception) -> str:
+    """Return the reason why a read has failed. Only errors of the operating system have a `strerror`."""
+    return getattr(error, "strerror", None) or f"the compressed file is truncated or damaged: {error}"
 
 
 def plain_name(path: Path) -> str:
     """Return the name of a file in lower case, without the suffixes of its compression."""
-    name = path.name.lower()
-    while name.endswith(_PACKED):
-        name = name.rpartition(".")[0]
-    return name
+    return _split_name(path)[0].lower()
+
+
+def _split_name(path: Path) -> tuple[str, list[str]]:
+    """Return the name of a file without the suffixes of `_PACKINGS`, and these suffixes, the last one first."""
+    name = path.stem + _SHORT_SUFFIXES.get(path.suffix.lower(), path.suffix)
+    suffixes = []
+    while name.lower().endswith(tuple(_PACKINGS)):
+        name, _, suffix = name.rpartition(".")
+        suffixes.append(f".{suffix.lower()}")
+    return name, suffixes
 
 
 def is_glob(path: Path) -> bool:
@@ -129,56 +153,73 @@ def find_file(folder: Path, *names: str) -> Path | None:
 @contextmanager
 def open_content(path: Path, *, is_whole: bool = True) -> Iterator[IO[bytes]]:
     """Open the text of a file: the file, its decompressed stream, or the only file of an archive."""
-    limit = max(MAX_UNPACKED_BYTES, MAX_EXPANSION * path.stat().st_size)
+    size = path.stat().st_size
+    limit = max(MAX_UNPACKED_BYTES, MAX_EXPANSION * size)
 
-    def check_size(size: int) -> None:
-        if size > limit:
+    def check_size(unpacked: int) -> None:
+        if unpacked > limit:
             raise api.InvalidSpec(
                 f"{path}: expands to more than the limit of {limit / 1e6:,.0f} MB; "
                 f"unpack it to read it all, or read {advise_first_rows(path)}"
             )
 
-    with path.open("rb") as file:
-        start = file.read(8)
-        file.seek(0)
-        if start.startswith(b"PK\x03\x04"):
-            with zipfile.ZipFile(file) as archive, archive.open(_only_file(path, archive.namelist())) as found:
-                check_size(archive.getinfo(found.name).file_size)
-                yield found
-            return
-        opener = next((opener for magic, opener in _COMPRESSED.items() if start.startswith(magic)), None)
-        stream: IO[bytes] = opener(file) if opener else file
-        offset, mark = _TAR
-        is_archive = stream.read(offset + len(mark)).endswith(mark)
-        if opener and is_whole:
-            # Seeking takes no memory, and stops at the end of the content.
-            check_size(stream.seek(limit + 1))
-        stream.seek(0)
-        if not is_archive:
-            yield stream
-            return
-        with tarfile.open(fileobj=stream) as tar:
-            for item in tar:
-                check_size(item.offset_data + item.size)
-            member = tar.extractfile(_only_file(path, [item.name for item in tar if item.isfile()]))
-            assert member is not None, "it is a file"
-            yield member
+    suffixes = _split_name(path)[1] if size else []  # An empty file is reported as such, whatever its name.
+    with ExitStack() as stack:
+        stream: IO[bytes] = stack.enter_context(path.open("rb"))
+        for depth, suffix in enumerate(suffixes):
+            _check_suffix(path, stream, suffix, suffixes[:depth])
+            if suffix == ".zip":
+                archive = stack.enter_context(zipfile.ZipFile(stream))
+                name = _only_file(path, archive.namelist())
+                check_size(archive.getinfo(name).file_size)
+                stream = stack.enter_context(archive.open(name))
+            elif suffix == ".tar":
+                tar = stack.enter_context(tarfile.open(fileobj=stream, mode="r:"))
+                for item in tar:
+                    check_size(item.offset_data + item.size)
+                member = tar.extractfile(_only_file(path, [item.name for item in tar if item.isfile()]))
+                assert member is not None, "it is a file"
+                stream = member
+            else:
+                stream = stack.enter_context(_DECOMPRESSORS[suffix](stream))
+                if is_whole:
+                    # Seeking takes no memory, and stops at the end of the content.
+                    check_size(stream.seek(limit + 1))
+                    stream.seek(0)
+        _check_suffix(path, stream, "", suffixes)
+        yield stream
+
+
+def _check_suffix(path: Path, stream: IO[bytes], suffix: str, outer: Sequence[str]) -> None:
+    """Raise MisnamedFile unless the stream is packed as `suffix` says. The `outer` suffixes are unpacked already."""
+    start = stream.read(tarfile.BLOCKSIZE)
+    stream.seek(0)
+    found = next((each for each, packing in _PACKINGS.items() if re.match(packing.signature, start)), "")
+    if found == suffix:
+        return
+    if found == ".zip":
+        with zipfile.ZipFile(stream) as archive:
+            _refuse_workbook(path, archive.namelist())
+    content = _PACKINGS[found].description if found else f"not {_PACKINGS[suffix].description}"
+    name = "".join([_split_name(path)[0], found, *reversed(outer)])
+    raise MisnamedFile(f"{path}: the file is misnamed, since its content is {content}; rename it to {name}")
 
 
 def advise_first_rows(path: Path) -> str:
     """Return the advice to cut a file, with a shell command that suits its compression."""
-    with path.open("rb") as file:
-        start = file.read(8)
-    command = next((command for magic, command in _UNPACKERS.items() if start.startswith(magic)), "cat")
-    if tarfile.is_tarfile(path):
-        command = "tar -xOf"
+    _, suffixes = _split_name(path)
+    command = _PACKINGS[suffixes[-1]].command if suffixes else "cat"  # tar decompresses by itself.
     return f"the first million rows: {command} {shlex.quote(str(path))} | head -n 1000000 > part.csv"
+
+
+def _refuse_workbook(path: Path, names: Sequence[str]) -> None:
+    if "[Content_Types].xml" in names or "content.xml" in names:
+        raise api.InvalidSpec(f"{path}: a workbook of a spreadsheet program, wanted: the table saved as CSV")
 
 
 def _only_file(path: Path, names: Sequence[str]) -> str:
     """Return the name of the only file in an archive."""
-    if "[Content_Types].xml" in names or "content.xml" in names:
-        raise api.InvalidSpec(f"{path}: a workbook of a spreadsheet program, wanted: the table saved as CSV")
+    _refuse_workbook(path, names)
     found = [
         name for name in names if not name.endswith("/") and not name.startswith(_ADDED) and "/._" not in f"/{name}"
     ]

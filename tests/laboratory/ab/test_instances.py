@@ -100,6 +100,12 @@ def test_compressed_copies_are_identical():
         find_instances(["a{seed}.csv.gz"], None, None, may_repeat=False)
 
 
+def test_a_recording_needs_no_suffix():
+    for seed, release in enumerate(["v8", "v9"], 1):
+        Path(f"day{seed}").write_bytes((Path(__file__).parents[2] / "compat" / release / "recording").read_bytes())
+    assert find_instances(["day{seed}"], None, None, may_repeat=False).is_varied
+
+
 def test_identical_files_are_one_trace():
     write("a{seed}.csv", [4, 4])
     write("a{seed}.csv", [4], TASKS.replace("\n", "\r\n") + "\n")

@@ -25,6 +25,7 @@ def packed(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr(text_files, "MAX_EXPANSION", 1)
     path = tmp_path / "Ada's tasks"
     if request.param in COMPRESSORS:
+        path = path.with_suffix(f".{request.param}")
         path.write_bytes(COMPRESSORS[request.param](TABLE))
         return path
     path.write_bytes(TABLE)
@@ -56,7 +57,7 @@ def test_the_larger_limit_applies(packed: Path, limit: str, monkeypatch: pytest.
 
 
 def test_detection_checks_the_size_of_archives_only(packed: Path) -> None:
-    if packed.suffix:
+    if {".zip", ".tar"} & set(packed.suffixes):
         with pytest.raises(api.InvalidSpec, match="expands"):
             text_files.read_text(packed, 7)
     else:

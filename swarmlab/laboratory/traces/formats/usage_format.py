@@ -8,7 +8,7 @@ from swarmlab import api
 from swarmlab.laboratory.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
 from swarmlab.laboratory.traces.formats.detection import MOST_FILES, START, TraceReader
 from swarmlab.laboratory.traces.tables import first_row, has_columns
-from swarmlab.laboratory.traces.text_files import expand_glob, is_glob, plain_name, read_text
+from swarmlab.laboratory.traces.text_files import MisnamedFile, expand_glob, is_glob, plain_name, read_text
 from swarmlab.laboratory.traces.trace import Trace, with_doubt, with_note
 from swarmlab.laboratory.traces.usage.assignment import with_samples
 from swarmlab.laboratory.traces.usage.owners import tasks_by_name
@@ -71,7 +71,7 @@ def with_usage_beside(trace: Trace, others: Sequence[Path], written: Sequence[st
         try:
             start = read_text(file, START)
         except api.InvalidSpec as error:
-            trace = with_doubt(trace, str(error)) if is_named else trace
+            trace = with_doubt(trace, str(error)) if is_named or isinstance(error, MisnamedFile) else trace
             continue
         if is_named and (is_usage(start) or has_usage_columns(start, "at", "service")):
             try:

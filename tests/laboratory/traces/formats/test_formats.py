@@ -295,12 +295,11 @@ SHEET = "Arrival,Lifetime,Service,CPUs,Memory\n0,10m,web,0.5,512MiB\n12.5,600,,1
         SHEET.encode(),
         SHEET.encode("utf-8-sig"),
         SHEET.encode("utf-16"),
-        gzip.compress(SHEET.encode()),
         SHEET.replace(",", ";").replace(".", ",").replace("\n", "\r\n").encode(),
         SHEET.replace(",", "\t").replace("12.5", "1.25E+01").encode(),
         ("Our cluster\n\n" + SHEET + ",,,,\n").encode(),
     ],
-    ids=["plain", "mark", "utf-16", "gzip", "semicolons", "tabs", "title"],
+    ids=["plain", "mark", "utf-16", "semicolons", "tabs", "title"],
 )
 def test_spreadsheet_is_read_in_all_encodings_and_dialects(data: bytes, tmp_path: Path) -> None:
     file = tmp_path / "sheet"
@@ -331,7 +330,6 @@ def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
         (b"", "the file is empty"),
         (b"hello world\n", "unknown format, seen: 'hello world', wanted: one of json, csv, azure"),
         (b"\x7fELF\0\0\0", "binary data, or UTF-16 without a byte order mark"),
-        (gzip.compress(SHEET.encode() * 3000)[:-20], "the gzip file is truncated or damaged"),
         (b"arrival,cpus\n", "no row below the header"),
         (b"arrival,cpus\n0,-1\n", "no valid row, 1 skipped; the first: .*:2: cpus is '-1'"),
         (

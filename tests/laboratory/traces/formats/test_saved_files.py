@@ -1,10 +1,6 @@
 """Files as people, databases and publishers save them: names and units of columns, times, archives, and reports."""
 
-import bz2
 import gzip
-import io
-import tarfile
-import zipfile
 from pathlib import Path
 
 import pytest
@@ -130,31 +126,6 @@ def test_rows_that_describe_no_machine_are_left_out(tmp_path: Path) -> None:
 
 # Files
 
-TABLE = "arrival,lifetime,cpus\n0,60,1\n"
-
-
-def archive(kind: str) -> bytes:
-    """Return an archive with the table."""
-    file = io.BytesIO()
-    if kind == "zip":
-        with zipfile.ZipFile(file, "w") as packed:
-            packed.writestr("jobs/", "")
-            packed.writestr("jobs/table.csv", TABLE)
-    else:
-        with tarfile.open(fileobj=file, mode=f"w:{kind}") as tar:  # type: ignore[call-overload]
-            member = tarfile.TarInfo("./table.csv")
-            member.size = len(TABLE)
-            tar.addfile(member, io.BytesIO(TABLE.encode()))
-    return file.getvalue()
-
-
-@pytest.mark.parametrize(
-    "data", [archive("zip"), archive("gz"), archive("xz"), archive(""), bz2.compress(TABLE.encode())]
-)
-def test_archives_of_one_file_are_read(data: bytes, tmp_path: Path) -> None:
-    (tmp_path / "table").write_bytes(data)
-    assert seconds(open_trace(str(tmp_path / "table"))) == [(0, 60)]
-
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-32"])
 def test_the_start_of_a_file_never_ends_inside_a_character(encoding: str, tmp_path: Path) -> None:
@@ -168,7 +139,7 @@ def test_the_start_of_a_file_never_ends_inside_a_character(encoding: str, tmp_pa
 
 
 def test_a_streamed_table_that_changes_its_encoding_is_refused(tmp_path: Path) -> None:
-    (tmp_path / "table.csv").write_bytes(b"arrival,cpus,name\n" + b"0,1,%b\n" % (b"w" * 999) * 1100 + b"0,1,caf\xe9\n")
+    (tmp_path / "table.csv").write_bytes(b"arrival,cpus,name\n" + b"0,1,%b\n" % (b"w" * 999) * 70 + b"0,1,caf\xe9\n")
     with pytest.raises(InvalidSpec, match=r"table\.csv: invalid utf-8, wanted: a file saved as UTF-8"):
         open_trace(f"{tmp_path}/table.csv?thin=0.5")
 
@@ -299,4 +270,4 @@ def test_too_little_memory_is_one_line(tmp_path: Path, monkeypatch: pytest.Monke
 
     monkeypatch.setattr("swarmlab.laboratory.traces.user_tables.read_table", fail)
     with pytest.raises(InvalidSpec, match=r"table\.csv, 0 MB, does not fit into memory; .*cat /.*table\.csv \| head"):
-        read(tmp_path, TABLE)
+        read(tmp_path, "arrival,lifetime,cpus\n0,60,1\n")
