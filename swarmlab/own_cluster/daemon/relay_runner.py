@@ -129,7 +129,8 @@ class RelayRunner:
             return replace(backend, relay="", address=self._addresses.get(backend.address, backend.address))
 
         routes = tuple(replace(route, backends=tuple(map(localized, route.backends))) for route in message.routes)
-        if routes:
+        # Without routes, the relay of the last daemon may have the ports of services that were removed meanwhile.
+        if routes or (message.complete and self._process.has_earlier_relay()):
             self._process.start(has_proxy=self.has_containers)
         if routes or message.complete:
             self._process.apply(api.RoutesMessage(message.version, message.complete, routes))

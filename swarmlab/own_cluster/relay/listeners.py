@@ -26,6 +26,8 @@ IP_PKTINFO = 8
 _TYPES = {api.PortProtocol.TCP: socket.SOCK_STREAM, api.PortProtocol.UDP: socket.SOCK_DGRAM}
 #: Time for the first process of a service to start, and then to open a port: the published one, or its own.
 _NEW_SECONDS, _START_SECONDS = 1.0, 5.0
+#: Time for the processes that ended with the last daemon to be replaced. Their ports stay open meanwhile.
+_REPLACE_SECONDS = 60.0
 #: Time for a process to listen, before it is reported. Commands with `--wait` end 1 s after the start of a task.
 _LISTEN_SECONDS = 0.7
 #: Pauses between two checks of ports that are not in order: the first, the growth and the last one.
@@ -68,6 +70,8 @@ class PortListeners:
         self._ordinary: set[api.ServiceId] = set()
         #: {port that is left to the first process of its service: until when}
         self._reserved: dict[PortKey, float] = {}
+        #: {port of the last daemon's relay: until when it is left to no process}
+        self._adopted: dict[PortKey, float] = {}
         #: {port with tasks on this machine of which none was seen to listen: since when}
         self._unseen: dict[PortKey, float] = {}
         #: What was found at the last look at taken ports.
@@ -94,7 +98,7 @@ class PortListeners:
                     self._unseen.setdefault(key, self._loop.time())
                     self._has_work.set()
             else:
-                for ports in (self._routes, self._reserved, self._unseen):
+                for ports in (self._routes, self._reserved, self._adopted, self._unseen):
                     ports.pop(key, None)
                 self._set_error(key, None)
                 if self._close(key):
@@ -105,6 +109,7 @@ class PortListeners:
     def adopt(self, sockets: Mapping[PortKey, Sequence[socket.socket]]) -> None:
         """Use the sockets of a relay that has outlived its node process."""
         self.sockets |= sockets
+        self._adopted |= dict.fromkeys(sockets, self._loop.time() + _REPLACE_SECONDS)
 
     def reserve(self, service_id: api.ServiceId, ports: Iterable[PortKey]) -> set[PortKey]:
         """Leave the published ports to the first process of a service, which starts now.
@@ -113,9 +118,11 @@ class PortListeners:
         """
         if service_id in self._ordinary:
             return set()
-        until = self._loop.time() + _START_SECONDS
-        reserved = [key for key in ports if key not in self._routes or not self._routes[key].backends]
-        self._reserved |= dict.fromkeys(reserved, until)
+        now = self._loop.time()
+        unserved = [key for key in ports if key not in self._routes or not self._routes[key].backends]
+        # An adopted port has clients, and the processes before this one did not open it themselves.
+        reserved = [key for key in unserved if self._adopted.get(key, now) <= now]
+        self._reserved |= dict.fromkeys(reserved, now + _START_SECONDS)
         closed = {key for key in reserved if self._close(key)}
         if closed:
             self._on_change(closed)
