@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from swarmlab.cli.connection.paths import socket_path
+from swarmlab.edges.file_replacement import replace_atomically
 
 
 def names_file(socket: Path) -> Path:
@@ -19,11 +20,8 @@ def names_file(socket: Path) -> Path:
 
 def write_names(socket: Path, names: Mapping[str, Sequence[str]]) -> None:
     """Replace the file atomically; `names`: {kind: names}."""
-    path = names_file(socket)
-    draft = path.with_name(path.name + ".new")
-    draft.write_text(json.dumps(names, sort_keys=True))
-    draft.chmod(0o600)
-    draft.replace(path)
+    with replace_atomically(names_file(socket), 0o600) as draft:
+        draft.write_text(json.dumps(names, sort_keys=True))
 
 
 def remove_names(socket: Path) -> None:

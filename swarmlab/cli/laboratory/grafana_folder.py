@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
 from swarmlab.edges.directories import READABLE, create_directory
+from swarmlab.edges.file_replacement import replace_atomically
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.reports.run_series import RunSeries
@@ -191,12 +192,5 @@ def print_link(run: "RunSeries", output: str) -> None:
 
 def write_lines(path: Path, lines: Iterable[str], mode: int | None = None) -> None:
     """Write a file, which gets its name when it is complete: it may be imported at once. Raises OSError."""
-    fresh = path.with_name(f".{path.name}.{os.getpid()}.new")
-    try:
-        with fresh.open("w", encoding="utf-8", errors="surrogateescape") as file:
-            file.writelines(lines)
-        if mode is not None:
-            fresh.chmod(mode)
-        fresh.replace(path)
-    finally:
-        fresh.unlink(missing_ok=True)
+    with replace_atomically(path, mode) as draft, draft.open("w", encoding="utf-8", errors="surrogateescape") as file:
+        file.writelines(lines)

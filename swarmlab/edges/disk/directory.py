@@ -8,6 +8,7 @@ from typing import Self
 
 from swarmlab import api
 from swarmlab.edges.directories import create_directory
+from swarmlab.edges.file_replacement import replace_atomically
 
 
 def make_directory(path: Path) -> None:
@@ -47,14 +48,12 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
     Raises:
         StateError: The file cannot be written; it is unchanged.
     """
-    new = path.with_name(f"{path.name}.new")
     try:
-        with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb") as file:
-            os.fchmod(file.fileno(), mode)
+        # With a fixed name, the next write removes the keys that a killed process has left in its draft.
+        with replace_atomically(path, mode, draft_name=f"{path.name}.new") as draft, draft.open("wb") as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
-        new.replace(path)
         sync_directory(path.parent)
     except OSError as error:
         raise api.StateError(f"{path} cannot be written: {error.strerror}") from error

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.edges.file_replacement import replace_atomically
 from swarmlab.laboratory.experiment.execution.results import (
     RUN_COLUMNS,
     RUN_FILES,
@@ -91,11 +92,11 @@ class TrialFolder:
 
     def _write_runs(self) -> None:
         make_results_directory(self._directory)
-        draft = self._directory / f".{RUNS}"
+        rows = [(*key, str(folder)) for folder, key in self._list_keys().items()]
         try:
             (self._directory / JOBS).unlink(missing_ok=True)
-            write_rows(draft, TRIAL_COLUMNS[RUNS], [(*key, str(folder)) for folder, key in self._list_keys().items()])
-            draft.replace(self._directory / RUNS)
+            with replace_atomically(self._directory / RUNS) as draft:
+                write_rows(draft, TRIAL_COLUMNS[RUNS], rows)
         except OSError as error:
             raise api.StateError(f"{self._directory}: cannot write the results: {error}") from error
 

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.text_encoding import decode_text
+from swarmlab.edges.file_replacement import replace_atomically
 from swarmlab.studies.reproduce.roadef import (
     Ints64,
     Search,
@@ -312,10 +313,9 @@ class _Writer:
         """Write an assignment."""
         if self._path is None:
             return
-        temporary = self._path.with_name(f".{self._path.name}.{os.getpid()}")
         try:
-            temporary.write_text(assignment_text(assignment))
-            temporary.replace(self._path)
+            with replace_atomically(self._path) as draft:
+                draft.write_text(assignment_text(assignment))
         except OSError as error:
             raise api.StateError(f"{self._path}: cannot write the file: {error.strerror}") from error
 

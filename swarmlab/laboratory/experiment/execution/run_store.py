@@ -6,7 +6,6 @@ import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from tempfile import mkstemp
 from typing import TypeVar
 
 import msgspec
@@ -14,6 +13,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.api.quantities import parse_bytes
 from swarmlab.edges.directories import create_directory, find_cache
+from swarmlab.edges.file_replacement import replace_atomically
 
 R = TypeVar("R")
 _CHECKSUM_BYTES = 32
@@ -66,13 +66,9 @@ class RunStore:
 
     def _write(self, path: Path, data: bytes) -> None:
         create_directory(self._directory)
-        descriptor, name = mkstemp(_SUFFIX, dir=self._directory)  # Its mode is 0600.
-        try:
-            with os.fdopen(descriptor, "wb") as file:
-                file.write(data)
-            Path(name).replace(path)
-        finally:
-            Path(name).unlink(missing_ok=True)
+        # With the suffix, `trim` removes the draft of a killed process.
+        with replace_atomically(path, 0o600, draft_name=os.urandom(8).hex() + _SUFFIX) as draft:
+            draft.write_bytes(data)
         self._written += len(data)
 
     def trim(self) -> None:
