@@ -52,6 +52,7 @@ def test_since() -> None:
     assert parse_since("--since", "2023-11-14T22:13:20Z") == 1_700_000_000 * SECOND
     assert parse_since("--since", "2023-11-14T22:13:20.5Z") == 1_700_000_000 * SECOND + SECOND // 2
     assert parse_since("--since", "2023-11-15T00:13:20+02:00") == 1_700_000_000 * SECOND
+    assert parse_since("--since", "2023-11-14T22:13:20.000000001") == 1_700_000_000 * SECOND + 1
     assert parse_since("--since", "1700000000.25") == 1_700_000_000 * SECOND + SECOND // 4
     before = time.time_ns()
     ago = parse_since("--since", "10m")
@@ -59,6 +60,8 @@ def test_since() -> None:
     assert before <= ago + 600 * SECOND <= time.time_ns()
     with pytest.raises(UsageError, match="--since: 'yesterday', wanted: a duration such as 10m, or a time such as"):
         parse_since("--since", "yesterday")
+    with pytest.raises(UsageError, match="2023-13-14T22:13:20Z', wanted: a duration"):
+        parse_since("--since", "2023-13-14T22:13:20Z")
 
 
 def test_plain_values() -> None:

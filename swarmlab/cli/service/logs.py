@@ -5,12 +5,13 @@ import re
 import sys
 import time
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from contextlib import suppress
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_tasks
 from swarmlab.cli.output.formats import format_instant
 from swarmlab.cli.output.table import uses_color
+from swarmlab.formats.docker_json import parse_time
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import count
 from swarmlab.formats.notation.terminal import printable
@@ -19,7 +20,6 @@ from swarmlab.formats.notation.terminal import printable
 _COLOURS = (36, 33, 32, 35, 34, 31, 96, 93, 92, 95, 94, 91)
 #: Executors cut longer lines into pieces of this size. Only the last piece is shorter or has the newline.
 _PIECE_BYTES = 16 * 1024
-_INSTANT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)?")
 
 
 async def logs(options: argparse.Namespace) -> None:
@@ -50,9 +50,9 @@ def parse_since(flag: str, text: str | None) -> api.Instant | None:
     """Parse an instant: RFC 3339, seconds since 1970, or a duration before now. None gives None."""
     if text is None:
         return None
-    if match := _INSTANT.fullmatch(text):
-        whole = datetime.fromisoformat(match[1] + (match[3] or "Z").replace("Z", "+00:00")).astimezone(UTC)
-        return api.Instant(int(whole.timestamp()) * 1_000_000_000 + int((match[2] or "0").ljust(9, "0")))
+    for zone in ("", "Z"):  # A time without a zone is in UTC.
+        with suppress(ValueError):
+            return parse_time(text + zone)
     if re.fullmatch(r"\d{9,}(\.\d{1,9})?", text):
         seconds, _, rest = text.partition(".")
         return api.Instant(int(seconds) * 1_000_000_000 + int((rest or "0").ljust(9, "0")))
