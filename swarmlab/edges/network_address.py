@@ -2,8 +2,6 @@
 
 from typing import NamedTuple
 
-from swarmlab import api
-
 #: Port on which managers listen, as in Docker.
 MANAGER_PORT = 2377
 LOOPBACK = "127.0.0.1"
@@ -31,16 +29,27 @@ class Address(NamedTuple):
         return self._replace(host="::1" if self.host == "::" else LOOPBACK) if self.is_wildcard else self
 
 
+def split_address(text: str, default_port: str = "") -> tuple[str, str]:
+    """Return the host, without brackets, and the port of HOST, HOST:PORT or [HOST]:PORT. Neither is validated."""
+    host, colon, port = text.rpartition(":")
+    has_port = host.endswith("]") if text.startswith("[") else bool(colon) and ":" not in host
+    if not has_port:
+        host, port = text, default_port
+    return host[1:-1] if host.startswith("[") and host.endswith("]") else host, port
+
+
+def to_address(text: str) -> Address:
+    """Convert HOST:PORT that a program has written. Raises ValueError if it has no port."""
+    host, port = split_address(text)
+    return Address(host, int(port))
+
+
 def parse_address(what: str, text: str, port: int = MANAGER_PORT) -> Address:
-    """Parse `text`: host, host:port or [host]:port. `port` is the default port.
+    """Parse a user's `text`: host, host:port or [host]:port. `port` is the default port.
 
     Raises `InvalidSpec` if it has another form.
     """
-    bracketed = text.startswith("[")
-    host, colon, digits = text.rpartition(":")
-    if not colon or (bracketed and not host.endswith("]")) or (not bracketed and ":" in host):
-        host, digits = text, str(port)
-    host = host[1:-1] if host.startswith("[") and host.endswith("]") else host
+    host, digits = split_address(text, str(port))
     if (
         not host
         or host.isdigit()  # a port alone
@@ -50,5 +59,7 @@ def parse_address(what: str, text: str, port: int = MANAGER_PORT) -> Address:
         or int(digits) > 65535
         or any(map(str.isspace, host))
     ):
+        from swarmlab import api  # The clients of benchmarks import this module, and must start quickly.
+
         raise api.InvalidSpec(f"{what}: {text!r}, wanted: HOST or HOST:PORT")
     return Address(host, int(digits))

@@ -11,6 +11,7 @@ from swarmlab import api
 from swarmlab.api.images import is_image_id, is_pinned, registry_of
 from swarmlab.edges.docker.engine import Engine
 from swarmlab.edges.docker.errors import EngineApiError
+from swarmlab.edges.network_address import split_address
 from swarmlab.formats.docker_json.tasks import image_facts_from_json
 
 if TYPE_CHECKING:
@@ -114,7 +115,7 @@ class ImageReader:
         if is_image_id(image):
             raise api.ExecutorError("no registry has the id of an image")
         registry, allowed = registry_of(image), os.environ.get(REGISTRIES_VARIABLE)
-        if allowed is not None and {registry, registry.partition(":")[0]}.isdisjoint(
+        if allowed is not None and {registry, split_address(registry)[0]}.isdisjoint(
             map(str.strip, allowed.split(","))
         ):
             raise api.ExecutorError(f"{REGISTRIES_VARIABLE} does not list {registry}")

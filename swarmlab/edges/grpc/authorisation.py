@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.control_plane.ca import ConnectionPeer, Identity
+from swarmlab.edges.network_address import split_address
 from swarmlab.edges.tls.x509 import ROLES, UNITS
 
 _PACKAGE = "docker.swarmkit.v1"
@@ -229,7 +230,7 @@ def _forwarded_origin(method: str, sent: Mapping[str, list[str]]) -> ConnectionP
     Raises:
         Forbidden: The metadata have no valid identity.
     """
-    address = _without_port(_only(sent, REMOTE_ADDR))
+    address, _ = split_address(_only(sent, REMOTE_ADDR))
     cn, org, units = _only(sent, CERT_CN), _only(sent, CERT_ORG), sent.get(CERT_OU, [])
     if not cn and not org and not any(units):
         return ConnectionPeer(address=address)
@@ -265,10 +266,3 @@ def with_port(address: str) -> str:
     if not address:
         return ""
     return f"[{address}]:0" if ":" in address else f"{address}:0"
-
-
-def _without_port(text: str) -> str:
-    host, colon, port = text.rpartition(":")
-    if not colon or not port.isdigit() or (":" in host and not host.startswith("[")):
-        return text.strip("[]")
-    return host.strip("[]")

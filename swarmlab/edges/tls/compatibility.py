@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from swarmlab import api
 from swarmlab.api.x509_checks import certificates_in, issued_by
+from swarmlab.edges.network_address import to_address
 from swarmlab.edges.tls.x509 import is_valid_at
 
 #: Timeout of one probe.
@@ -77,8 +78,7 @@ def _cross_signed(chain: Sequence[bytes], roots: bytes, now: api.Instant) -> byt
 
 async def _read_chain(address: str) -> tuple[Sequence[bytes], str | None]:
     """Return the server's certificates, DER, and the negotiated protocol."""
-    host, _, port = address.rpartition(":")
-    _, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=unverified_context(), server_hostname="")
+    _, writer = await asyncio.open_connection(*to_address(address), ssl=unverified_context(), server_hostname="")
     try:
         connection = writer.get_extra_info("ssl_object")
         return _chain(connection), connection.selected_alpn_protocol()

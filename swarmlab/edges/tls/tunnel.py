@@ -11,6 +11,7 @@ import grpc
 
 from swarmlab.edges.grpc.channel_options import COMMON_OPTIONS
 from swarmlab.edges.loop_driver import begin_serving, cancel_and_wait
+from swarmlab.edges.network_address import to_address
 from swarmlab.edges.scratch import socket_directory
 
 _READ_BYTES = 64 * 1024
@@ -86,8 +87,7 @@ class TlsTunnel:
         context, name = self._context(), self._server_name
         if isinstance(self._address, Path):
             return await asyncio.open_unix_connection(self._address, ssl=context, server_hostname=name)
-        host, _, port = self._address.rpartition(":")
-        return await asyncio.open_connection(host.strip("[]"), int(port), ssl=context, server_hostname=name)
+        return await asyncio.open_connection(*to_address(self._address), ssl=context, server_hostname=name)
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.network_address import split_address
 from swarmlab.formats.docker_json import from_json, to_json
 from swarmlab.own_cluster.docker_api import queries
 from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
@@ -52,7 +53,7 @@ def _manager_node(status: api.DaemonStatus) -> api.Node:
         spec=api.NodeSpec(desired_role=manager, availability=api.Availability.DRAIN),
         role=manager,
         description=api.NodeDescription(hostname=status.hostname),
-        status=api.NodeStatus(api.NodeState.READY, addr=status.advertise_addr.rpartition(":")[0].strip("[]")),
+        status=api.NodeStatus(api.NodeState.READY, addr=split_address(status.advertise_addr)[0]),
         manager_status=api.ManagerStatus(
             leader=True, reachability=api.Reachability.REACHABLE, addr=status.advertise_addr
         ),

@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.api.defaults import CLUSTER, CLUSTER_NAME
 from swarmlab.api.tokens import unlock_key_text
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.network_address import split_address
 from swarmlab.formats.docker_json import cluster_to_json, from_json, to_json
 from swarmlab.own_cluster.docker_api import queries
 from swarmlab.own_cluster.docker_api.answers import DockerAnswer, DockerError
@@ -136,7 +137,7 @@ def _check_data_address(unknown: Mapping[str, Any], advertised: str) -> dict[str
     """
     left = {key.lower(): value for key, value in unknown.items()}
     address = left.get("datapathaddr")
-    if address and address != advertised.rpartition(":")[0] and address != advertised:
+    if address and address not in (advertised, split_address(advertised)[0]):
         raise DockerError(400, f"DataPathAddr: {address!r}, wanted: the advertised address, {advertised!r}, or none")
     return left
 

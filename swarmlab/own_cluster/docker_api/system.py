@@ -9,6 +9,7 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.network_address import split_address
 from swarmlab.formats.docker_json import LOCAL_STATES, cluster_to_json
 from swarmlab.formats.docker_json.versions import PLATFORM, format_version
 from swarmlab.framework.process.resources import count_processors
@@ -73,7 +74,7 @@ async def _swarm(client: Client, status: api.DaemonStatus) -> tuple[dict[str, An
     is_manager = status.state is api.DaemonState.ACTIVE and status.role is api.NodeRole.MANAGER
     swarm: dict[str, Any] = {
         "NodeID": "" if status.state is api.DaemonState.LOCKED else status.node_id,
-        "NodeAddr": status.advertise_addr.rpartition(":")[0].strip("[]"),
+        "NodeAddr": split_address(status.advertise_addr)[0],
         "LocalNodeState": LOCAL_STATES[status.state],
         "ControlAvailable": is_manager,
         "Error": status.error,

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import InvalidSpec
-from swarmlab.edges.network_address import Address, parse_address
+from swarmlab.edges.network_address import Address, parse_address, split_address, to_address
 from swarmlab.own_cluster.daemon.config import DaemonConfig, change_addresses, resolve_addresses
 
 
@@ -31,6 +31,20 @@ def test_addresses_are_read(text: str, expected: Address) -> None:
 def test_other_texts_are_refused(text: str) -> None:
     with pytest.raises(InvalidSpec, match=r"^join address: '.*', wanted: HOST or HOST:PORT$"):
         parse_address("join address", text)
+
+
+@pytest.mark.parametrize(
+    ("text", "parts"),
+    [("", ("", "")), (":99", ("", "99")), ("[::]:99", ("::", "99")), ("fe80::1", ("fe80::1", "")), ("a", ("a", ""))],
+)
+def test_addresses_of_peers_may_lack_a_part(text: str, parts: tuple[str, str]) -> None:
+    assert split_address(text) == parts
+
+
+def test_an_address_to_connect_to_needs_a_port() -> None:
+    assert to_address("[::1]:99") == ("::1", 99)
+    with pytest.raises(ValueError, match="invalid literal"):
+        to_address("::1")
 
 
 def config(**fields: str) -> DaemonConfig:

@@ -23,6 +23,7 @@ from errno import EINPROGRESS
 from itertools import cycle
 from pathlib import Path
 
+from swarmlab.edges.network_address import to_address
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
@@ -70,7 +71,7 @@ class ConnectionLoad:
 
     def __init__(self, kind: str, addresses: Sequence[str], rate: float, timeout: float) -> None:
         self._is_udp, self._is_vanishing = kind == "udp", kind == "vanishing"
-        self._targets = cycle([(address, split_address(address)) for address in addresses])
+        self._targets = cycle([(address, to_address(address)) for address in addresses])
         self._rate, self._timeout = rate, timeout
         self._epoll = select.epoll()
         self._open: dict[int, OpenRequest] = {}
@@ -81,7 +82,7 @@ class ConnectionLoad:
         self._names = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         #: {id of a query: when its request was due, and its HOST:PORT}, the oldest first.
         self._queries: dict[bytes, tuple[float, str]] = {}
-        if not all(_is_numeric(split_address(address)[0]) for address in addresses):
+        if not all(_is_numeric(to_address(address).host) for address in addresses):
             self._names.connect((re.findall(r"(?m)^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text())[0], 53))
             self._names.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _ANSWER_BYTES)
             self._epoll.register(self._names, select.EPOLLIN)
@@ -133,7 +134,7 @@ class ConnectionLoad:
                     continue
                 due, address = self._queries.pop(answer[:2])
                 if any(answer[6:8]):
-                    self._connect(due, address, (socket.inet_ntoa(answer[-4:]), split_address(address)[1]))
+                    self._connect(due, address, (socket.inet_ntoa(answer[-4:]), to_address(address).port))
                 else:
                     self._ended.append((due, time.monotonic(), address, f"no address, DNS code {answer[3] & 0xF}"))
 
@@ -193,12 +194,6 @@ class ConnectionLoad:
 
 def _is_numeric(host: str) -> bool:
     return host.replace(".", "").isdigit()
-
-
-def split_address(address: str) -> tuple[str, int]:
-    """Return the host and port of HOST:PORT."""
-    host, _, port = address.rpartition(":")
-    return host, int(port)
 
 
 def main() -> None:

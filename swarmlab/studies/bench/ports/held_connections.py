@@ -11,8 +11,9 @@ import socket
 import sys
 import time
 
+from swarmlab.edges.network_address import to_address
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
-from swarmlab.studies.bench.ports.connection_load import END, REQUEST, split_address
+from swarmlab.studies.bench.ports.connection_load import END, REQUEST
 
 #: Time for a connection, and for an answer.
 _TIMEOUT_SECONDS = 10.0
@@ -57,7 +58,7 @@ def main() -> None:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     owner = MessageSocket(connect_owner())
-    held = open_connections(split_address(address), int(number), await_answers=kind == "answered")
+    held = open_connections(to_address(address), int(number), await_answers=kind == "answered")
     owner.send(str(len(held)).encode())
     owner.receive()
 

@@ -14,8 +14,8 @@ from statistics import median
 from typing import Any
 
 from swarmlab import api
+from swarmlab.edges.network_address import to_address
 from swarmlab.studies.bench.polling import wait_until
-from swarmlab.studies.bench.ports.connection_load import split_address
 from swarmlab.studies.bench.ports.hosts import find_tool
 from swarmlab.studies.bench.ports.hosts_cluster import MANAGERS, SERVER, WORKERS, PortsHarness
 from swarmlab.studies.bench.ports.request_bench import FULL_CLIENTS, client_program
@@ -82,7 +82,7 @@ def measure_capacity(cluster: PortsHarness) -> dict[str, dict[str, int]]:
             _DIRECT: _Relays(cluster, list(tasks.values()), tasks.keys),
         }
         if find_tool("envoy"):
-            ports = [split_address(address)[1] for address in tasks.values()]
+            ports = [to_address(address).port for address in tasks.values()]
             relays["envoy"] = _Relays(cluster, [f"{entry}:{_ENVOY_PORT}"], _start_envoy(cluster, ports, stack))
         rounds: dict[str, dict[str, list[float]]] = {name: defaultdict(list) for name in relays}
         for _ in range(_ROUNDS):

@@ -9,9 +9,9 @@ from itertools import pairwise
 from statistics import median
 from typing import Any
 
+from swarmlab.edges.network_address import to_address
 from swarmlab.studies.bench.latency import latencies
 from swarmlab.studies.bench.polling import wait_until
-from swarmlab.studies.bench.ports.connection_load import split_address
 from swarmlab.studies.bench.ports.hosts_cluster import MANAGERS, NODES, SERVER, WEB, WORKERS, PortsHarness
 from swarmlab.studies.bench.ports.outages import count_requests
 from swarmlab.studies.bench.process_usage import processor_seconds
@@ -78,7 +78,7 @@ def measure_datagrams(cluster: PortsHarness, seconds: float) -> dict[str, Any]:
     address, placement = f"127.0.0.1:{_UDP_PORT}", ("--constraint", f"node.hostname=={node}")
     with cluster.service("datagrams", f"{_UDP_PORT}:53/udp", (*SERVER, "udp"), *placement) as tasks:
         wait_until(lambda: _answers(cluster, address, node), "the server answers datagrams")
-        own = [f"127.0.0.1:{split_address(one)[1]}" for one in tasks.values()]
+        own = [f"127.0.0.1:{to_address(one).port}" for one in tasks.values()]
         send_direct = partial(cluster.send_requests, own, _UDP_RATE, seconds / 20, kind="udp", on=node)
         direct = send_direct()
         with cluster.load([address], _UDP_RATE, kind="udp", on=node) as load:

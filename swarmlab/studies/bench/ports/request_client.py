@@ -17,6 +17,7 @@ from typing import Any, cast
 
 import uvloop
 
+from swarmlab.edges.network_address import to_address
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -77,10 +78,9 @@ class RequestLoad:
         while due < self.end:
             connection = partial(_ClientConnection, self, due)
             address = next(self._addresses)
-            host, _, port = address.rpartition(":")
             try:
                 async with asyncio.timeout(self.timeout):
-                    _, client = await self.loop.create_connection(connection, host, int(port))
+                    _, client = await self.loop.create_connection(connection, *to_address(address))
                 due = await client.done
             except (OSError, TimeoutError) as error:
                 self._failures[type(error).__name__] += 1
