@@ -98,7 +98,7 @@ def _prepare_outputs(options: argparse.Namespace, experiment: Experiment, names:
         paths.append(("--openmetrics", series_file))
     if options.grafana:
         prepare_folder()
-    check_outputs(paths, experiment.list_inputs)
+    check_outputs([*paths, *experiment.list_outputs()], experiment.list_inputs)
     if folder:
         folder.begin()
     return _Outputs(folder, files, paper, series_file)

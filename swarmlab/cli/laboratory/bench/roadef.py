@@ -3,6 +3,7 @@
 import argparse
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +17,7 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.framework.process.resources import count_processors
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 
 if TYPE_CHECKING:
     from swarmlab.studies.reproduce.roadef_runs import SolverJob, SolverResult
@@ -44,6 +46,8 @@ def _one(options: argparse.Namespace) -> Exit:
 
     instance = Path(options.instance)
     output = Path(options.output) if options.output else None
+    if output is not None:
+        check_outputs([("--output", output)], lambda: [instance, options.initial, instance.parent / "reference.json"])
     job = _job(options, instance, Path(options.initial), output)
     found = solve_with_seeds(job, options.jobs or _seeds(options), _bar(options, instance.name), started)
     document = _document(found, best_known(instance.parent))
@@ -57,12 +61,11 @@ def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Ex
 
     folder = Path(options.data) if options.data else find_data() / "roadef"
     outputs = Path(options.output) if options.output else None
+    instances = challenge_jobs(folder)
     if outputs is not None:
         outputs.mkdir(parents=True, exist_ok=True)
-    jobs = [
-        _job(options, model, initial, outputs / initial.name if outputs else None)
-        for model, initial in challenge_jobs(folder)
-    ]
+        check_outputs([("--output", outputs / initial.name) for _, initial in instances], lambda: chain(*instances))
+    jobs = [_job(options, model, initial, outputs / initial.name if outputs else None) for model, initial in instances]
     best = best_known(folder)
     if tolerance is not None and not best:
         print(f"Note: no gap is checked; that needs the best known costs in {folder}/reference.json", file=sys.stderr)

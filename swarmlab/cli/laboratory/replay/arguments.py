@@ -53,5 +53,10 @@ def _sets_another(options: argparse.Namespace) -> None:
     other = "--strategy" if options.strategy else "--queue" if options.queue else ""
     if options.shadow and other:
         raise UsageError(f"--shadow and {other} cannot be combined", "swarmlab replay")
+    if (options.page or options.html) and (other or options.shadow):
+        page = "--page" if options.page else "--html"
+        raise UsageError(
+            f"{page} shows the recording itself, and cannot be combined with {other or '--shadow'}", "swarmlab replay"
+        )
     if options.set and not other:
         raise UsageError("--set needs --strategy or --queue", "swarmlab replay")

@@ -16,6 +16,7 @@ from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.shadow.commands import show_shadows
 from swarmlab.formats.notation.errors import InvalidInput
 from swarmlab.formats.notation.key_values import labels
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.replay import DecisionDifference, PlacementCount, ReplayResult
@@ -29,6 +30,8 @@ def replay(options: argparse.Namespace) -> int:
     path = Path(options.file)
     if not path.exists():
         raise api.NotFound(f"no such file: {path}")
+    if options.html:
+        check_outputs([("--html", Path(options.html))], lambda: [path])
     if wants_page(options):
         from swarmlab.edges.disk.recording import frames_of
         from swarmlab.serving.page import recorded_scene

@@ -1,7 +1,9 @@
 """`reproduce frontier`: the best published rules, ours and the proven limit, in one table."""
 
 import argparse
+from collections.abc import Iterator
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import asdict
 
@@ -11,7 +13,9 @@ from swarmlab.cli.laboratory.reproduce.commands import choose_tasks
 from swarmlab.cli.output.formats import output_file, print_line, report_failures, show, write_file
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.reports.report_text import format_mean
+from swarmlab.plugin.hosting.frozen_code import read_code
 from swarmlab.studies.reproduce.frontier import (
     FRONTIER,
     FrontierRow,
@@ -52,6 +56,15 @@ def frontier(options: argparse.Namespace) -> int:
         raise UsageError("--picture shows the task openb, which does not run")
     for name in options.strategy:
         policy_of(name)  # An invalid strategy fails now, not after minutes.
+
+    def list_inputs() -> Iterator[str | Path]:
+        yield from read_code(options.strategy)
+        yield packing_file(data)
+        for task in tasks:
+            yield from (data / task.needs).rglob("*") if task.needs else ()
+
+    outputs = {"--html": page, "--picture": picture_file}
+    check_outputs([(flag, path) for flag, path in outputs.items() if path], list_inputs)
     runs = []
     for task in tasks:
         known = {rule.name for rule in task.rules}

@@ -10,6 +10,7 @@ from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.experiment.execution.results import make_results_directory
 from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.experiment.runs import RunResult
@@ -28,6 +29,7 @@ from swarmlab.studies.reproduce.queue_experiment import (
 
 #: {file in the public data: its nodes, if it has GPU jobs}
 _LOGS = {"kth-sp2.swf.gz": 0, "kth-sp2-no-ties.swf.gz": 0, "itp06.csv.gz": 16}
+_JOBS = "jobs.csv"
 _DAY_SECONDS = 86_400
 _OWN_RULE = "learned is swarmlab's own rule. Its published figure is the best of over 5,000 settings of other rules"
 
@@ -92,6 +94,8 @@ def queues(options: argparse.Namespace) -> int:
     for case in cases:
         if case.directory is not None:
             make_results_directory(case.directory)
+    inputs = [file for case in cases for file in (case.log, case.expected) if file]
+    check_outputs([("--output", case.directory / _JOBS) for case in cases if case.directory], lambda: inputs)
     found = run_parallel(_run, cases, options, "queues").values()
     show([row for row, _, _ in found], COLUMNS, output=options.output)
     for note in dict.fromkeys(note for _, notes, _ in found for note in notes):
@@ -157,7 +161,7 @@ def _run(case: RuleCase) -> tuple[RuleResult, tuple[str, ...], str]:
     if metric not in result.metrics:
         raise api.InvalidSpec(f"{case.log}: no job fits on the machines")
     if case.directory is not None:
-        _write_jobs(result, case.directory / "jobs.csv")
+        _write_jobs(result, case.directory / _JOBS)
     compare = compare_gpu_jobs if case.nodes else compare_waits
     other = compare(result, case.expected, rule) if case.expected else None
     stays = [job.end_seconds - job.arrival_seconds for job in result.jobs if job.end_seconds is not None]

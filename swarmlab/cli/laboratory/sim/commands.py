@@ -131,22 +131,27 @@ def _check_flags(options: argparse.Namespace) -> None:
             raise UsageError(f"--page and --html need a scenario; {remedy}", "swarmlab sim run")
 
 
-def _check_outputs(options: argparse.Namespace, run: "Run", directory: Path | None) -> None:
+def list_run_inputs(run: "Run") -> list[str]:
+    """Return the files that a run reads, and the values of its parameters, which may name further ones."""
     from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
-    from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
-    from swarmlab.laboratory.experiment.execution.results import RUN_FILES
+    from swarmlab.laboratory.experiment.execution.output_paths import list_option_inputs
     from swarmlab.laboratory.experiment.run_host import list_specs
     from swarmlab.plugin.hosting.frozen_code import read_code
 
-    def list_inputs() -> list[str]:
-        inputs = read_inputs(InputSources.of(run))
-        return [*inputs.files, *read_code([*list_specs(run), *inputs.named_strategies]), *run.parameters.values()]
+    inputs = read_inputs(InputSources.of(run))
+    code = read_code([*list_specs(run), *inputs.named_strategies])
+    return [*inputs.files, *code, *list_option_inputs(run.parameters)]
+
+
+def _check_outputs(options: argparse.Namespace, run: "Run", directory: Path | None) -> None:
+    from swarmlab.laboratory.experiment.execution.output_paths import check_outputs, list_option_outputs
+    from swarmlab.laboratory.experiment.execution.results import RUN_FILES
 
     files = {"--log": options.log, "--html": options.html, "--export": options.export and options.export[1]}
     paths = [(flag, Path(file)) for flag, file in files.items() if file]
     if directory:
         paths += [("--output", directory / name) for name in RUN_FILES]
-    check_outputs(paths, list_inputs)
+    check_outputs([*paths, *list_option_outputs(run.parameters)], lambda: list_run_inputs(run))
 
 
 def _require_placement(run: "Run") -> None:

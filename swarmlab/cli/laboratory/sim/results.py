@@ -2,7 +2,7 @@
 
 import argparse
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
-from swarmlab.cli.laboratory.sim.commands import format_metric
+from swarmlab.cli.laboratory.sim.commands import format_metric, list_run_inputs
 from swarmlab.cli.output.formats import print_line, show_data, write_file
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
+from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.runs import RunResult
@@ -25,6 +26,8 @@ def show(options: argparse.Namespace) -> int:
 
     paths = [Path(text) for text in options.directories]
     runs = {str(path): load(path) for path in paths}
+    if options.html:
+        check_outputs([("--html", Path(options.html))], lambda: _list_inputs(runs))
     if wants_page(options) and options.html and all(run.periods for run in runs.values()):
         from swarmlab.laboratory.reports.html_report import jobs_html
 
@@ -52,6 +55,15 @@ def show(options: argparse.Namespace) -> int:
         for path in drawn:
             print(f"plot: {path}")
     return Exit.OK
+
+
+def _list_inputs(runs: Mapping[str, "RunResult"]) -> Iterator[str | Path]:
+    """Yield the files of the results in these folders, and those that a repetition of their runs reads."""
+    from swarmlab.laboratory.experiment.execution.results import RUN_FILES
+
+    for folder, result in runs.items():
+        yield from (Path(folder, name) for name in RUN_FILES)
+        yield from list_run_inputs(result.run)
 
 
 def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
@@ -149,12 +161,12 @@ def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[P
         waits = run_charts.wait_chart({name: [run] for name, run in with_jobs.items()}, width=5.5)
         figures["waits"] = plots.plot_charts(waits)
         figures["gantt"] = plots.plot_gantt(with_jobs)
-    found = []
+    found = [folder / f"{name}.{picture}" for name in figures]
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        for name, figure in figures.items():
-            found.append(folder / f"{name}.{picture}")
-            plots.save_figure(figure, found[-1])
+        check_outputs([("--into", path) for path in found], lambda: _list_inputs(runs))
+        for path, figure in zip(found, figures.values(), strict=True):
+            plots.save_figure(figure, path)
     except OSError as error:
         raise api.StateError(f"{folder}: the plots cannot be written: {error}") from error
     return found

@@ -11,6 +11,7 @@ from swarmlab.cli.output.formats import print_line, progress_bar, show_data
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import InvalidInput
+from swarmlab.formats.notation.file_reads import watch_reads
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.traces import Trace
@@ -196,7 +197,8 @@ def _report(trace: "Trace", notes: Sequence[str] = ()) -> None:
 
 
 def _write(options: argparse.Namespace, strict: bool) -> int:
-    from swarmlab.laboratory.traces.formats.csv_format import write_csv, write_table
+    from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
+    from swarmlab.laboratory.traces.formats.csv_format import TABLE_FILES, write_csv, write_table
     from swarmlab.laboratory.traces.formats.json_format import write_json
 
     path = Path(options.file)
@@ -210,7 +212,11 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
         raise InvalidInput(f"{path}, wanted: a name that ends in .json, .json.gz, .csv or .csv.gz, or a directory")
     else:
         write = write_csv
-    trace = _open(options)
+    inputs: list[Path] = []
+    with watch_reads(inputs.append):
+        trace = _open(options)
+    files = [path / table for table in TABLE_FILES] if write is write_csv else [path]
+    check_outputs([("FILE", file) for file in files if file.is_file()], lambda: inputs)
     number: int = trace.about.get("left_out", 0)
     has_losses = write is not write_json and any(kind.rules for kind in trace.kinds)
     notes = (

@@ -1,14 +1,27 @@
-"""Checks all outputs of a command before its first run."""
+"""Checks the outputs of a command before it writes one. Each command with inputs and outputs calls this module."""
 
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryFile
 
 from swarmlab import api
 
+#: The option of a built-in plugin that names an output file.
+_OUTPUT_OPTION = "decisions.path"
 
-def check_outputs(outputs: Sequence[tuple[str, Path]], list_inputs: Callable[[], Iterable[str]]) -> None:
+
+def list_option_inputs(parameters: Mapping[str, str]) -> list[str]:
+    """Return the values of `--set` that may name an input file."""
+    return [value for key, value in parameters.items() if key != _OUTPUT_OPTION]
+
+
+def list_option_outputs(parameters: Mapping[str, str]) -> list[tuple[str, Path]]:
+    """Return the outputs that `--set` names."""
+    return [(key, Path(value)) for key, value in parameters.items() if key == _OUTPUT_OPTION]
+
+
+def check_outputs(outputs: Sequence[tuple[str, Path]], list_inputs: Callable[[], Iterable[str | Path]]) -> None:
     """Raise StateError if an output, which is (flag, file), cannot be written or would replace an input or another one.
 
     `list_inputs` is called only if an output exists.
