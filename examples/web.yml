@@ -1,5 +1,5 @@
-# Four web servers and a checker. They run as plain processes, which need python3, and as containers of an image with
-# python3:
+# Four web servers and a checker. They run as containers of an image with python3. Without Docker, add
+# --executor process to run them with this host's python3; otherwise they are only simulated.
 #
 #   swarmlab --strategy=rebalance                       # in another terminal
 #   swarmlab stack deploy -c examples/web.yml site --wait

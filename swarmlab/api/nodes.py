@@ -25,6 +25,8 @@ RAFT_PLUGIN = PluginDescription("Raft", "swarmlab.raft.v1")
 
 #: Begins the engine version of nodes that run tasks as processes. They have no images.
 PROCESS_ENGINE = "process "
+#: Engine version of nodes that simulate their tasks.
+SIM_ENGINE = "sim"
 #: Beginnings of the errors of tasks that have ended together with what ran them.
 ENDED_WITH_ENGINE, ENDED_WITH_NODE = "task: ended with its Docker Engine", "the task ended when its node stopped"
 #: Message of a task that a graceful shutdown of its daemon has stopped.

@@ -16,8 +16,8 @@ OFF = "off"
 MOST_WORKERS, MOST_MANAGERS = 10_000, 100
 EXECUTORS = ("auto", "docker", "process", "sim")
 EXECUTOR_TEXT = (
-    "docker (containers), process (host processes), sim (simulated) or auto (default: docker if an Engine is "
-    "reachable, else process)"
+    "docker (containers), process (host processes), sim (simulated) or auto (default: docker, or process if "
+    "the last run had processes; a new local cluster without an Engine uses sim)"
 )
 
 

@@ -116,10 +116,15 @@ def page_address(cluster: "EmbeddedCluster") -> list[str]:
 
 
 def _warnings(cluster: "EmbeddedCluster") -> list[str]:
+    from swarmlab.own_cluster.daemon.executors import RESUMED_PROCESSES
     from swarmlab.plugin.hosting.scale_down_notes import warn_of_movers
 
-    simulated = [f"Tasks are simulated: {cluster.why_simulated}."] if cluster.why_simulated else []
-    return [*simulated, *(f"{note.plugin}: {note.text}." for note in warn_of_movers(cluster.host.registry))]
+    found = []
+    if cluster.why_simulated:
+        found.append(f"Tasks are simulated: {cluster.why_simulated}.")
+    if (cluster.config.executor, cluster.executor) == ("auto", "process"):
+        found.append(RESUMED_PROCESSES)
+    return [*found, *(f"{note.plugin}: {note.text}." for note in warn_of_movers(cluster.host.registry))]
 
 
 def hints(cluster: "EmbeddedCluster") -> list[str]:

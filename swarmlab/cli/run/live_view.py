@@ -396,7 +396,8 @@ def frame(data: LiveFrame, console: Console) -> RenderableType:
     header += [Text(line, style="yellow") for text in data.warnings for line in textwrap.wrap(text, width)]
     room -= len(header) + 1 + len(pending)
     rows = sorted((node_row(view, node) for node in view.nodes()), key=lambda row: api.natural_sort_key(row.name))
-    grid, lines, shown = nodes_table(view, rows, min(max(3, room - 9), _NODE_ROWS) + 1, width)
+    below = 5 if data.warnings else 9  # Warnings take their rows from the events, not from the nodes.
+    grid, lines, shown = nodes_table(view, rows, min(max(3, room - below), _NODE_ROWS) + 1, width)
     more = [Text(f"and {len(rows) - shown} more; 'swarmlab top' shows all")] if len(rows) > shown else []
     room -= lines + len(more) + 1
     services, lines = services_table(view, max(2, room - HEAD - 1), width)

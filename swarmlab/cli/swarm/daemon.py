@@ -26,6 +26,7 @@ async def daemon(options: argparse.Namespace) -> int:
     from swarmlab.edges.loop_driver import freeze_gc
     from swarmlab.edges.time_slice import shorten_time_slice
     from swarmlab.own_cluster.daemon import Daemon
+    from swarmlab.own_cluster.daemon.executors import RESUMED_PROCESSES
 
     # The log goes to standard error: to a terminal, a journal or DIR/daemon.log.
     begin_log(options, config.state_dir / LOG)
@@ -34,6 +35,8 @@ async def daemon(options: argparse.Namespace) -> int:
     async with Daemon(config) as process:
         freeze_gc()
         _announce(f"daemon of {config.state_dir}, socket {process.socket}")
+        if (config.executor, process.executor.name) == ("auto", "process"):
+            _announce(RESUMED_PROCESSES)
         if process.docker_api is not None:
             _announce(f"for the docker command: export DOCKER_HOST={process.docker_api.address}")
         if process.metrics is not None:

@@ -30,10 +30,12 @@ class DaemonConfig(SchedulingConfig, frozen=True, kw_only=True):
     advertise_addr: str = ""
     #: Whether `strategy` was given, even if it is the default.
     names_strategy: bool = False
-    #: "auto": docker if an Engine answers, else process.
+    #: "auto": docker, unless the last run had processes.
     executor: str = "auto"
     #: Why a local cluster has chosen the executor sim by itself.
     why_simulated: str = ""
+    #: Whether `state_dir` is deleted at the end.
+    is_temporary: bool = False
     #: GPUs of a simulated machine that tasks can share; see `SimTaskRuntime`.
     sim_gpus: int = 0
     #: Empty: the stored hostname of a member, else that of the machine.

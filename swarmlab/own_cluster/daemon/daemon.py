@@ -169,7 +169,13 @@ class Daemon(StackedContext):
         record = self.directory.record()
         if record is not None and not self.config.hostname and record.hostname:
             self.hostname = record.hostname
-        self.executor = await choose_executor(self.config.executor, stack, self.directory.path, self.config.sim_gpus)
+        self.executor = await choose_executor(
+            self.config.executor,
+            stack,
+            self.directory.path,
+            self.config.sim_gpus,
+            is_temporary=self.config.is_temporary,
+        )
         if self.config.metrics is not None:
             own = MetricsSource(lambda: {**process_metrics(), **self.metrics_snapshot()}, self.checks)
             monitoring = metrics_server(

@@ -13,10 +13,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from swarmlab import api
+from swarmlab.api.networks import PROCESS_NETWORK
+from swarmlab.api.nodes import SIM_ENGINE
 from swarmlab.control_plane.agent.exec import Configure, Described, LogOptions, TaskLogLine
 from swarmlab.edges.disk import make_directory
 from swarmlab.framework.component import Event, derived_rng
 from swarmlab.framework.process.system_calls import has_pidfd
+from swarmlab.own_cluster.daemon.node_history import read_last_storage
 from swarmlab.own_cluster.executors.controller_driver import ControllerDriver, TaskPorts
 from swarmlab.own_cluster.executors.node_facts import NodeFacts
 from swarmlab.own_cluster.executors.usage_counters import ReadCounters, read_container_counters, read_process_counters
@@ -27,11 +30,14 @@ if TYPE_CHECKING:
 
 #: Names of the executors.
 EXECUTORS = ("auto", "docker", "process", "sim")
-#: Why a system without `has_pidfd` lacks the executor process.
-NO_PROCESSES = "tasks can be processes only on Linux 5.3 or later"
 #: File in a state directory whose tasks are containers.
 CONTAINERS = "containers"
-
+#: Directory of the process executor, in that of its worker.
+PROCESSES = "process"
+#: Notice for a start at which "auto" has selected processes.
+RESUMED_PROCESSES = "Tasks are processes on this host, as in the last run. For containers, use --executor docker."
+#: The only log line of a simulated task.
+_NO_OUTPUT = b"swarmlab: this task is simulated, so it has no output\n"
 
 #: Modelled tasks work with every network driver.
 _SIM_PLUGINS = tuple(api.PluginDescription("Network", name) for name in ("bridge", "host", "null", "overlay"))
@@ -67,12 +73,12 @@ class ExecutorFactory(NamedTuple):
 
 
 async def choose_executor(
-    name: str, stack: AsyncExitStack, state_dir: Path | None = None, sim_gpus: int = 0
+    name: str, stack: AsyncExitStack, state_dir: Path | None = None, sim_gpus: int = 0, *, is_temporary: bool = False
 ) -> ExecutorFactory:
-    """Return the executor of that name; "auto" is docker, or process on a machine without an Engine.
+    """Return the executor of that name; "auto" is docker, unless the last run in `state_dir` had processes.
 
-    "auto" never replaces the containers of an earlier run in `state_dir` with processes of the host. Shared resources
-    are released with `stack`. `sim_gpus`: as for `SimTaskRuntime`.
+    Shared resources are released with `stack`. `sim_gpus`: as for `SimTaskRuntime`. `is_temporary`: `state_dir` is
+    deleted at the end.
 
     Raises:
         InvalidSpec: There is no such executor, or the switch of overlays has an unknown value.
@@ -81,27 +87,32 @@ async def choose_executor(
     """
     if name not in EXECUTORS:
         raise api.InvalidSpec(f"executor {name!r}: wanted one of {', '.join(EXECUTORS)}")
+    last = find_last_executor(state_dir) if state_dir is not None else ""
+    if name == "auto" and last == "process":
+        name = last
     if name == "process" and not has_pidfd():
-        raise api.ExecutorError(f"executor process: {NO_PROCESSES}; use --executor docker or --executor sim")
+        raise api.ExecutorError(
+            "executor process: tasks can be processes only on Linux 5.3 or later; "
+            "use --executor docker or --executor sim"
+        )
     if name in ("sim", "process"):
         set_mark(state_dir, CONTAINERS, exists=False)
-        return ExecutorFactory(name, partial(SimTaskRuntime, gpus=sim_gpus)) if name == "sim" else _PROCESSES
+        if name == "sim":
+            return ExecutorFactory(name, partial(SimTaskRuntime, gpus=sim_gpus))
+        return ExecutorFactory(name, partial(_process, is_temporary=is_temporary), read_counters=read_process_counters)
     from swarmlab.edges.docker import EngineAbsentError, check_engine, engine_url
     from swarmlab.own_cluster.executors.docker import ContainerEngine, DockerExecutor
 
     try:
         url = await check_engine()
     except EngineAbsentError as error:
-        had_containers = state_dir is not None and (state_dir / CONTAINERS).exists()
-        if name == "auto" and not had_containers:
-            return await choose_executor("process", stack)
         raise api.ExecutorError(
             f"executor {name}: no Engine answers at {engine_url()}"
-            + (f", and the tasks in {state_dir} are containers" if had_containers else "")
-            + "; start it, choose another one with DOCKER_HOST or 'docker context use', or use --executor process"
+            + (f", and the tasks in {state_dir} are containers" if last == "docker" else "")
+            + f"; start it, choose another one with DOCKER_HOST or 'docker context use'{offer_processes()}"
         ) from error
     except api.ExecutorError as error:
-        raise api.ExecutorError(f"executor {name}: {error}; correct this, or use --executor process") from error
+        raise api.ExecutorError(f"executor {name}: {error}; correct this{offer_processes()}") from error
     set_mark(state_dir, CONTAINERS, exists=True)
     engine = ContainerEngine(url)
     stack.push_async_callback(engine.close)
@@ -115,6 +126,24 @@ async def choose_executor(
     if await engine.is_podman():
         lacks = "overlays need Docker, and the Engine is Podman"
     return ExecutorFactory("docker", create, lacks, partial(read_container_counters, engine))
+
+
+def find_last_executor(state_dir: Path) -> str:
+    """Return the executor of a node's last run; empty if its directory does not show it."""
+    if (state_dir / CONTAINERS).exists():
+        return "docker"
+    storage = read_last_storage(state_dir)
+    if storage == "sim":
+        return "sim"
+    # The directory of processes outlives a change of the executor. Nodes before 0.8.0 have no history.
+    if storage in (PROCESS_NETWORK, "") and (state_dir / "worker" / PROCESSES).is_dir():
+        return "process"
+    return ""
+
+
+def offer_processes() -> str:
+    """Return the end of a remedy for a missing Engine; empty on a system that cannot run tasks as processes."""
+    return ", or use --executor process to run commands on this host without isolation" if has_pidfd() else ""
 
 
 def set_mark(state_dir: Path | None, name: str, *, exists: bool) -> None:
@@ -156,6 +185,7 @@ class SimTaskRuntime:
         self._executor = SimExecutor(context.clock, schedule_at, rng, ExecutorModel().of)
         self._executor.connect(context.post)
         self._post = context.post
+        self._clock = context.clock
         self.execute = self._executor.execute
         self.interrupt = self._executor.interrupt
 
@@ -167,7 +197,7 @@ class SimTaskRuntime:
                     hostname=self._hostname,
                     platform=api.Platform(architecture="x86_64", os="linux"),
                     resources=api.Resources(8_000_000_000, 16 << 30, self._gpus),
-                    engine=api.EngineDescription(engine_version="sim", plugins=_SIM_PLUGINS),
+                    engine=api.EngineDescription(engine_version=SIM_ENGINE, plugins=_SIM_PLUGINS),
                 )
             )
         )
@@ -182,9 +212,10 @@ class SimTaskRuntime:
         """Do nothing: modelled tasks end with their process."""
 
     async def logs(self, task_id: api.TaskId, options: LogOptions) -> AsyncIterator[TaskLogLine]:  # noqa: ARG002
-        """Return no lines: modelled tasks print nothing."""
-        return
-        yield  # an iterator without lines
+        """Yield one line on standard error, since an empty log would look like that of a silent program."""
+        stream = api.LogStream.LOG_STREAM_STDERR
+        if not options.streams or stream in options.streams:
+            yield TaskLogLine(timestamp=self._clock(), stream=stream, data=_NO_OUTPUT)
 
     async def kill_all(self) -> None:
         self._executor.power_off()
@@ -202,11 +233,8 @@ class SimTaskRuntime:
 TaskRuntime = ControllerDriver | SimTaskRuntime
 
 
-def _process(context: RuntimeContext) -> TaskRuntime:
+def _process(context: RuntimeContext, *, is_temporary: bool) -> TaskRuntime:
     from swarmlab.own_cluster.executors.process import ProcessExecutor
 
-    executor = ProcessExecutor(context.folder / "process", context.facts, context.clock)
+    executor = ProcessExecutor(context.folder / PROCESSES, context.facts, context.clock, is_temporary=is_temporary)
     return ControllerDriver(executor, context.post, context.find_task, context.ports)
-
-
-_PROCESSES = ExecutorFactory("process", _process, read_counters=read_process_counters)

@@ -12,6 +12,8 @@ from swarmlab.own_cluster.executors.node_facts import NodeFacts
 _log = logging.getLogger(__name__)
 #: Most memberships that are stored.
 MOST_MEMBERSHIPS = 32
+#: File in a node's state directory, with the latest membership first.
+HISTORY = "memberships.json"
 
 
 class _Membership(api.Value, frozen=True):
@@ -21,18 +23,28 @@ class _Membership(api.Value, frozen=True):
     node: api.NodeId
 
 
+def read_last_storage(state_dir: Path) -> str:
+    """Return the storage of the node's last run as a member; empty if none is recorded."""
+    memberships = _read_memberships(state_dir / HISTORY)
+    return memberships[0].storage if memberships else ""
+
+
+def _read_memberships(path: Path) -> list[_Membership]:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=list[_Membership])
+    except FileNotFoundError:
+        pass  # The machine joins for the first time.
+    except (OSError, ValueError) as error:
+        _log.warning("node_history_unreadable path=%s error=%s", path, error)
+    return []
+
+
 class NodeHistory:
     """A file that `swarm leave` does not delete. `executor` is the name of the present one."""
 
     def __init__(self, path: Path, facts: NodeFacts, executor: str) -> None:
         self._path, self._facts, self._executor = path, facts, executor
-        self._memberships: list[_Membership] = []
-        try:
-            self._memberships = msgspec.json.decode(path.read_bytes(), type=list[_Membership])
-        except FileNotFoundError:
-            pass  # The machine joins for the first time.
-        except (OSError, ValueError) as error:
-            _log.warning("node_history_unreadable path=%s error=%s", path, error)
+        self._memberships = _read_memberships(path)
         self._saved = self._memberships
 
     def add(self, engine: api.EngineDescription) -> tuple[api.NodeId, ...]:

@@ -26,9 +26,9 @@ from swarmlab.own_cluster.daemon.manager_runner import ManagerRunner
 from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
 from swarmlab.own_cluster.docker_api.process import DockerTcpConfig, GatewayProcess
 from swarmlab.own_cluster.local_cluster.earlier_state import mark_state, open_earlier_state
+from swarmlab.own_cluster.local_cluster.executor_choice import record_executor, resolve_executor
 from swarmlab.own_cluster.local_cluster.local_node import LocalNode, admission_changes, daemons_of
 from swarmlab.own_cluster.local_cluster.monitoring import cluster_metrics_server
-from swarmlab.own_cluster.local_cluster.simulated_tasks import decide_simulation
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.serving import lab_service
@@ -55,7 +55,7 @@ class EmbeddedConfig(SchedulingConfig, frozen=True, kw_only=True):
     #: One is no node of the cluster. Several are nodes, which run tasks too.
     managers: int = 1
     workers: int = 4
-    #: "auto": docker if an Engine answers, else process.
+    #: "auto": the containers or processes of the last run; else docker, or sim without an Engine.
     executor: str = "auto"
     #: GPUs of each simulated node that tasks can share; 0: it has 8 that are counted as `gpu`.
     sim_gpus: int = 0
@@ -270,13 +270,13 @@ class EmbeddedCluster(StackedContext):
             sockets.prepare(config.socket)
         if config.state_dir is None:
             self.state_dir = stack.enter_context(scratch_directory())
-        self.why_simulated = await decide_simulation(config.executor, self.state_dir)
+        self.executor, self.why_simulated = await resolve_executor(config.executor, self.state_dir)
         self._nodes = self._create_nodes()
         if config.metrics is not None:
             server = cluster_metrics_server(config.metrics, self._nodes, self._relay_metrics, self._page_source)
             self.metrics = await stack.enter_async_context(server)
         self._group = await stack.enter_async_context(asyncio.TaskGroup())
-        if config.executor != "sim" and not self.why_simulated:
+        if self.executor != "sim":
             folder = stack.enter_context(socket_directory())
             self.relay = RelayRunner([config.publish_addr], ["127.0.0.1:0"], folder, self._group)
             stack.push_async_callback(self.relay.close)
@@ -285,6 +285,8 @@ class EmbeddedCluster(StackedContext):
         if config.socket is not None:
             self._server = SocketServer(config.socket, (_ClusterServices(self),))
         await self._start_managers(stack)
+        # Only now is it certain that no other process uses the directory.
+        record_executor(self.executor, self.state_dir)
         if self.executor == "docker":
             from swarmlab.own_cluster.local_cluster.killed_clusters import (  # slow to import
                 mark_temporary,
@@ -339,8 +341,9 @@ class EmbeddedCluster(StackedContext):
             state_dir=self.state_dir / "nodes" / name,
             listen_addr="127.0.0.1:0",
             hostname=name,
-            executor="sim" if self.why_simulated else self.config.executor,
+            executor=self.executor,
             why_simulated=self.why_simulated,
+            is_temporary=self.config.state_dir is None,
             sim_gpus=self.config.sim_gpus,
             tick_ms=TICK_MS,
             seed=derived_rng(self._seed, name).getrandbits(63),
@@ -427,7 +430,6 @@ class EmbeddedCluster(StackedContext):
     async def _start_node(self, node: LocalNode) -> None:
         await node.start(self._group, self.event_log, self.relay, self._attach_subscriptions)
         assert node.daemon is not None, "it was started"
-        self.executor = node.daemon.executor.name
         status = node.daemon.status()
         if status.state is api.DaemonState.FAILED:
             raise api.StateError(f"node {node.name} does not start: {status.error}")

@@ -174,6 +174,13 @@ def test_a_small_screen_shows_a_warning_up_to_its_remedy() -> None:
     assert warning in " ".join(drawn(picture, 80, 24))
 
 
+def test_the_first_screen_without_docker_shows_all_workers() -> None:
+    view = a_view(*(a_node(f"w{number}") for number in range(1, 5)))
+    picture = LiveFrame(view, (), "spread", "sim", ["hint"] * 7, 1.0, warnings=["Tasks are simulated. " * 7])
+    lines = drawn(picture, 80, 24)
+    assert (sum(line.startswith("w") for line in lines), "hint" in lines[1], len(lines) < 24) == (4, True, True)
+
+
 @pytest.mark.parametrize(("rows", "is_shown"), [(4, True), (3, False)])
 def test_advice_is_never_shown_without_its_risk(rows: int, is_shown: bool) -> None:
     fields = json.dumps({"reason": f"allow=one-replica {'would move tasks ' * 8}with downtime"})

@@ -366,7 +366,7 @@ async def test_no_engine_for_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPa
             raise AssertionError("it is entered")
     assert "none.sock" in str(refusal.value)
     async with EmbeddedCluster(EmbeddedConfig(workers=1, executor="auto")) as cluster:
-        assert cluster.executor == "process"
+        assert cluster.executor == "sim"
 
 
 async def test_unknown_names() -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
-from swarmlab.api.nodes import PROCESS_ENGINE, SIMULATED_LABEL
+from swarmlab.api.nodes import PROCESS_ENGINE, SIM_ENGINE, SIMULATED_LABEL
 from swarmlab.api.quantities import format_bytes, format_cpus
 from swarmlab.control_plane.manager.controlapi.data_warnings import find_data_warnings
 from swarmlab.control_plane.manager.controlapi.nodes import engine_labels
@@ -59,7 +59,7 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str =
     """
     nodes = view.nodes()
     placement = spec.task.placement
-    found = list(_simulation_warnings(nodes))
+    found = list(_simulation_warnings(spec, nodes))
     if placement is not None:
         for constraint in Constraints.parse(placement.constraints).items:
             found += _constraint_warnings(constraint, nodes)
@@ -71,6 +71,7 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str =
     found += _order_warnings(spec, view)
     found += find_data_warnings(spec, view)
     found += _process_warnings(spec, nodes)
+    found += _read_only_warnings(spec, nodes)
     found += _network_warnings(spec, view)
     if wrong := find_wrong_socket(spec, nodes, docker_socket):
         found.append("; ".join(wrong))
@@ -97,10 +98,32 @@ def find_wrong_socket(spec: api.ServiceSpec, nodes: Sequence[api.Node], docker_s
     )
 
 
-def _simulation_warnings(nodes: Sequence[api.Node]) -> Iterator[str]:
-    for node in nodes:
-        if node.status.state is api.NodeState.READY and (why := engine_labels(node).get(SIMULATED_LABEL)):
+def find_simulated_nodes(nodes: Sequence[api.Node]) -> list[api.Node]:
+    """Return the ready nodes that simulate their tasks."""
+    return [node for node in nodes if node.status.state is api.NodeState.READY and _engine_version(node) == SIM_ENGINE]
+
+
+def _engine_version(node: api.Node) -> str:
+    engine = node.description.engine if node.description is not None else None
+    return engine.engine_version if engine is not None else ""
+
+
+def _simulation_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
+    simulated = find_simulated_nodes(nodes)
+    for node in simulated:
+        if why := engine_labels(node).get(SIMULATED_LABEL):
             yield f"tasks are simulated, so nothing runs: {why}"
+    if simulated and spec.endpoint is not None and spec.endpoint.ports:
+        yield "published ports: simulated tasks accept no connections"
+
+
+def _read_only_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
+    """Yield a warning for each read-only mount if a node runs processes, whose mounts are only symbolic links."""
+    names = sorted(api.node_name(node) for node in nodes if _engine_version(node).startswith(PROCESS_ENGINE))
+    if names and spec.task.container is not None:
+        for mount in spec.task.container.mounts:
+            if mount.readonly:
+                yield f"mount {mount.target}: not read-only on {_some(names)}, where tasks are processes"
 
 
 def _process_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:

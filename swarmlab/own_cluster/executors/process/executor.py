@@ -33,7 +33,8 @@ class ProcessExecutor:
     """Runs tasks as processes below `base`, a directory that only this node uses.
 
     `start` is the base of relative paths in specs, and the default working directory. Tasks end with this object:
-    `close` stops them, and `adopt` kills those that a killed worker left running.
+    `close` stops them, and `adopt` kills those that a killed worker left running. If `base` `is_temporary`, tasks with
+    named volumes are rejected.
     """
 
     def __init__(
@@ -42,11 +43,13 @@ class ProcessExecutor:
         facts: NodeFacts,
         clock: Callable[[], api.Instant],
         start: Path | None = None,
+        *,
+        is_temporary: bool = False,
     ) -> None:
         self._base = base
         self._facts = facts
         self.files = TaskFiles(private_directory("process", facts.cluster, facts.node_id))
-        self.processes = TaskProcesses(base, start or Path.cwd(), self.files, clock)
+        self.processes = TaskProcesses(base, start or Path.cwd(), self.files, clock, is_temporary=is_temporary)
 
     async def describe(self) -> api.NodeDescription:
         return api.NodeDescription(

@@ -29,8 +29,8 @@ class TaskDirectories(api.Value, frozen=True, kw_only=True):
     task: Path
     #: Directory of secrets and configs, by kind.
     files: Path
-    #: Directory of the node's named volumes.
-    volumes: Path
+    #: Directory of the node's named volumes; None if the node's directory is temporary.
+    volumes: Path | None
     #: Base of relative working directories.
     start: Path
 
@@ -251,6 +251,10 @@ def _source(mount: api.Mount, source: str, directories: TaskDirectories) -> Path
             create_directory(path, READABLE)
         return path
     if mount.type is api.MountType.VOLUME and source and "/" not in source and source not in (".", ".."):
+        if directories.volumes is None:
+            raise api.ExecutorError(
+                f"volume {source} would be deleted at the stop; start swarmlab with --state-dir DIR"
+            )
         path = directories.volumes / source
     elif mount.type is api.MountType.VOLUME and not source:
         path = directories.task / "volumes" / mount.target.strip("/").replace("/", "-")

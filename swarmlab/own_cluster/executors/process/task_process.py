@@ -211,11 +211,13 @@ class TaskProcess:
 class TaskProcesses:
     """The processes of a node's tasks, below `base`. `start` is the base of relative paths in specs."""
 
-    def __init__(self, base: Path, start: Path, files: TaskFiles, clock: Callable[[], api.Instant]) -> None:
+    def __init__(
+        self, base: Path, start: Path, files: TaskFiles, clock: Callable[[], api.Instant], *, is_temporary: bool
+    ) -> None:
         #: Holds a directory for each task.
         self.directory = base / "tasks"
         self.files = files
-        self._volumes = base / "volumes"
+        self._volumes = None if is_temporary else base / "volumes"
         self._start = start
         self._clock = clock
         #: Held while a process is started.

@@ -97,9 +97,10 @@ async def test_an_engine_that_refuses_is_not_absent(mock: MockEngine, status: in
         await chosen("auto")
 
 
-async def test_auto_is_process_only_if_nobody_listens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_auto_fails_without_an_engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none.sock")
-    assert await chosen("auto") == "process"
+    with pytest.raises(ExecutorError, match=r"no Engine answers at \S+none.sock; start it.* or use --executor process"):
+        await chosen("auto")
     server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     monkeypatch.setenv("DOCKER_HOST", f"tcp://127.0.0.1:{port}")
@@ -107,19 +108,31 @@ async def test_auto_is_process_only_if_nobody_listens(tmp_path: Path, monkeypatc
         await chosen("auto")
     server.close()
     await server.wait_closed()
-    assert await chosen("auto") == "process"
+    with pytest.raises(ExecutorError, match="no Engine answers"):
+        await chosen("auto")
 
 
 async def test_containers_never_become_processes_unasked(mock: MockEngine, tmp_path: Path, monkeypatch: Any) -> None:
     state = tmp_path / "state"
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/engine.sock")
-    assert await chosen("auto", state) == "process"
+    (state / "worker/process").mkdir(parents=True)
     async with mock.on_socket(tmp_path / "engine.sock"):
+        assert await chosen("auto", state) == "process"
+        assert await chosen("docker", state) == "docker"
         assert await chosen("auto", state) == "docker"
     with pytest.raises(ExecutorError, match=f"the tasks in {state} are containers; start it"):
         await chosen("auto", state)
     assert await chosen("process", state) == "process"
     assert await chosen("auto", state) == "process"
+
+
+@pytest.mark.parametrize("storage", ["sim", "local@engine-id"])
+async def test_a_node_resumes_no_processes_after_another_executor(tmp_path: Path, storage: str) -> None:
+    (tmp_path / "worker/process").mkdir(parents=True)
+    history = [{"cluster": "c", "storage": name, "node": name} for name in (storage, "local@processes")]
+    (tmp_path / "memberships.json").write_text(json.dumps(history))
+    with pytest.raises(ExecutorError, match="no Engine answers"):
+        await chosen("auto", tmp_path)
 
 
 # Connections
