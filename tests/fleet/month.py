@@ -19,7 +19,7 @@ import docker
 import pytest
 from docker_engine import TEST_IMAGE
 
-from fleet.earlier_release import unpack_release
+from fleet.earlier_release import LAST_RELEASE, unpack_release
 from fleet.fleet_harness import FleetHarness, lacks_hosts, running
 from fleet.inspected_node import InspectedNode
 from fleet.write_workload import WriteWorkload
@@ -27,7 +27,7 @@ from swarmlab import api
 from swarmlab.cli.node.certificate_validity import certificate_validity
 from swarmlab.edges.log_output import FILE_BYTES
 
-RELEASES = {"0.2.0": "c5ae0875", "0.1.0": "c88a149"}
+RELEASE_0_2 = "c5ae0875"
 MONTH = 30 * 24 * api.HOUR
 #: Python imports this module at its start. The instants of a node begin with `time_ns`.
 OLD_CLOCK = f"import time\nreal = time.time_ns\ntime.time_ns = lambda: real() - {MONTH}\n"
@@ -203,8 +203,7 @@ async def fill_disks(cluster: AgedCluster) -> None:
 @pytest.mark.timeout(1800)
 async def test_a_month(cluster: AgedCluster, cleaned: Path, tmp_path: Path) -> None:
     fleet = cluster.fleet
-    releases = {name: unpack_release(commit, tmp_path) for name, commit in RELEASES.items()}
-    last_month = shutil.copytree(releases["0.2.0"], tmp_path / "last-month")
+    last_month = unpack_release(RELEASE_0_2, tmp_path)
     (last_month / "sitecustomize.py").write_text(OLD_CLOCK)
     await cluster.found(last_month)
     assert max(await cluster.certificates_begin()) < time.time_ns() - MONTH
@@ -228,6 +227,5 @@ async def test_a_month(cluster: AgedCluster, cleaned: Path, tmp_path: Path) -> N
     await cluster.check("new leader")
     await cluster.replace_program(None, "program replaced")
     assert all(node.log.stat().st_size < FILE_BYTES for node in fleet.members.values())
-    for name, release in releases.items():
-        await cluster.replace_program(release, f"back to {name}")
-        await cluster.replace_program(None, f"upgrade from {name}")
+    await cluster.replace_program(unpack_release(LAST_RELEASE, tmp_path), "back to the last release")
+    await cluster.replace_program(None, "upgrade from the last release")

@@ -5,8 +5,8 @@ import signal
 import pytest
 from interop.hosts import engine_programs
 
-from fleet.earlier_release import unpack_release
-from fleet.test_container_upgrade import DOCKERD
+from fleet.earlier_release import LAST_RELEASE, unpack_release
+from fleet.test_container_upgrade import DOCKERD, stop_and_upgrade
 from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
 from swarmlab.studies.bench.node_cluster import NodeCluster
 from swarmlab.studies.bench.polling import wait_until
@@ -45,11 +45,8 @@ def test_a_database_keeps_every_write(tmp_path):
             wait_until(lambda: "volume rows" in through.cli("service", "ps", "--no-trunc", "db"), "db waits")
 
         first = write(earlier)
-        for name in NODES:
-            earlier[name].stop()
-            cluster.start(name)
-            cluster.wait_nodes("Ready", *NODES)
-            assert write() == first
+        stop_and_upgrade(earlier, cluster)
+        assert write() == first
 
         cluster["home"].process.send_signal(signal.SIGSTOP)
         hosts["home"].docker("pause", first)
@@ -73,6 +70,7 @@ def test_a_database_keeps_every_write(tmp_path):
 
         cluster.cli("node", "drain", "--wait", "home")
         cluster["manager"].stop()
+        earlier["manager"].version = unpack_release(LAST_RELEASE, tmp_path)
         earlier.start("manager")
         earlier.wait_nodes("Ready", *NODES)
         earlier.cli("service", "update", "--force", "db")

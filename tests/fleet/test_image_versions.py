@@ -7,7 +7,7 @@ import pytest
 from interop.hosts import engine_programs
 
 from fleet.earlier_release import unpack_release
-from fleet.test_container_upgrade import DOCKERD
+from fleet.test_container_upgrade import DOCKERD, stop_and_upgrade
 from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
 from swarmlab.studies.bench.node_cluster import NodeCluster
 from swarmlab.studies.bench.polling import wait_until
@@ -109,10 +109,7 @@ def test_an_unchanged_stack_of_0_5_0_keeps_its_tasks(hosts, tmp_path):
         hosts["n1"].run(*earlier["n1"].program, *deploy, env=env, seconds=180)
         assert "@sha256" not in earlier.cli("service", "inspect", "s_web")
         before = earlier.wait_tasks("s_web", 2)
-        for name in NODES:
-            earlier[name].stop()
-            cluster.start(name)
-            cluster.wait_nodes("Ready", *NODES)
+        stop_and_upgrade(earlier, cluster)
         check_unchanged(before)
         push(hosts["n1"], 2)
         check_unchanged(before)

@@ -6,7 +6,7 @@ import pytest
 from interop.hosts import engine_programs
 
 from fleet.earlier_release import unpack_release
-from fleet.test_container_upgrade import DOCKERD
+from fleet.test_container_upgrade import DOCKERD, stop_and_upgrade
 from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
 from swarmlab.studies.bench.node_cluster import NodeCluster
 from swarmlab.studies.bench.polling import wait_until
@@ -48,10 +48,7 @@ def upgraded(tmp_path_factory):
         earlier.create()
         earlier.cli("stack", "deploy", "--wait", "-c", str(folder / "stack.yml"), "s")
         before, cluster = list_containers(hosts), NodeCluster(hosts, 3, flags)
-        for name in NODES:
-            earlier[name].stop()
-            cluster.start(name)
-            cluster.wait_nodes("Ready", *NODES)
+        stop_and_upgrade(earlier, cluster)
         yield hosts, cluster, folder, before
 
 

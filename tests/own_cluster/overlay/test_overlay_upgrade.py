@@ -1,11 +1,11 @@
-"""Overlays where they meet what was there before: a cluster of the last release, and a cluster in one process."""
+"""Overlays where they meet what was there before: clusters of earlier releases, and a cluster in one process."""
 
 import json
 import signal
 import sys
 
 import pytest
-from fleet.earlier_release import unpack_release
+from fleet.earlier_release import LAST_RELEASE, unpack_release
 from interop.hosts import engine_programs
 
 from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
@@ -28,7 +28,7 @@ def overlay_processes(host):
 
 
 @pytest.mark.long
-def test_networks_of_the_last_release_keep_working_and_become_overlays(tmp_path):
+def test_networks_of_a_stopped_cluster_of_0_3_keep_working_and_become_overlays(tmp_path):
     release = unpack_release("e66017d7", tmp_path)
     (stack := tmp_path / "stack.yml").write_text(STACK)
     with EngineHosts("n1", "n2", programs=engine_programs()) as hosts:
@@ -55,19 +55,18 @@ def test_networks_of_the_last_release_keep_working_and_become_overlays(tmp_path)
 
 
 @pytest.mark.long
-def test_an_update_replaces_the_overlay_process_and_loses_no_request(tmp_path):
+def test_an_upgrade_replaces_the_overlay_process_and_loses_no_request(tmp_path):
     (stack := tmp_path / "stack.yml").write_text(STACK)
     with EngineHosts("n1", programs=engine_programs()) as hosts:
         hosts.start_engines("n1")
-        host, cluster = hosts["n1"], NodeCluster(hosts)
+        host, cluster = hosts["n1"], NodeCluster(hosts, version=unpack_release(LAST_RELEASE, tmp_path))
         cluster.create()
         cluster.cli("stack", "deploy", "--wait", "-c", str(stack), "s")
         [app], [first] = cluster.tasks("s_app"), overlay_processes(host)
         loop = "for _ in $(seq 9999); do [ -e /tmp/end ] && break; wget -qO /dev/null http://web/hostname || exit; done"
         client = host.start(host.tool("docker"), "exec", app.container, "sh", "-c", loop, log="client.log")
         cluster["n1"].stop()
-        updated = NodeCluster(hosts, version=unpack_release("HEAD", tmp_path))
-        updated.start("n1")
+        NodeCluster(hosts).start("n1")
         wait_until(lambda: len(now := overlay_processes(host)) == 1 and now != [first], "a new process is alone")
         cluster.exec(app, "touch", "/tmp/end")
         assert client.wait(60) == 0, host.tail("client.log")
