@@ -148,7 +148,7 @@ class Violation(Value, frozen=True, kw_only=True):
     term: str
     #: "2 tasks there, at most 1".
     reason: str
-    #: "constraint", "affinity", "plugin", or "spread" for the hard spread of a pod. Managers up to 0.5.0 send none.
+    #: "constraint", "affinity", "plugin", or "spread" for the hard spread of a pod.
     kind: str = ""
 
 
@@ -656,7 +656,7 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     failures: tuple[FailedMove, ...] = ()
     #: Services whose tasks do not move, because their image cannot be read.
     unknown_images: tuple[ServiceId, ...] = ()
-    #: Whether a move, or a repair after one, is under way. None: another instance moves, or the release is before 0.5.
+    #: Whether a move, or a repair after one, is under way. None: another instance moves.
     moving: bool | None = None
     #: Those that hold a pause of their own, oldest first.
     holders: tuple[str, ...] = ()
@@ -664,7 +664,7 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     turns_end: Instant | None = None
     #: Which nodes stay far below their target load, and the command that would refill them; or empty.
     advice: str = ""
-    #: The same in parts. Managers before 0.8.0 send none.
+    #: The same in parts.
     advice_note: RebalanceNote | None = None
     #: Why an attached cluster does not store the settings and pauses; empty if it does.
     storage_error: str = ""

@@ -45,7 +45,7 @@ def test_it_returns_after_the_move_under_way_and_no_other_begins(moving):
     ("changes", "code", "words"),
     [
         ({"paused": ""}, Exit.ERROR, "was resumed meanwhile"),
-        ({"moving": None}, Exit.ERROR, "wanted: release 0.5.0 or later"),
+        ({"moving": None}, Exit.ERROR, "wanted: the instance that acts"),
         ({"halted": "db has stopped"}, Exit.OK, "'resume' ends that, too: db has stopped"),
     ],
 )

@@ -349,7 +349,7 @@ class Client:
         await self._call("ResumeRebalance")
 
     async def hold_pause(self, holder: str, reason: str = "") -> None:
-        """Pause the rebalancer for this holder. A leader of 0.5.0 raises `Unsupported`."""
+        """Pause the rebalancer for this holder."""
         await self._call("HoldPause", holder=holder, reason=reason)
 
     async def release_pause(self, holder: str) -> None:
