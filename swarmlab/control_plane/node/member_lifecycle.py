@@ -301,7 +301,8 @@ class MemberLifecycle(Generic[C]):
         async with ports.listen():
             joined = await self._call_managers(lambda address: ports.join_group(address, NO_MEMBER))
             if joined.member.raft_id == self._deleted_id:
-                # A leader of an earlier version does not replace the member by itself.
+                # A leader of an old release returns the former member. With an empty log under that id, this
+                # node could vote for a manager that lacks committed entries, and the cluster would lose them.
                 await self._call_managers(lambda address: ports.leave_group(address, self._deleted_id))
                 joined = await self._call_managers(lambda address: ports.join_group(address, NO_MEMBER))
         # With the version, the earlier states of the cluster that the leader sends first do not unseal the keys.
@@ -332,13 +333,10 @@ class MemberLifecycle(Generic[C]):
 
     async def _announce_at(self, address: str, replica: Replica) -> None:
         try:
-            joined = await self._ports.join_group(address, replica.member.raft_id)
+            await self._ports.join_group(address, replica.member.raft_id)
         except api.NotFound as error:
             replica.on_removed(str(error))
             raise
-        if replica.member.raft_id in joined.roster.removed:
-            # A leader of an earlier version has admitted the node as a new member.
-            replica.on_removed()
 
     async def _call_managers(self, call: Callable[[str], Awaitable[T]]) -> T:
         """Call the other managers. Raises as `call_in_turn`."""

@@ -21,7 +21,7 @@ from swarmlab.control_plane.raft import (
     Role,
 )
 
-#: Error for a member that was removed. Earlier versions compare this text.
+#: Error for a member that was removed.
 REMOVED = "this member was removed from the raft group"
 #: Error for a member from before a recovery.
 OTHER_HISTORY = "this manager belongs to a history of the cluster that a recovery on another manager has ended"
@@ -48,7 +48,7 @@ class MessageOrigin(NamedTuple):
 
     #: The node in its certificate; None: unknown.
     node_id: api.NodeId | None = None
-    #: host:port at which it listens; empty: it is of an earlier version, which does not send it.
+    #: host:port at which it listens; empty: unknown.
     addr: str = ""
 
 
@@ -105,8 +105,7 @@ class RaftCluster:
                     self._refused.add(message.sender)
                     text = "that node is a manager from before the recovery; it has to leave the swarm and join again"
                     record("former-manager-refused", {"node": origin.node_id or "", "error": text})
-                # Earlier versions stop only at one text.
-                raise (error if origin.addr else api.NotFound(REMOVED)) from None
+                raise
         elif origin.node_id is not None and sender.node_id != origin.node_id:
             raise api.Forbidden(
                 f"node {origin.node_id} sent a message of member {message.sender:x}, which is node {sender.node_id}"
@@ -269,7 +268,7 @@ class MembershipChangeQueue:
         self._waiting: deque[_PendingChange] = deque()
         self._pending: _PendingChange | None = None
 
-    def join(self, node_id: api.NodeId, addr: str, raft_id: RaftId | None, done: JoinCallback, tick: int) -> None:
+    def join(self, node_id: api.NodeId, addr: str, raft_id: RaftId, done: JoinCallback, tick: int) -> None:
         """Admit the node as a learner, or change its address. See `Replica.join`, whose errors it raises."""
         if any(queued.node_id == node_id for queued in self._all_changes()):
             raise api.ProposalDropped(f"node {node_id} is being admitted already")
@@ -278,7 +277,7 @@ class MembershipChangeQueue:
             self._group.check_not_removed(raft_id)
             if known is None or known.raft_id != raft_id:
                 raise api.Precondition(f"node {node_id} is not the member {raft_id:x} of this raft group")
-        elif raft_id == NO_MEMBER and known is not None:
+        elif known is not None:
             self._replace(known, addr, done, tick)
             return
         if known is not None and known.addr == addr:
@@ -307,7 +306,7 @@ class MembershipChangeQueue:
 
         def on_removed(error: Exception | None) -> None:
             if error is None:
-                self.join(known.node_id, addr, None, done, tick)
+                self.join(known.node_id, addr, NO_MEMBER, done, tick)
             else:
                 done(None, error)
 

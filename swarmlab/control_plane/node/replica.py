@@ -294,7 +294,7 @@ class Replica:
             self._raft.report_snapshot(raft_id, ok)
             self._process_ready()
 
-    def on_removed(self, error: str = REMOVED) -> None:
+    def on_removed(self, error: str) -> None:
         """Stop if the `NotFound` of another member says that this one is no member any more."""
         if error == REMOVED:
             self._end_membership("expelled", "")
@@ -345,11 +345,11 @@ class Replica:
         self._request_read_index(self._reads.add(done, self._ticks))
         self._process_ready()
 
-    def join(self, node_id: api.NodeId, addr: str, done: JoinCallback, raft_id: RaftId | None = None) -> None:
+    def join(self, node_id: api.NodeId, addr: str, done: JoinCallback, raft_id: RaftId = NO_MEMBER) -> None:
         """Admit that node as a learner. It becomes a voter once it has caught up.
 
         `raft_id` is the one in the node's log. With it, only the address changes. NO_MEMBER: the node has no log, so a
-        member that it was is replaced. None: an earlier version does not say; a member gets its result again.
+        member that it was is replaced.
 
         Fails with
             NotLeader: On a follower.

@@ -29,7 +29,8 @@ class Follower:
 
     def _take_heartbeat(self, message: Message) -> None:
         log = self._log
-        # Leaders of earlier versions send only the commit index.
+        # Leaders of old releases send only the commit index. Without a check of it, a member that has lost committed
+        # entries would go on voting, and the cluster could lose them.
         if max(message.index, message.commit) > log.last or (
             message.log_term and log.term(message.index) not in (None, message.log_term)
         ):

@@ -115,7 +115,7 @@ class ReplicatedControlPlane:
         """How many managers are reached and needed, and what to do."""
         return self._replica.explain_missing_leader()
 
-    async def join(self, node_id: api.NodeId, addr: str, raft_id: RaftId | None = None) -> JoinResult:
+    async def join(self, node_id: api.NodeId, addr: str, raft_id: RaftId) -> JoinResult:
         """Admit the manager at that address, if it is reachable there. `raft_id` as for `Replica.join`.
 
         Raises:

@@ -42,7 +42,7 @@ def methods(group: "ReplicatedControlPlane") -> Methods:
             )
         if caller.raft_id and not (caller.raft_id.isdecimal() and len(caller.raft_id) <= 20):
             raise api.InvalidSpec(f"{RAFT_ID}: {caller.raft_id!r}, wanted: a raft id")
-        raft_id = RaftId(int(caller.raft_id)) if caller.raft_id else None
+        raft_id = RaftId(int(caller.raft_id)) if caller.raft_id else NO_MEMBER
         joined = await group.join(node_id, _resolve_unspecified(request.addr, caller.origin.address), raft_id)
         members = (
             membership_pb2.RaftMember(raft_id=member.raft_id, node_id=member.node_id, addr=member.addr)

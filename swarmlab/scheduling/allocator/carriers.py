@@ -13,9 +13,8 @@ NODES_OPTION = "swarmlab.nodes"
 NODE_KINDS = {"swarmlab": api.OWN_OVERLAY, "docker": OVERLAY, "one-machine": LOCAL_DRIVER}
 #: Begins the options that only the bridge of an Engine has.
 BRIDGE_OPTIONS = "com.docker.network.bridge."
-#: Counted like drivers: own nodes that could get tasks on an overlay, managers of earlier versions, and the own
-#: nodes of the machine whose id follows.
-_ACTIVE, _EARLIER, _MACHINE = "active", "earlier", "machine "
+#: Counted like drivers: own nodes that could get tasks on an overlay, and those of the machine whose id follows.
+_ACTIVE, _MACHINE = "active", "machine "
 
 
 class NetworkCarriers:
@@ -50,7 +49,7 @@ class NetworkCarriers:
         A network stays where it is while a node carries it, since its tasks run there. A new one spans machines if it
         can, on the kind of node of which there are more. Otherwise it is on the machine with the most nodes. A network
         of containers never becomes one of processes. One of a machine never becomes an overlay of the own nodes: its
-        bridge may still have the subnet, and earlier versions could no longer read the store.
+        bridge may still have the subnet.
         """
         if current and self._nodes[current] > 0:
             return current
@@ -82,8 +81,6 @@ class NetworkCarriers:
             return f"the option {option} is one of a bridge"
         if any(number not in VXLAN_IDS for number in vxlan_ids(network.spec.driver_config)):
             return f"the VXLAN ids of swarmlab's overlays are {VXLAN_IDS[0]} to {VXLAN_IDS[-1]}"
-        if self._nodes[_EARLIER]:
-            return "a manager has an earlier version"
         if api.is_encrypted(network) and not self._nodes[api.ENCRYPTED_OVERLAY]:
             return "it is encrypted, and no node has WireGuard (apt install wireguard-tools)"
         return ""
@@ -153,9 +150,6 @@ def _drivers_of(node: api.Node | None) -> list[str]:
     drivers = [one.name for one in plugins if one.name in (api.OWN_OVERLAY, api.ENCRYPTED_OVERLAY)]
     if drivers and _keeps_tasks(node):
         drivers += [_ACTIVE, _MACHINE + api.node_network(node).machine]
-    is_manager = node.role is api.NodeRole.MANAGER and api.RAFT_PLUGIN in plugins
-    if is_manager and node.description is not None and node.description.network is None:
-        drivers.append(_EARLIER)
     return [*drivers, carrier] if (carrier := carrier_of(node)) else drivers
 
 

@@ -5,7 +5,7 @@ from replica_harness import ReplicaGroup
 
 from swarmlab.api import NodeId, NotFound
 from swarmlab.control_plane.node import MessageOrigin, RaftMember, single_member_state
-from swarmlab.control_plane.node.raft_cluster import OTHER_HISTORY, REMOVED
+from swarmlab.control_plane.node.raft_cluster import OTHER_HISTORY
 from swarmlab.control_plane.raft import Message, MessageKind, RaftId
 
 
@@ -24,9 +24,8 @@ def test_a_member_with_an_old_copy_stops_and_is_unreachable() -> None:
     assert leader.replica.count_reached() == (2, 3)
 
 
-@pytest.mark.parametrize(("addr", "error"), [("m9:2377", OTHER_HISTORY), ("", REMOVED)])
-def test_a_recovered_member_refuses_one_that_its_log_never_had(addr: str, error: str) -> None:
-    """It sends to the former raft id. An earlier version names no address, and stops only at the text that it has."""
+def test_a_recovered_member_refuses_one_that_its_log_never_had() -> None:
+    """It sends to the former raft id."""
     group = ReplicaGroup(1)
     [seat] = group.seats
     former_id = seat.raft_id
@@ -36,7 +35,7 @@ def test_a_recovered_member_refuses_one_that_its_log_never_had(addr: str, error:
     seat.start()
     message = Message(kind=MessageKind.HEARTBEAT, to=former_id, sender=RaftId(9), term=99)
     for _ in range(2):
-        with pytest.raises(NotFound, match=error):
-            seat.replica.receive(message, MessageOrigin(NodeId("m9"), addr))
+        with pytest.raises(NotFound, match=OTHER_HISTORY):
+            seat.replica.receive(message, MessageOrigin(NodeId("m9"), "m9:2377"))
     assert [event for event, _ in seat.records].count("former-manager-refused") == 1
     assert group.leader.replica.status().term < 99

@@ -18,8 +18,11 @@ def test_members_join_once_and_leave_for_good() -> None:
     group = ReplicaGroup(3)
     leader = group.leader
     answers: list[object] = []
-    leader.replica.join(NodeId("m2"), "m2:2377", lambda joined, error: answers.append((joined.member.raft_id, error)))
-    assert answers == [(group.seats[1].raft_id, None)]
+    known = group.seats[1].raft_id
+    leader.replica.join(
+        NodeId("m2"), "m2:2377", lambda joined, error: answers.append((joined.member.raft_id, error)), known
+    )
+    assert answers == [(known, None)]
     leaver = group.followers[0]
     ends: list[Exception | None] = []
     leader.replica.leave(leaver.raft_id, ends.append)
@@ -70,7 +73,7 @@ def test_a_member_moves_to_another_address() -> None:
     group.mesh.detach(moved.raft_id)
     group.mesh.attach(moved.raft_id, moved.replica, "10.0.0.9:2377")
     group.leader.replica.join(
-        NodeId("m2"), "10.0.0.9:2377", lambda joined, error: answers.append((joined.member.addr, error))
+        NodeId("m2"), "10.0.0.9:2377", lambda joined, error: answers.append((joined.member.addr, error)), moved.raft_id
     )
     group.run(1)
     assert answers == [("10.0.0.9:2377", None)]

@@ -45,7 +45,6 @@ def spec(*, subnet="", ipv6=False, **options):
 
 
 ENGINES = [node(f"e{number}", "overlay", stock=True) for number in (1, 2)]
-EARLIER_MANAGER = replace(node("old", "local@m9"), role=api.NodeRole.MANAGER)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +60,6 @@ EARLIER_MANAGER = replace(node("old", "local@m9"), role=api.NodeRole.MANAGER)
         ([own_node(1)], spec(ipv6=True), "local@m1"),
         ([own_node(1, encrypts=False)], spec(encrypted=""), "local@m1"),
         ([own_node(1, lacks="no root")], spec(), "local@m1"),
-        ([own_node(1), own_node(2), EARLIER_MANAGER], spec(), "local@m1"),
         ([own_node(1, availability=api.Availability.DRAIN), own_node(2, lacks="no root")], spec(), "local@m2"),
         ([own_node(1, availability=api.Availability.DRAIN)], spec(), api.OWN_OVERLAY),
     ],
@@ -254,7 +252,7 @@ def test_texts_of_a_node_do_not_reach_the_configuration_of_others():
     assert (records.nodes[0].public_key, records.tasks[0].addresses[0].mac_address) == ("", "")
 
 
-def test_the_last_release_refuses_a_store_with_an_overlay_and_reads_any_other(tmp_path):
+def test_release_0_3_refuses_a_store_with_an_overlay_and_reads_any_other(tmp_path):
     release = unpack_release("e66017d7", tmp_path)
     program = "import sys; from swarmlab.store.codec import decode_snapshot as read; read(sys.stdin.buffer.read())"
     store, put = new_store()

@@ -68,7 +68,10 @@ def test_a_network_that_an_earlier_leader_has_moved_returns_to_its_tasks():
 @pytest.mark.parametrize(("driver", "name"), [("local@m1", "back"), ("overlay", "back"), ("overlay", "same-subnet")])
 def test_the_successor_of_a_removed_network_waits_for_its_tasks(driver, name, end):
     harness = running(driver)
-    spec = api.NetworkSpec(annotations=api.Annotations(name), ipam=harness.view.network("back").ipam)
+    options = api.Driver("overlay", {"swarmlab.nodes": "docker" if driver == "overlay" else "one-machine"})
+    spec = api.NetworkSpec(
+        annotations=api.Annotations(name), driver_config=options, ipam=harness.view.network("back").ipam
+    )
     harness.drop(service("db"))
     harness.commit(remove_network(harness.view, "back")[0])
     assert list_networks(harness.view) == ()

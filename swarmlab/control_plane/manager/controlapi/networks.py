@@ -26,7 +26,6 @@ from swarmlab.scheduling.allocator.carriers import (
     NODE_KINDS,
     NODES_OPTION,
     NetworkCarriers,
-    runs_containers,
     why_no_overlay,
 )
 from swarmlab.scheduling.allocator.networks import to_removed
@@ -142,10 +141,7 @@ def _check_carriers(view: Snapshot, network: api.Network) -> None:
     driver = carriers.choose(network, "")
     if driver == api.OWN_OVERLAY and (obstacle := carriers.obstacle(network)):
         raise api.Precondition(f"{name} cannot have {NODES_OPTION}={kind}: {obstacle}")
-    is_confined = kind is None and driver.startswith(api.LOCAL_DRIVER) and carriers.has_several_machines
-    # During an upgrade, networks are created as by the earlier version.
-    present = (node for node in view.nodes() if runs_containers(node) and node.status.state is not api.NodeState.DOWN)
-    if is_confined and all(api.node_network(node).address for node in present):
+    if kind is None and driver.startswith(api.LOCAL_DRIVER) and carriers.has_several_machines:
         raise api.Precondition(
             f"{name} cannot connect the machines: {why_no_overlay(network, carriers, view.nodes())}. With the "
             f"option {NODES_OPTION}=one-machine, it is created for one machine, on which all its tasks run. With the "
