@@ -225,15 +225,19 @@ spec:
               }
 
               # A pod with a further gate keeps both: swarmlab may be back when that one opens.
+              # A pod with swarmlab.io/held-by stays, since kube-scheduler might choose a node that a plugin refuses.
               open_gates() {
                 list_pods '{{with .spec.schedulingGates}}{{if and (eq (len .) 1) (eq (index . 0).name "'$gate'")}}
                   {{- $more = "waits"}}{{range $key, $_ := $pod.metadata.annotations}}
-                  {{- if eq $key "swarmlab.io/held"}}{{$more = "held"}}{{end}}{{end}}{{end}}{{end}}' --field-selector spec.nodeName= |
+                  {{- if eq $key "swarmlab.io/held"}}{{$more = "held"}}{{end}}
+                  {{- if eq $key "swarmlab.io/held-by"}}{{$more = ""}}{{break}}{{end}}
+                  {{- end}}{{end}}{{end}}' --field-selector spec.nodeName= |
                 while read -r uid version namespace name state; do
                   # Many gates take minutes. A swarmlab that has returned holds back gangs and queues on purpose.
                   [ "$state" != held ] || is_still_gone || continue
-                  kubectl patch pod "$name" --namespace "$namespace" --patch '{
-                    "metadata": {"uid": "'"$uid"'", "annotations": {"swarmlab.io/held": null}},
+                  # With the version, the patch fails if swarmlab has marked the pod since the list.
+                  kubectl patch pod "$name" --namespace "$namespace" --patch '{"metadata": {
+                    "uid": "'"$uid"'", "resourceVersion": "'"$version"'", "annotations": {"swarmlab.io/held": null}},
                     "spec": {"schedulingGates": [{"name": "'$gate'", "$patch": "delete"}]}}'
                 done
               }

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -18,6 +19,7 @@ from swarmlab.attached.kubernetes.messages import hint_request, open_gate_reques
 from swarmlab.attached.kubernetes.pod_mover import PodMover
 from swarmlab.attached.kubernetes.released_pods import DELETION_COST, HASH, SURPLUS, ReleaseNote, release_request
 from swarmlab.formats.kubernetes.objects import Pod
+from swarmlab.formats.kubernetes.watchdog import HELD_BY, REMOVE_MARKS
 
 OBJECTS = list(yaml.safe_load_all(MANIFEST.read_text()))
 HELD = {"swarmlab.io/held": "its gang is not complete"}
@@ -160,6 +162,35 @@ def test_the_watchdog_opens_gates_only_when_swarmlab_is_gone(kubernetes, tmp_pat
         kubernetes.create(pod("young", gated=True))
         assert watchdog.advance(15) == foreign
         assert sorted(watchdog.output.splitlines()) == [f"pod/{name} patched" for name in ("held", "old", "young")]
+
+
+def test_the_watchdog_skips_marked_pods_until_their_marks_are_removed(kubernetes, tmp_path):
+    kubernetes.create_namespace("shop")
+    marks = HELD | {HELD_BY: "region"}
+    kubernetes.create(
+        pod("marked", gated=True, annotations={"a": "first", **marks, "z": "last"}),
+        pod("elsewhere", gated=True, annotations=marks, namespace="shop"),
+        pod("gang", gated=True, annotations=HELD),
+        pod("plain", gated=True),
+    )
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        assert watchdog.advance(90) == {"marked": [GATE], "elsewhere": [GATE]}, watchdog.output
+        kubernetes.kubectl(*shlex.split(REMOVE_MARKS)[1:])
+        assert watchdog.advance(15) == {}, watchdog.output
+    assert "swarmlab.io/held" not in json.dumps(
+        [each["metadata"].get("annotations") for each in kubernetes.list("pods")]
+    )
+
+
+def test_the_watchdog_leaves_a_pod_that_is_marked_after_its_list(kubernetes, tmp_path):
+    kubernetes.create(pod("late", gated=True))
+    real = kubernetes.programs / "kubectl"
+    mark = f"{real} annotate pod late --namespace default {HELD_BY}=region"
+    (tmp_path / "kubectl").write_text(f'#!/bin/sh\n[ "$1" != patch ] || {mark}\nexec {real} "$@"\n')
+    (tmp_path / "kubectl").chmod(0o755)
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        assert watchdog.advance(90) == {"late": [GATE]}, watchdog.output
+    assert watchdog.output.count("has been modified") == 1, watchdog.output
 
 
 def send(plane, request, manager="swarmlab"):

@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
+from collections import Counter
 
 from attached.kubernetes.move_witness import wait_for_counts
 from interop.attach_process import AttachProcess
@@ -23,6 +24,8 @@ from kubernetes_plane import (
     pod,
 )
 from waiting import wait_until
+
+from swarmlab.formats.kubernetes.watchdog import HELD_BY
 
 
 def type_first_command(plane: KubernetesPlane, environment: dict[str, str], remedy: str) -> str:
@@ -199,6 +202,50 @@ def the_remedies_for_waiting_pods_start_them(plane: KubernetesPlane) -> None:
         wait_for_remedies(attach.environment)
 
 
+_REGION = """from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_filter(node):
+    "data stays at home"
+    return node.name.startswith("home")
+"""
+
+
+def the_remedies_for_held_pods_start_them(plane: KubernetesPlane) -> None:
+    """A filter refuses the only node with room. The pods outlast their deadline, `attach` and the watchdog."""
+    (file := plane.directory / "region.py").write_text(_REGION)
+    alone = plane.environment() | {"XDG_RUNTIME_DIR": str(plane.directory)}
+
+    def wait_for_places(**wanted: int) -> None:
+        """Wait for these numbers of pods by node, or by the plugin that holds them."""
+
+        def count() -> Counter[str]:
+            pods = plane.list("pods", "default")
+            marks = (each["metadata"].get("annotations", {}).get(HELD_BY, "") for each in pods)
+            return Counter(each["spec"].get("nodeName", "") + mark for each, mark in zip(pods, marks, strict=True))
+
+        wait_until(lambda: count() == wanted, count, 0.2)
+
+    plane.apply_manifest()
+    plane.create(node("home1", cpu=1), node("abroad", cpu=8))
+    account = plane.service_account("swarmlab", "swarmlab")
+    with AttachProcess(plane, f"--plugin={file}", "--deadline=2s", kubeconfig=account) as attach:
+        plane.create(deployment("records", 4, cpu=1, gated=True))
+        wait_for_places(home1=1, region=3)
+        shown = type_first_command(plane, alone, wait_for_remedies(attach.environment, "held"))
+        assert "the plugin region refuses nodes: data stays at home" in " ".join(shown.split()), shown
+        plane.create(node("home2", cpu=1))
+        wait_for_places(home1=1, home2=1, region=2)
+        attach.kill()
+    with watchdog(plane, MANIFEST, seconds=4):
+        plane.create(pod("plain", gated=True, cpu=1))
+        wait_for_places(home1=1, home2=1, region=2, abroad=1)
+        remedies = wait_for_remedies(alone, "gate", "held")
+        type_first_command(plane, alone, remedies.partition("held: ")[2])
+        wait_for_places(home1=1, home2=1, abroad=3)
+    wait_for_remedies(alone)
+
+
 def the_remedies_for_missing_rights_end_the_findings(plane: KubernetesPlane) -> None:
     plane.create(node("n1"), pod("web", gated=True))
     user = plane.user("list,watch pods,nodes,replicasets,deployments,services,poddisruptionbudgets")
@@ -344,6 +391,7 @@ CHAPTERS = (
     the_remedies_for_an_unreadable_pod_and_a_lost_server_work,
     the_remedies_for_a_faulty_strategy_and_a_host_port_work,
     the_remedies_for_waiting_pods_start_them,
+    the_remedies_for_held_pods_start_them,
     the_remedies_for_missing_rights_end_the_findings,
     the_settings_that_a_plan_names_let_pods_move,
     a_plan_keeps_the_pods_of_a_service_and_never_gates_the_watchdog,

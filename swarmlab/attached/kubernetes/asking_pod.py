@@ -4,9 +4,10 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from swarmlab.attached.kubernetes.messages import GATE, SCHEDULER_NAME
-from swarmlab.attached.kubernetes.placing_writes import HELD, PendingNote
+from swarmlab.attached.kubernetes.placing_writes import PendingNote, RefusingRule
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
+from swarmlab.formats.kubernetes.watchdog import HELD, HELD_BY
 
 
 class PlacingStep(Enum):
@@ -22,7 +23,7 @@ class PlacingStep(Enum):
     OPENING = auto()
     #: All is written, and the watch has not shown its node yet.
     WRITTEN = auto()
-    #: Outside of this order: the mover places it; it has what swarmlab cannot judge; its binding was rejected.
+    #: Outside of this order: the mover places it; it has what swarmlab cannot judge; a write has failed.
     CLAIMED = auto()
     REFUSED = auto()
     PAUSED = auto()
@@ -45,6 +46,13 @@ class AskingPod:
     is_held: bool = False
     #: Why it has no node, as last written or to be written.
     note: PendingNote | None = None
+    #: While it has one, its gate opens only after a hint.
+    rule: RefusingRule | None = None
+
+    @property
+    def mark(self) -> str:
+        """The plugin that its annotation names, as the watch shows it; empty if it has none."""
+        return str(self.pod.metadata.annotations.get(HELD_BY, ""))
 
 
 def way_of(pod: Pod) -> str:
@@ -55,6 +63,11 @@ def way_of(pod: Pod) -> str:
     if gates:
         return BY_HINT if gates == [GATE] else ""
     return BY_BINDING if pod.spec.scheduler_name == SCHEDULER_NAME else ""
+
+
+def needs_hint(pod: Pod) -> bool:
+    """Return whether the pod is at the gate, and neither asks for a binding next nor belongs to one node."""
+    return way_of(pod) == BY_HINT and pod.spec.scheduler_name != SCHEDULER_NAME and pod.owner.kind != "DaemonSet"
 
 
 def was_rejected(pod: Pod) -> bool:

@@ -26,6 +26,7 @@ from swarmlab.formats.kubernetes.decoding import (
 )
 from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, ObjectMeta, Pod, PodSpec
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
+from swarmlab.formats.kubernetes.watchdog import HELD, HELD_BY
 from swarmlab.formats.kubernetes.workloads import find_unknown_fields
 
 T = TypeVar("T", KubernetesNode, Pod)
@@ -38,7 +39,12 @@ class _GatedSpec(KubernetesValue, frozen=True, kw_only=True):
     scheduling_gates: tuple[Mapping[str, str], ...] = ()
 
 
+class _GatedMeta(KubernetesValue, frozen=True, kw_only=True):
+    annotations: Mapping[str, object] = {}
+
+
 class _GatedPod(KubernetesValue, frozen=True, kw_only=True):
+    metadata: _GatedMeta = _GatedMeta()
     spec: _GatedSpec = _GatedSpec()
 
 
@@ -208,10 +214,12 @@ class ClusterWatches:
 
 
 def _read_gated_pod(raw: msgspec.Raw) -> Pod | None:
-    """Return a pod that has only its name and its gate; None unless it waits at the gate of swarmlab alone."""
+    """Return a pod that has only its name, gate and hold; None unless it waits at the gate of swarmlab alone."""
     try:
-        spec = PodSpec(scheduling_gates=_GATED_POD.decode(raw).spec.scheduling_gates)
+        gated = _GATED_POD.decode(raw)
     except api.InvalidSpec:
         return None
-    pod = Pod(metadata=ObjectMeta(**msgspec.structs.asdict(read_identity(raw))), spec=spec)
+    hold = {key: str(value) for key, value in gated.metadata.annotations.items() if key in (HELD, HELD_BY)}
+    metadata = ObjectMeta(**msgspec.structs.asdict(read_identity(raw)), annotations=hold)
+    pod = Pod(metadata=metadata, spec=PodSpec(scheduling_gates=gated.spec.scheduling_gates))
     return pod if way_of(pod) == BY_HINT else None

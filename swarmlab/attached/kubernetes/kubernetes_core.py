@@ -17,6 +17,7 @@ from swarmlab.control_plane.node import Ports
 from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
 from swarmlab.formats.kubernetes.resources import find_unlisted
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
+from swarmlab.formats.kubernetes.watchdog import HELD_BY
 from swarmlab.formats.kubernetes.workloads import find_unmodelled
 from swarmlab.framework.component import Component, Event, effect_handler
 from swarmlab.framework.metrics.registry import MetricsSnapshot
@@ -188,6 +189,8 @@ class KubernetesCore(AttachedCore):
         """Return the status with what the components know."""
         placer, gated, unbound = self._placer, self._waiting(BY_HINT), self._waiting(BY_BINDING)
         unbound.sort(key=age_key)
+        gated.sort(key=age_key)
+        held = [pod for pod in gated if HELD_BY in pod.metadata.annotations]
         unmodelled = [(pod_name(pod), ", ".join(features)) for pod in unbound if (features := find_unmodelled(pod))]
         return replace(
             status,
@@ -198,8 +201,10 @@ class KubernetesCore(AttachedCore):
             followed_hints=placer.counts["followed"],
             bindings=placer.counts["bound"],
             late_gates=placer.counts["deadline"],
-            gated=tuple(map(pod_name, sorted(gated, key=age_key)[:LISTED])),
+            gated=tuple(map(pod_name, gated[:LISTED])),
             gated_count=len(gated),
+            held={pod_name(pod): str(pod.metadata.annotations[HELD_BY]) for pod in held[:LISTED]},
+            held_count=len(held),
             unbound=tuple(map(pod_name, unbound[:LISTED])),
             unbound_count=len(unbound),
             unmodelled=dict(unmodelled[:LISTED]),

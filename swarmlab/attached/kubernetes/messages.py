@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.staying_pods import GATE as GATE
 from swarmlab.formats.kubernetes.staying_pods import SCHEDULER_NAME as SCHEDULER_NAME
+from swarmlab.formats.kubernetes.watchdog import HELD, HELD_BY
 from swarmlab.framework.component import Effect, Event
 
 JSON, STRATEGIC_PATCH = "application/json", "application/strategic-merge-patch+json"
@@ -99,8 +100,10 @@ def hint_request(tag: str, pod: Pod, node: str) -> KubernetesRequest:
 
 
 def open_gate_request(tag: str, pod: Pod) -> KubernetesRequest:
-    """Return the request that removes the gate of swarmlab, and no other."""
-    return patch_request(tag, pod, {"spec": {"schedulingGates": [{"$patch": "delete", "name": GATE}]}})
+    """Return the request that removes the gate of swarmlab, and no other. It also removes the annotations of a hold."""
+    metadata = {"annotations": {HELD: None, HELD_BY: None}}
+    spec = {"schedulingGates": [{"$patch": "delete", "name": GATE}]}
+    return patch_request(tag, pod, {"metadata": metadata, "spec": spec})
 
 
 def event_request(

@@ -4,8 +4,14 @@
 assigns it as in any cluster. The placer writes that node, as a binding, or as a hint after which it opens the gate.
 
 **Why no gated pod waits long.** Each has a deadline from the moment it is seen, at which its gate opens without a hint.
-That needs neither a strategy, nor a current watch, nor the Lease. The only exceptions are pods that a gang, a queue or
-a quota applies to. For others the gate opens at once if no node has room: kube-scheduler may preempt then.
+That needs neither a strategy, nor a current watch, nor the Lease. If no node has room, the gate opens at once:
+kube-scheduler may preempt then. The only exceptions are *held* pods: those that a gang, a queue or a quota applies to,
+and those of the next paragraph.
+
+**Why no gate opens past a plugin.** kube-scheduler does not know its filters and hard terms. So each path that opens a
+gate without a hint first calls `_update_mark`. If a plugin refuses any present node, the pod stays, and gets a mark for
+the watchdog. Only the request that opens the gate removes that mark, or the check of all held pods: a rule may begin or
+cease to apply while the pending reason stays the same, since a round calls no filter for a pod that fits nowhere.
 
 **Why no binding overfills a node.** Nothing checks a binding, so the store has to. An assigned task holds its room
 until the watch shows the pod, also while the result of its request is unknown. A decision that is not sent yet is taken
@@ -18,31 +24,41 @@ from collections.abc import Callable, Iterable, Sequence
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.admission import PodAdmission, find_label_fault, gang_of
-from swarmlab.attached.kubernetes.asking_pod import AskingPod, PlacingStep, was_left_waiting, was_rejected, way_of
-from swarmlab.attached.kubernetes.messages import (
-    SCHEDULER_NAME,
-    ActingChanged,
-    KubernetesAnswer,
-    KubernetesRequest,
-    PodsSeen,
+from swarmlab.attached.kubernetes.asking_pod import (
+    AskingPod,
+    PlacingStep,
+    needs_hint,
+    was_left_waiting,
+    was_rejected,
+    way_of,
 )
+from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswer, KubernetesRequest, PodsSeen
 from swarmlab.attached.kubernetes.mirror import PodRole, age_key, pod_name
-from swarmlab.attached.kubernetes.placing_writes import HELD, PendingNote, to_decision_request, to_note_request
+from swarmlab.attached.kubernetes.placing_writes import (
+    PendingNote,
+    RefusingRule,
+    to_decision_request,
+    to_hold_request,
+    to_note_request,
+)
 from swarmlab.attached.kubernetes.write_queue import PodWrite, WriteQueue, is_refusal
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.resources import find_unlisted
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
-from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG
+from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG, HELD
 from swarmlab.formats.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
 from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause
 from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.gangs import GANG
 
 WAITING, OFFERED, DECIDED, OPENING, WRITTEN, CLAIMED, REFUSED, PAUSED = PlacingStep
 _TIMER = "due"
+#: Pause between two checks of the rules of all held pods.
+CHECK_INTERVAL = api.Duration(5 * api.SECOND)
 _NUMBERS = re.compile(r"[0-9]+")
 
 
@@ -88,7 +104,9 @@ class PodPlacer:
         self._admission = PodAdmission()
         self._writes = WriteQueue()
         self._timer: api.Instant | None = None
-        #: Results of the present step.
+        self._next_check = api.Instant(0)
+        #: Results of the present step. Pods with the same service and version share their rule.
+        self._rules: dict[tuple[api.ServiceId, api.Version | None], RefusingRule | None] = {}
         self._new_roles: list[str] = []
         self._records: list[Effect] = []
         #: Since the start: "followed" and "not-followed" hints, "bound" pods, and gates opened without a hint because
@@ -129,6 +147,7 @@ class PodPlacer:
                 self._on_acting(event, now)
             case TimerFired():
                 self._timer = None
+                self._check_holds(now)
                 self._open_late_gates(now)
             case _:
                 return ()
@@ -137,14 +156,16 @@ class PodPlacer:
     def _proceed(self, now: api.Instant) -> Sequence[Effect]:
         """Admit pods, and send the writes that are due."""
         if self._acting.is_acting:
-            self._admit()
+            self._admit(now)
+        self._rules.clear()
         effects, self._records = self._records, []
         effects += self._writes.pop_requests(now, lambda write: self._to_request(write, now))
         if self._new_roles:
             effects.append(RefreshPods(tuple(self._new_roles)))
             self._new_roles = []
         deadline = next(iter(self._deadlines.values()), None) if self._acting.opens_gates else None
-        due = min((at for at in (deadline, self._writes.next_retry) if at is not None), default=None)
+        check = max(self._next_check, now) if self._deadlines and self._acting.is_acting else None
+        due = min((at for at in (deadline, check, self._writes.next_retry) if at is not None), default=None)
         if due is not None and (self._timer is None or due < self._timer):
             self._timer = due
             effects.append(SetTimer(_TIMER, due))
@@ -209,7 +230,7 @@ class PodPlacer:
     def _set_aside(self, asking: AskingPod, step: PlacingStep) -> str:
         """End the offer of a pod, and return its uid."""
         uid = asking.pod.metadata.uid
-        asking.step, asking.node = step, ""
+        asking.step, asking.node, asking.is_hinted = step, "", False
         self._arrived.pop(uid, None)
         self._binding.pop(uid, None)
         self._admission.remove(uid)
@@ -218,7 +239,7 @@ class PodPlacer:
 
     # --- admission
 
-    def _admit(self) -> None:
+    def _admit(self, now: api.Instant) -> None:
         for uid in list(self._arrived):
             task = self._view.task(api.TaskId(uid))
             # The mirror first has to remove an earlier decision.
@@ -226,7 +247,7 @@ class PodPlacer:
                 del self._arrived[uid]
                 service = self._view.service(task.service_id)
                 assert service is not None, "the mirror commits a task with its service"
-                self._sort_in(self.pods[uid], service)
+                self._sort_in(self.pods[uid], service, now)
         admitted, incomplete = self._admission.pop_admitted(self._view)
         for uid in admitted:
             self.pods[uid].step = OFFERED
@@ -234,14 +255,19 @@ class PodPlacer:
             self._hold(self.pods[uid], PendingNote("Waiting", self._admission.incomplete[uid]))
         self._new_roles += (*admitted, *incomplete)
 
-    def _sort_in(self, asking: AskingPod, service: api.Service) -> None:
+    def _sort_in(self, asking: AskingPod, service: api.Service, now: api.Instant) -> None:
         pod, is_hinted = asking.pod, asking.way == BY_HINT
+        if asking.mark:  # It may be that of an earlier instance, with other plugins.
+            self._update_mark(asking, now)
         if is_hinted and self._is_claimed(pod.metadata.uid):
             self._set_aside(asking, CLAIMED)
-        elif is_hinted and (pod.spec.scheduler_name == SCHEDULER_NAME or pod.owner.kind == "DaemonSet"):
-            self._open_without_hint(asking, "")  # It asks for a binding next, or its node is no choice.
-        elif is_hinted and not pod.spec.containers:
-            self._open_without_hint(asking, "error")  # Only its gate could be read.
+        elif is_hinted and not needs_hint(pod):
+            self._open_without_hint(asking, "")
+        elif is_hinted and not pod.spec.containers:  # Only its gate could be read.
+            if self._update_mark(asking, now):
+                self._set_aside(asking, REFUSED)
+            else:
+                self._open_without_hint(asking, "error")
         elif why := find_label_fault(service.spec.annotations.labels) or ("" if is_hinted else _why_unbindable(asking)):
             self._set_aside(asking, REFUSED)
             note = PendingNote("Unsupported", why)
@@ -277,8 +303,7 @@ class PodPlacer:
 
     def _on_decision(self, asking: AskingPod, task: api.Task, now: api.Instant) -> None:
         if task.node_id:
-            asking.step, asking.node = DECIDED, task.node_id
-            self._release(asking)
+            asking.step, asking.node, asking.is_held = DECIDED, task.node_id, False
             self._writes.add(PodWrite("hint" if asking.way == BY_HINT else "bind", task.id))
             if asking.way == BY_BINDING:
                 self._binding[task.id] = None
@@ -291,14 +316,14 @@ class PodPlacer:
         service, code = self._view.service(task.service_id), self._scheduler.pending_code(task.id)
         assert service is not None, "the mirror commits a task with its service"
         limits = {hook.plugin for hook in self._host.hooks.limits}
-        cause = read_cause(task).code
+        cause, has_rule = read_cause(task).code, self._update_mark(asking, now)
         if cause == TURN or any(shortage.filter in limits for shortage in self._scheduler.shortages(task.id)):
             self._hold(asking, PendingNote("Waiting", why))
         elif cause == NEVER_FITS or code == GANG or gang_of(service) or self._scheduler.has_limits(service.id, now):
             # It only lacks room. Once there is some, kube-scheduler would start it without its gang, queue or quota.
             self._hold(asking, PendingNote("Unschedulable", why))
-        elif asking.way == BY_BINDING:
-            self._set_note(asking, PendingNote("Waiting" if code == "strategy" else "Unschedulable", why))
+        elif asking.way == BY_BINDING or has_rule:
+            self._hold(asking, PendingNote("Waiting" if code == "strategy" else "Unschedulable", why))
         elif code in ("strategy", "plugin"):
             self._release(asking)  # Its deadline holds.
         else:
@@ -344,6 +369,44 @@ class PodPlacer:
             self._writes.add(PodWrite("event", uid))
         return True
 
+    def _update_mark(self, asking: AskingPod, now: api.Instant) -> bool:
+        """Return whether a plugin refuses a present node for a pod at the gate, and write or remove its mark."""
+        uid = asking.pod.metadata.uid
+        if not needs_hint(asking.pod):
+            return False
+        old, rule = asking.rule, self._find_rule(api.TaskId(uid), now)
+        asking.rule = rule
+        has_other_reason = _NUMBERS.sub("", str(old)) != _NUMBERS.sub("", str(rule))
+        if has_other_reason or asking.mark != (rule.plugin if rule else ""):
+            self._writes.add(PodWrite("hold", uid))
+        return rule is not None
+
+    def _find_rule(self, uid: api.TaskId, now: api.Instant) -> RefusingRule | None:
+        task = self._view.task(uid)
+        assert task is not None, "the mirror commits each pod"
+        key = task.service_id, task.spec_version
+        if key not in self._rules:
+            # The pods of a service may differ in what a filter reads, such as their images.
+            group = to_group(f"gate:{uid}", task, self._view.service(task.service_id), 1)
+            refusals = self._scheduler.current_view(self._view, now).plugin_refusals(group)
+            # A used-up limit only delays a pod, as a queue does. The watchdog ends that wait.
+            rules = (RefusingRule(each.plugin, each.reason) for each in refusals if each.kind != "count")
+            self._rules[key] = next(rules, None)
+        return self._rules[key]
+
+    def _check_holds(self, now: api.Instant) -> None:
+        """Update the marks of the held pods. Offer those again whose rule has gone, or whose write has failed."""
+        if now < self._next_check or not self._acting.is_acting:
+            return
+        self._next_check = api.after(now, CHECK_INTERVAL)
+        for uid in self._deadlines:
+            asking = self.pods[uid]
+            had_rule = asking.rule is not None
+            if asking.is_held or had_rule or asking.mark:
+                has_rule = self._update_mark(asking, now)
+                if asking.step is PAUSED or (asking.step is OFFERED and had_rule and not has_rule):
+                    self._take_back(asking)
+
     def _open_late_gates(self, now: api.Instant) -> None:
         late = []
         while self._acting.opens_gates and self._deadlines:
@@ -351,10 +414,11 @@ class PodPlacer:
             if deadline > now:
                 break
             del self._deadlines[uid]
+            self._deadlines[uid] = api.after(now, self._deadline)
             asking = self.pods[uid]
-            if asking.is_held:
-                self._deadlines[uid] = api.after(now, self._deadline)
-            elif asking.step is not OPENING:
+            if asking.is_held or asking.mark or asking.step is OPENING:
+                continue
+            if not self._update_mark(asking, now):
                 late.append(pod_name(asking.pod))
                 self._open_without_hint(asking, "deadline")
         if late:
@@ -365,7 +429,7 @@ class PodPlacer:
             self._records.append(Record("gates-late", {"pods": len(late), "first": late[0], "why": why}))
 
     def _open_without_hint(self, asking: AskingPod, reason: str) -> None:
-        self._release(asking)
+        asking.is_held = False
         self._writes.add(PodWrite("open", self._set_aside(asking, OPENING)))
         self.counts[reason] += 1
 
@@ -381,8 +445,10 @@ class PodPlacer:
             if asking.step is (OPENING if write.kind == "open" else DECIDED):
                 return to_decision_request(write, asking.pod, asking.node)
         elif self._acting.is_acting:
-            is_current = asking.is_held if write.kind == "hold" else not asking.node
-            return to_note_request(write, asking.pod, asking.note if is_current else None, now)
+            if write.kind == "hold":
+                return to_hold_request(write, asking.pod, asking.note if asking.is_held else None, asking.rule)
+            if asking.note is not None and not asking.node:
+                return to_note_request(write, asking.pod, asking.note, asking.rule, now)
         return None
 
     def _on_answer(self, answer: KubernetesAnswer, now: api.Instant) -> None:
@@ -404,6 +470,10 @@ class PodPlacer:
             self._on_success(write, asking)
         elif is_decision and not self._acting.is_acting:
             self._take_back(asking)
+        elif write.kind in ("hint", "open") and self._update_mark(asking, now):
+            # By the time a repeated request succeeds, the node may be refused, or the hint may have been removed.
+            self._set_aside(asking, PAUSED)
+            self._set_note(asking, PendingNote("Waiting", answer.error))
         elif write.kind == "hint" and is_refused:
             self._open_without_hint(asking, "error")
         elif write.kind == "bind" and is_refused:
@@ -422,7 +492,7 @@ class PodPlacer:
 
     def _on_written(self, asking: AskingPod) -> None:
         uid = asking.pod.metadata.uid
-        asking.step = WRITTEN
+        asking.step, asking.rule = WRITTEN, None
         self._binding.pop(uid, None)
         self._deadlines.pop(uid, None)
         self._admission.leave_window(uid)

@@ -1,6 +1,6 @@
 """The requests of the placer."""
 
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -16,9 +16,7 @@ from swarmlab.attached.kubernetes.messages import (
 )
 from swarmlab.attached.kubernetes.write_queue import PodWrite
 from swarmlab.formats.kubernetes.objects import Pod
-
-#: Annotation of a pod that swarmlab holds at the gate on purpose: the reason.
-HELD = "swarmlab.io/held"
+from swarmlab.formats.kubernetes.watchdog import HELD, HELD_BY
 
 
 class PendingNote(NamedTuple):
@@ -26,6 +24,16 @@ class PendingNote(NamedTuple):
 
     reason: Literal["Unschedulable", "Unsupported", "Waiting"]
     text: str
+
+
+class RefusingRule(NamedTuple):
+    """A filter or hard term of a plugin that refuses a present node for a pod."""
+
+    plugin: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"held, since the plugin {self.plugin} refuses nodes: {self.reason}"
 
 
 def to_decision_request(write: PodWrite, pod: Pod, node: str) -> KubernetesRequest:
@@ -38,16 +46,30 @@ def to_decision_request(write: PodWrite, pod: Pod, node: str) -> KubernetesReque
         known = {"name": metadata.name, "uid": metadata.uid, "resourceVersion": metadata.resource_version}
         binding = {"metadata": known, "target": {"name": node}}
         return KubernetesRequest(write.tag, "POST", pod_path(pod, "binding"), msgspec.json.encode(binding))
-    # An open gate harms nothing, so it needs no Lease.
+    # An open gate takes no room, so it needs no Lease.
     return replace(open_gate_request(write.tag, pod), needs_lease=False)
 
 
-def to_note_request(write: PodWrite, pod: Pod, note: PendingNote | None, now: api.Instant) -> KubernetesRequest | None:
-    """Return the request that says why the pod has no node. Without a note, only its annotation is removed."""
-    if write.kind == "hold":
-        return patch_request(write.tag, pod, {"metadata": {"annotations": {HELD: note and note.text}}})
-    if note is None:
-        return None
+def to_hold_request(
+    write: PodWrite, pod: Pod, note: PendingNote | None, rule: RefusingRule | None
+) -> KubernetesRequest:
+    """Return the request that sets the annotations of a hold. Without a note and a rule, it removes them."""
+    metadata: dict[str, Any] = {"annotations": {HELD: _to_text(note, rule) or None, HELD_BY: rule and rule.plugin}}
+    if rule is not None:
+        # With the version, it fails if the gate has opened meanwhile. Nothing would remove the mark then.
+        metadata["resourceVersion"] = pod.metadata.resource_version
+    return patch_request(write.tag, pod, {"metadata": metadata})
+
+
+def _to_text(note: PendingNote | None, rule: RefusingRule | None) -> str:
+    """The rule comes first, since `kubectl describe` cuts a long annotation."""
+    return "; ".join(str(part) for part in (rule, note and note.text) if part)
+
+
+def to_note_request(
+    write: PodWrite, pod: Pod, note: PendingNote, rule: RefusingRule | None, now: api.Instant
+) -> KubernetesRequest:
+    """Return the request of the condition or the event that says why the pod has no node."""
     metadata = pod.metadata
     if write.kind == "condition":
         condition = {"type": "PodScheduled", "status": "False", "reason": note.reason, "message": note.text}
@@ -56,4 +78,4 @@ def to_note_request(write: PodWrite, pod: Pod, note: PendingNote | None, now: ap
         return patch_request(write.tag, pod, patch, "status")
     reason = "Waiting" if note.reason == "Waiting" else "FailedScheduling"
     subject = {"kind": "Pod", "namespace": metadata.namespace, "name": metadata.name, "uid": metadata.uid}
-    return event_request(write.tag, subject, reason, note.text, now, is_warning=note.reason != "Waiting")
+    return event_request(write.tag, subject, reason, _to_text(note, rule), now, is_warning=note.reason != "Waiting")

@@ -23,7 +23,7 @@ from swarmlab.attached.kubernetes.workload_index import WorkloadIndex
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.framework.component import Effect, PostEvent
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import Placement
+from swarmlab.plugin import Placement, Refusals
 from swarmlab.scheduling.scheduler import filters
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -116,8 +116,8 @@ def _deployment_of_move(moving: PodMove) -> _DeploymentKey:
     return _to_deployment(moving.namespace, moving.note.replica_set)
 
 
-def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable[PodFacts], *, is_gated: bool) -> str:
-    """Return why kube-scheduler would refuse the target for the task; empty if it would not.
+def find_lack(view: SchedulerView, task: api.Task, move: PodMove, hinted: Iterable[PodFacts], *, is_gated: bool) -> str:
+    """Return why kube-scheduler or a plugin would refuse the target for the move's new task; empty if none would.
 
     The task counts with its own requests, which admission may have made larger than those of the old pod. `hinted`:
     other pods that are on their way to their nodes. Past the gate, only taints, cordons and labels count.
@@ -128,10 +128,24 @@ def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable
         other, node = view.snapshot.task(api.TaskId(pod.uid)), view.nodes.index(api.NodeId(pod.nominated))
         if other is not None and node is not None and not other.node_id:
             view = view.after(Placement(view.group_of(other.service_id).id, np.array([node]), np.ones(1, np.int64)))
-    at = view.nodes.index(api.NodeId(target))
+    at = view.nodes.index(api.NodeId(move.note.target))
     if at is None:
         return "it is gone"
     refusals = filters.refusals(view.group_of(task.service_id), view.table)
-    if not is_gated:
+    if is_gated:
+        refusals += _list_plugin_refusals(view, task, move.move.task)
+    else:
         refusals = [each for each in refusals if each.kind == "node"]
     return ", ".join(dict.fromkeys(each.reason for each in refusals if each.mask[at]))
+
+
+def _list_plugin_refusals(view: SchedulerView, task: api.Task, old_id: api.TaskId) -> list[Refusals]:
+    """Return the refusals of filters and of terms about nodes, which may have changed since the plan.
+
+    Limits and terms about tasks are left to the plan: they may hold only after its other moves.
+    """
+    old = view.snapshot.task(old_id)
+    if old is not None and view.is_on_node(old):
+        view = view.with_replaced(old_id)
+    refusals = view.plugin_refusals(view.group_of(task.service_id))
+    return [each for each in refusals if each.kind not in ("count", "apart", "partner")]

@@ -18,7 +18,7 @@ which is then undone. The first row that applies counts.
 | the new pod has ended, or is on another node | none | none to the target |
 | the target, or the node of the new pod, is down | none | a new plan |
 | the target has no room for the gated pod, which differs from the old one | none | none of the service |
-| the target has lost its room, or has got a cordon, a taint or other labels | none | a new plan |
+| the target has lost its room, has got a cordon, a taint or other labels, or a filter refuses it | none | a new plan |
 | kube-scheduler finds no node | `UNSCHEDULABLE_TIME` | none to the target |
 | the new pod has no node | twice `ANSWER_TIME` | none of the service |
 | it has restarted a container, or has turned unready | none | none to the target |

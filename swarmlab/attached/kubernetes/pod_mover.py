@@ -476,7 +476,7 @@ class PodMover:
             hinted = (self._pods.get(each.new) for each in self._moves.values() if each is not moving)
             moving.checked = basis
             moving.lack = find_lack(
-                self._to_view(self._view, now), task, moving.note.target, filter(None, hinted), is_gated=new.is_gated
+                self._to_view(self._view, now), task, moving, filter(None, hinted), is_gated=new.is_gated
             )
         return not moving.lack
 

@@ -54,11 +54,15 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                     wait_for_moves(options)
                 path = stack.enter_context(temporary_socket())
                 config = KubernetesConfig(
-                    socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts, keeps_holds=True
+                    socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts
                 )
                 resumes = options.words == "rebalance resume" and bool(await read_lease_note(client, config))
                 config = replace(
-                    config, acts=acts or resumes, writes_state=options.words in _WRITING, **plugin_fields(options)
+                    config,
+                    acts=acts or resumes,
+                    keeps_holds=acts or resumes,
+                    writes_state=options.words in _WRITING,
+                    **plugin_fields(options),
                 )
                 cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
                 moving = cluster.core if acts else None

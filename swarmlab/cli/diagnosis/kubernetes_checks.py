@@ -133,7 +133,28 @@ def _gate(facts: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
         text = f"pods have the gate {_GATE} beside another one, and no instance acts: {_pods(later, len(later))}"
         return [problem(text, "start 'swarmlab attach --kube', or keep the watchdog until the other gates have opened")]
     otherwise = f"apply the watchdog of {_MANIFEST}, which opens the gates"
+    otherwise += " of the pods that no plugin holds" if status.held else ""
     return _waiting_pods(status, status.gated, status.gated_count, "at the gate swarmlab.io/placement", otherwise)
+
+
+def _held(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    if not status.held:
+        return "no pod is held by a plugin's filter or hard term"
+    pods = sorted(status.held)
+    plugin = status.held[pods[0]]
+    text = (
+        f"{count_text(status.held_count, 'pod')} {'is' if status.held_count == 1 else 'are'} held at the gate, since "
+        f"a plugin refuses nodes ({', '.join(sorted(set(status.held.values())))}): {_pods(pods, status.held_count)}"
+    )
+    release = f"'{watchdog.REMOVE_MARKS}' lets the watchdog release them to any node"
+    if not (status.is_acting or status.lease_holder):
+        return [problem(text, f"{release}; to keep the rule, start attach with its plugin instead")]
+    namespace, name = pods[0].split("/")
+    remedy = (
+        f"'kubectl describe pod {name} --namespace {namespace}' shows why; add capacity that the plugin allows, or run "
+        f"'swarmlab plugin disable {plugin}' beside attach; once attach has stopped, {release}"
+    )
+    return [problem(text, remedy)]
 
 
 def _watchdog(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
@@ -242,6 +263,7 @@ KUBERNETES_CHECKS: Mapping[str, Check] = {
     "nodes": _with_status(_nodes, is_live=True),
     "watchdog": _with_status(_watchdog, is_live=True),
     "gate": _with_status(_gate, is_live=True),
+    "held": _with_status(_held, is_live=True),
     "binding": _with_status(_binding, is_live=True),
     "hints": _with_status(_hints),
     "unmodelled": _with_status(_unmodelled),

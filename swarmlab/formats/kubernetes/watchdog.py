@@ -4,6 +4,12 @@ from swarmlab import api
 
 #: The name of its Deployment.
 WATCHDOG = "swarmlab-watchdog"
+#: Annotation of a pod that swarmlab holds at the gate on purpose: the reason.
+HELD = "swarmlab.io/held"
+#: The *mark* of a held pod that the watchdog skips: the plugin that refuses nodes for it.
+HELD_BY = "swarmlab.io/held-by"
+#: Removes all marks, so that the watchdog opens these gates, too.
+REMOVE_MARKS = f"kubectl annotate pods -A --field-selector spec.nodeName= {HELD_BY}-"
 #: Values of `KubernetesStatus.watchdog`.
 READY, UNREADY, MISSING = "ready", "unready", "missing"
 #: Part of each text that recommends the gate.

@@ -29,14 +29,22 @@ PATHS = {"ReplicaSet": REPLICA_SETS, "Deployment": DEPLOYMENTS, "Service": SERVI
 
 
 @cache
-def _load_host() -> Host:
-    return Host.load("rebalance")
+def _load_host(plugins: tuple[str, ...]) -> Host:
+    return Host.load("rebalance", plugins)
 
 
 class SwarmlabProcess:
     """One run of the program. It has a watch for each kind, and each lags by itself."""
 
-    def __init__(self, model: KubernetesModel, settings: Mapping[str, str], state: bytes, *, is_acting: bool) -> None:
+    def __init__(
+        self,
+        model: KubernetesModel,
+        settings: Mapping[str, str],
+        state: bytes,
+        *,
+        is_acting: bool,
+        plugins: tuple[str, ...] = (),
+    ) -> None:
         self._model = model
         self.records: list[tuple[str, Mapping[str, Any]]] = []
         self.timers: dict[tuple[str, str], api.Instant] = {}
@@ -49,7 +57,7 @@ class SwarmlabProcess:
         self._watches = ClusterWatches(lambda: None)
         ports = Ports(lambda: model.now, self._create_timers, print, lambda _, *record: self.records.append(record))
         own = KubernetesPorts(self._send, lambda: setattr(self, "_wants_commit", True))
-        self.core = KubernetesCore(0, _load_host(), ports, own, "cluster", api.seconds(30))
+        self.core = KubernetesCore(0, _load_host(plugins), ports, own, "cluster", api.seconds(30))
         lists = self._to_changes([event for kind in ("Node", "Pod") for event in self._list(kind)])
         self.core.load(lists)
         if state:
@@ -143,6 +151,8 @@ class MoveHarness:
         self.processes: list[SwarmlabProcess] = []
         self._rng = random.Random(seed)
         self._state = b""
+        #: The plugins of the processes that start from now on.
+        self.plugins: tuple[str, ...] = ()
         #: The requests about pods that were carried out.
         self.handled: list[KubernetesRequest] = []
         #: The share of requests whose answer is lost, before or after their effect.
@@ -158,7 +168,9 @@ class MoveHarness:
     def start(self, settings: Mapping[str, str] | None = None, *, is_acting: bool = True) -> SwarmlabProcess:
         """Start a further process. By default, it moves on request only."""
         self.processes.append(
-            SwarmlabProcess(self.model, {"mode": "plan", **(settings or {})}, self._state, is_acting=is_acting)
+            SwarmlabProcess(
+                self.model, {"mode": "plan", **(settings or {})}, self._state, is_acting=is_acting, plugins=self.plugins
+            )
         )
         return self.processes[-1]
 

@@ -12,9 +12,9 @@ from swarmlab import api
 from swarmlab.attached.kubernetes.admission import WINDOW
 from swarmlab.attached.kubernetes.kubernetes_core import ClusterChanges
 from swarmlab.attached.kubernetes.messages import ActingChanged
-from swarmlab.attached.kubernetes.placing_writes import HELD
 from swarmlab.attached.kubernetes.write_queue import MOST_SENT
 from swarmlab.formats.kubernetes.store_labels import HINT
+from swarmlab.formats.kubernetes.watchdog import HELD
 from swarmlab.laboratory.traces.formats.kubernetes import to_trace
 from swarmlab.plugin import Plan, Strategy
 

@@ -17,6 +17,7 @@ ACTING = api.KubernetesStatus(
 )
 READING = replace(ACTING, acts=False, is_acting=False, lease_holder="")
 GATED = {"gated": ("a/w1", "a/w2", "a/w3", "a/w4"), "gated_count": 25}
+HELD = {"held": {"b/w2": "zones", "a/w1": "region"}, "held_count": 22}
 WARNING, ERROR = Level.WARNING, Level.ERROR
 
 
@@ -67,6 +68,12 @@ def test_all_is_well(status: api.KubernetesStatus) -> None:
         (replace(ACTING, is_acting=False, lease_error="403"), "lease", ERROR, "ns/swarmlab cannot be held: 403"),
         (replace(READING, **GATED), "gate", ERROR, "and no instance acts: a/w1, a/w2, a/w3 and 22 more"),
         (replace(READING, **GATED, lease_error="403"), "gate", WARNING, "perhaps no instance acts"),
+        (replace(READING, **HELD), "held", WARNING, "(region, zones): a/w1, b/w2 and 20 more"),
+        (replace(READING, **HELD), "held", WARNING, "more: 'kubectl annotate pods -A --field-selector spec.nodeName= "),
+        (replace(ACTING, held={"a/w": "region"}, held_count=1), "held", WARNING, "1 pod is held"),
+        (replace(ACTING, **HELD), "held", WARNING, "'kubectl describe pod w1 --namespace a' shows why"),
+        (replace(ACTING, **HELD), "held", WARNING, "once attach has stopped, 'kubectl annotate pods"),
+        (replace(READING, **HELD, lease_holder="other"), "held", WARNING, "'swarmlab plugin disable region'"),
         (replace(READING, unbound=("a/b",), unbound_count=1), "binding", ERROR, "1 pod waits for 'schedulerName"),
         (replace(ACTING, hints=1000, followed_hints=899), "hints", WARNING, "899 of 1000 hints (89 %)"),
         (
@@ -105,6 +112,11 @@ def test_a_problem_is_named_with_its_remedy(status: api.KubernetesStatus, check:
 def test_the_remedy_for_a_refused_pod_fits_the_cause(refusal: str, command: str) -> None:
     [(_, _, text)] = problems(replace(READING, lacking={"a/deployment/w": refusal}))
     assert f"'kubectl {command}" in text
+
+
+@pytest.mark.parametrize(("held", "end"), [({}, "opens the gates"), (HELD, "the pods that no plugin holds")])
+def test_the_watchdog_is_no_remedy_for_held_pods(held: dict, end: str) -> None:
+    assert problems(replace(READING, **GATED, **held))[0][2].endswith(end)
 
 
 def test_a_node_that_is_not_ready_is_left_to_kubectl() -> None:

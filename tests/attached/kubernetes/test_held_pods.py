@@ -1,0 +1,412 @@
+"""No gate opens without a hint while a plugin's filter or hard term refuses a node. Such pods have a mark."""
+
+import copy
+import random
+
+import pytest
+from attached.kubernetes.kubernetes_model import node_of
+from attached.kubernetes.move_cases import LONG, check_tidy, released, result, uneven
+from attached.kubernetes.placer_harness import ACTING, PlacerHarness, owned
+from kubernetes_builders import deployment, node, pod
+
+from swarmlab import api
+from swarmlab.attached.kubernetes.admission import WINDOW
+from swarmlab.attached.kubernetes.messages import ActingChanged
+from swarmlab.formats.kubernetes.watchdog import HELD, HELD_BY
+from swarmlab.plugin import Plan, Strategy
+
+REGION = '''from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_filter(task, node):
+    """data stays at home"""
+    return task.cpus < 0.5 or node.labels.get("region") != "abroad"
+'''
+SEVEN_PODS = """import numpy as np
+from swarmlab.plugin import Limit, hookimpl
+
+@hookimpl
+def swarmlab_limit(nodes, view):
+    used = sum(int(nodes.tasks_of(service).sum()) for service in view.services)
+    return Limit(np.zeros(len(nodes), np.int64), np.array([max(0, 7 - used)]), "seven pods")
+"""
+ABROAD = {"region": "abroad"}
+WITHOUT_LEASE = ActingChanged(is_acting=False, opens_gates=True)
+
+
+class SkipsAll(Strategy):
+    name = "skips"
+
+    def place(self, groups, view):
+        return Plan()
+
+
+@pytest.fixture(scope="module")
+def region(tmp_path_factory):
+    path = tmp_path_factory.mktemp("plugins") / "region.py"
+    path.write_text(REGION)
+    return str(path)
+
+
+@pytest.fixture
+def start(region):
+    """Return a function that starts a cluster with the filter. kube-scheduler would choose the refused node."""
+
+    def start(*objects, home=0, abroad=8, plugins=(), **options):
+        nodes = node("abroad", abroad, labels=ABROAD), node("home", home)
+        return PlacerHarness(*nodes, *objects, plugins=[region, *plugins], **options)
+
+    return start
+
+
+def write_filter(folder, expression):
+    (path := folder / "mine.py").write_text(
+        f"from swarmlab.plugin import hookimpl\n@hookimpl\n"
+        f"def swarmlab_filter(task, node, cluster): return {expression}"
+    )
+    return str(path)
+
+
+def gated(name="db", cpu=1, **fields):
+    return pod(name, cpu, gated=True, **fields)
+
+
+def annotations(cluster, name="db"):
+    return cluster.pods[name]["metadata"]["annotations"]
+
+
+def marks(cluster):
+    return {name: annotations(cluster, name)[HELD_BY] for name in cluster.pods if HELD_BY in annotations(cluster, name)}
+
+
+def set_region(cluster, name, region):
+    cluster.nodes[name]["metadata"]["labels"]["region"] = region
+    cluster.touch(cluster.nodes[name])
+
+
+def restart(cluster, **options):
+    return PlacerHarness(*copy.deepcopy([*cluster.nodes.values(), *cluster.pods.values()]), **options)
+
+
+# --- no room
+
+
+@pytest.mark.parametrize("abroad", [8, 0], ids=["room abroad", "all full"])
+def test_a_pod_without_room_is_held_until_an_allowed_node_has_some(start, abroad):
+    cluster = start(gated(), abroad=abroad)
+    cluster.settle()
+    assert marks(cluster) == {"db": "region"}
+    why = annotations(cluster)[HELD]
+    assert why.startswith("held, since the plugin region refuses nodes: data stays at home; no suitable node (")
+    assert cluster.events == [("db", "FailedScheduling", why)]
+    writes = len(cluster.answered)
+    cluster.settle(100)
+    assert (cluster.gated(), len(cluster.answered), cluster.status.late_gates) == (["db"], writes, 0)
+    assert (cluster.status.held, cluster.status.held_count) == ({"default/db": "region"}, 1)
+    cluster.create(node("second"))
+    cluster.settle()
+    assert (cluster.per_node(), annotations(cluster), cluster.status.held) == ({"second": 1}, {}, {})
+
+
+@pytest.mark.parametrize("fields", [{"unschedulable": True}, {"taints": [{"key": "a", "effect": "NoSchedule"}]}])
+def test_a_refused_node_counts_while_it_takes_no_pods(region, fields):
+    cluster = PlacerHarness(node("abroad", labels=ABROAD, **fields), gated(), plugins=[region])
+    cluster.settle()
+    assert marks(cluster) == {"db": "region"}
+
+
+def test_only_the_pods_that_the_filter_refuses_are_held(start):
+    """They belong to one service."""
+    small, large = (owned(gated(name, cpu), "ReplicaSet", "db") for name, cpu in (("small", "100m"), ("large", 1)))
+    for order in ((small, large), (large, small)):
+        cluster = start(*order, abroad=0)
+        cluster.settle()
+        assert cluster.task("small").service_id == cluster.task("large").service_id
+        assert (cluster.gated(), marks(cluster), cluster.status.held_count) == (["large"], {"large": "region"}, 1)
+
+
+@pytest.mark.parametrize(("weight", "held"), [("", {"db": "affinity"}), (" weight=1", {})])
+def test_only_a_hard_term_holds(weight, held):
+    term = {"swarmlab.affinity.1": f"node.labels.region!=abroad{weight}"}
+    cluster = PlacerHarness(node("abroad", 0, labels=ABROAD), node("home", 0), gated(annotations=term))
+    cluster.settle()
+    assert (marks(cluster), cluster.gated()) == (held, list(held))
+
+
+def test_pods_that_get_no_hint_are_not_marked(start):
+    daemon, bound = owned(gated("daemon"), "DaemonSet", "daemon"), gated("bound", schedulerName="swarmlab")
+    for acting in (ACTING, WITHOUT_LEASE):
+        cluster = start(daemon, bound, acting=acting)
+        cluster.settle(30)
+        assert (cluster.gated(), marks(cluster)) == ([], {})
+        assert "nodeName" not in cluster.pods["bound"]["spec"]
+
+
+@pytest.mark.parametrize("change", ["label", "delete"])
+def test_the_gate_opens_for_preemption_once_no_node_is_refused(start, change):
+    cluster = start(gated(), abroad=0)
+    cluster.settle(2)
+    if change == "label":
+        set_region(cluster, "abroad", "home")
+    else:
+        cluster.delete("abroad")
+    cluster.settle(5)
+    assert (cluster.gated(), annotations(cluster), cluster.status.late_gates) == ([], {}, 0)
+
+
+def test_a_mark_that_is_removed_beside_attach_comes_back(start):
+    cluster = start(gated())
+    cluster.settle(2)
+    del annotations(cluster)[HELD_BY]
+    cluster.touch(cluster.pods["db"])
+    cluster.settle(5)
+    assert marks(cluster) == {"db": "region"}
+
+
+# --- gangs, queues and quotas
+
+QUOTA = {"plugins": ["quota"], "parameters": {"quota.label": "swarmlab.team", "quota.limits": "a cpus=0.5"}}
+HOLDS = {
+    "gang": (gated(labels={"swarmlab.gang": "true", "swarmlab.gang.size": "2"}), {}),
+    "queue": (owned(gated(cpu=9), "Job", "db"), {"queue": "fcfs"}),
+    "quota": (gated(labels={"swarmlab.team": "a"}), QUOTA),
+}
+
+
+@pytest.mark.parametrize("hold", HOLDS)
+def test_a_pod_that_is_held_anyway_has_the_mark_only_while_a_node_is_refused(start, hold):
+    waiting, options = HOLDS[hold]
+    cluster = start(waiting, home=8, **options)
+    for region, wanted in (("home", {}), ("abroad", {"db": "region"}), ("home", {})):
+        set_region(cluster, "abroad", region)
+        cluster.settle(6)
+        assert (marks(cluster), cluster.gated()) == (wanted, ["db"])
+        assert ("data stays at home" in annotations(cluster)[HELD]) == bool(wanted)
+
+
+# --- the deadline
+
+
+def test_a_pod_that_the_strategy_skips_is_held_only_while_a_node_is_refused(start):
+    cluster = start(gated(), home=8, strategy=SkipsAll)
+    cluster.settle(70)
+    assert (marks(cluster), [reason for _, reason, _ in cluster.events]) == ({"db": "region"}, ["Waiting"])
+    set_region(cluster, "abroad", "home")
+    cluster.settle(6)
+    assert (annotations(cluster), cluster.gated()) == ({}, ["db"])
+    cluster.settle(30)
+    assert (cluster.gated(), cluster.status.late_gates) == ([], 1)
+
+
+def test_a_backlog_outlasts_its_deadline(start):
+    count = WINDOW + 20
+    cluster = start(*(owned(gated(f"db{n}"), "ReplicaSet", "db") for n in range(count)))
+    cluster.create(node("large", count, "1Ti", resources={"pods": count}))
+    cluster.deliver()
+    cluster.time.run_until(api.seconds(40))  # The API server does not answer meanwhile.
+    cluster.settle(1)
+    assert (cluster.per_node(), marks(cluster), cluster.status.late_gates) == ({"large": count}, {}, 0)
+
+
+def test_a_pod_with_an_invalid_label_is_held_at_its_deadline(start):
+    cluster = start(gated(annotations={"swarmlab.priority": "((("}), home=8)
+    cluster.settle(70)
+    assert marks(cluster) == {"db": "region"}
+    set_region(cluster, "abroad", "home")
+    cluster.settle(30)
+    assert (cluster.gated(), marks(cluster)) == ([], {})
+
+
+def test_an_unreadable_pod_is_held_and_reported(tmp_path):
+    harness = uneven()
+    harness.plugins = (write_filter(tmp_path, "node.name != 'n1'"),)
+    core = harness.start().core
+    harness.model.create(pod("odd", memory="-5", gated=True))
+    harness.run(70)
+    assert {request.tag.split()[0] for request in harness.handled} == {"hold"}
+    assert core.with_pod_facts(api.KubernetesStatus()).held == {"default/odd": "mine"}
+
+
+def test_an_instance_without_the_lease_opens_only_the_other_gates(start):
+    cluster = start(gated(), gated("small", "100m"), home=8, acting=WITHOUT_LEASE)
+    cluster.settle(70)
+    assert (cluster.gated(), cluster.answered) == (["db"], [("open", ["small"])])
+    cluster.core.set_acting(ACTING)
+    cluster.settle()
+    assert cluster.pods["db"]["spec"]["nodeName"] == "home"
+
+
+def test_a_standby_without_the_plugin_keeps_the_mark_of_the_leader():
+    cluster = PlacerHarness(node("abroad"), gated(), acting=ActingChanged(is_acting=False))
+    annotations(cluster).update({HELD: "why", HELD_BY: "region"})
+    cluster.touch(cluster.pods["db"])
+    cluster.settle()
+    cluster.core.set_acting(WITHOUT_LEASE)
+    cluster.settle(70)
+    assert cluster.answered == []
+
+
+# --- writes that fail
+
+
+@pytest.mark.parametrize("status", [403, 500])
+@pytest.mark.parametrize("write", ["hint", "open"])
+def test_after_a_failed_write_the_node_is_chosen_again(start, write, status):
+    cluster = start(gated(), home=8)
+    cluster.failing[write] = status
+    cluster.settle(70)
+    assert (cluster.gated(), marks(cluster)) == (["db"], {"db": "region"})
+    assert [kind for kind, _ in cluster.answered].count(write) <= 16
+    assert cluster.events[0][2].endswith(f"data stays at home; {write} failed with {status}")
+    set_region(cluster, "home", "abroad")
+    cluster.create(node("second"))
+    cluster.settle()
+    cluster.failing.clear()
+    cluster.settle(5)
+    assert (cluster.per_node(), annotations(cluster)) == ({"second": 1}, {})
+
+
+def test_a_mark_that_cannot_be_written_opens_no_gate(start):
+    cluster = start(gated())
+    cluster.failing["hold"] = 500
+    cluster.settle(70)
+    assert (cluster.gated(), cluster.status.write_error) == (["db"], "hold failed with 500")
+    cluster.failing.clear()
+    cluster.settle(5)
+    assert marks(cluster) == {"db": "region"}
+
+
+def test_a_late_mark_does_not_reach_a_pod_whose_gate_is_open(start):
+    cluster = start(gated())
+    cluster.deliver()
+    late = [*cluster.requests]
+    cluster.requests.clear()
+    cluster.create(node("second"))
+    cluster.settle(schedules=False)
+    cluster.requests.extend(late)
+    cluster.settle(5, schedules=False)
+    assert (cluster.gated(), annotations(cluster)) == ([], {})
+
+
+def test_an_open_gate_without_an_answer_leaves_no_mark_and_no_missed_hint(start):
+    cluster = start(gated(), home=8)
+    cluster.deliver()
+    cluster.answer()
+    cluster.answer(lose=True)
+    cluster.settle(10)
+    assert (cluster.per_node(), annotations(cluster)) == ({"home": 1}, {})
+    assert cluster.status.hints == cluster.status.followed_hints
+
+
+# --- a restart
+
+
+@pytest.mark.parametrize("waiting", [gated(), HOLDS["gang"][0]], ids=["no room", "gang"])
+def test_a_restart_keeps_the_mark_at_all_times(start, region, waiting):
+    before = start(waiting)
+    before.settle(6)
+    cluster = restart(before, plugins=[region])
+    for _ in range(5):
+        cluster.deliver()
+        cluster.answer()
+        assert marks(cluster) == {"db": "region"}
+
+
+def test_the_mark_stays_until_the_gate_opens(start):
+    cluster = start(gated())
+    cluster.settle()
+    cluster.create(node("second"))
+    for _ in range(5):
+        cluster.deliver()
+        cluster.answer()
+        assert list(marks(cluster)) == cluster.gated()
+    assert not cluster.gated()
+
+
+@pytest.mark.parametrize(("abroad", "where"), [(8, "abroad"), (0, "")])
+def test_a_restart_without_the_plugin_releases_its_pods(start, abroad, where):
+    before = start(gated(), abroad=abroad)
+    before.settle()
+    cluster = restart(before)
+    cluster.settle()
+    assert (cluster.per_node(), cluster.gated(), annotations(cluster)) == ({where: 1}, [], {})
+
+
+def test_a_single_command_without_the_plugin_leaves_them(start):
+    before = start(gated())
+    before.settle()
+    cluster = restart(before, keeps_holds=True)
+    cluster.settle(70)
+    assert cluster.answered == []
+
+
+# --- moves
+
+
+@pytest.mark.parametrize("is_refused", [True, False])
+def test_the_new_pod_of_a_move_does_not_pass_a_filter_that_has_changed_since_the_plan(region, is_refused):
+    harness = uneven(cpu=1)
+    harness.plugins = (region,)
+    harness.start()
+    harness.apply()
+    harness.run(LONG, until=lambda: released(harness.model))
+    harness.model.patch("Node", "n3" if is_refused else "n2", {"metadata": {"labels": ABROAD}})
+    has_arrived = harness.run(LONG, until=lambda: "n3" in map(node_of, harness.model.all("Pod")))
+    assert has_arrived != is_refused
+    harness.run(LONG)
+    check_tidy(harness)
+    assert result(harness)[1].endswith("data stays at home") == is_refused
+
+
+def test_a_filter_does_not_count_the_pod_that_a_move_replaces(tmp_path):
+    harness = uneven()
+    others = "sum(each.count(task.service) for each in cluster.nodes)"
+    harness.plugins = (write_filter(tmp_path, f"'region' not in node.labels or {others} < 3"),)
+    harness.start()
+    harness.apply()
+    harness.run(LONG, until=lambda: released(harness.model))
+    harness.model.patch("Node", "n3", {"metadata": {"labels": ABROAD}})
+    harness.run(LONG)
+    assert result(harness)[0] == "moved"
+
+
+def test_the_extra_pod_of_one_move_does_not_fail_another_at_a_limit(tmp_path):
+    (path := tmp_path / "seven.py").write_text(SEVEN_PODS)
+    harness = uneven(deployment("api", 3, gated=True))
+    harness.plugins = (str(path),)
+    harness.start()
+    assert len(harness.apply().moves) == 2
+    harness.run(LONG)
+    assert [each["outcome"] for each in harness.process.fields_of("rebalance-move")] == ["moved", "moved"]
+
+
+@pytest.mark.search(20)
+def test_in_any_order_no_pod_runs_on_a_refused_node_and_all_run_in_the_end(start, region, seed):
+    rng, cluster = random.Random(seed), start(home=3, abroad=100)
+    for number in range(80):
+        match rng.randrange(8):
+            case 0 | 1:
+                cluster.create(owned(gated(f"db{number}"), "ReplicaSet", rng.choice("ab")))
+            case 2 if cluster.pods:
+                cluster.delete(rng.choice(sorted(cluster.pods)))
+            case 3:
+                cluster.failing = {rng.choice(["hint", "open", "hold", "none"]): rng.choice([403, 429, 500])}
+            case 4:
+                cluster.core.set_acting(rng.choice([ACTING, WITHOUT_LEASE]))
+            case 5:
+                cluster.deliver()
+                cluster.answer(rng.randint(0, len(cluster.requests)), lose=rng.random() < 0.3)
+                cluster.schedule()
+            case 6:
+                cluster.settle(rng.choice([0, 6, 31]))
+            case 7 if rng.random() < 0.3:
+                cluster.settle()
+                cluster = restart(cluster, plugins=[region])
+        assert not cluster.per_node()["abroad"]
+    cluster.failing.clear()
+    cluster.core.set_acting(ACTING)
+    cluster.settle(15)
+    assert list(marks(cluster)) == cluster.gated()
+    cluster.create(node("second", 100))
+    cluster.settle(15)
+    assert (cluster.per_node().keys() - {"home", "second"}, marks(cluster)) == (set(), {})
