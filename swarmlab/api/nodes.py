@@ -108,7 +108,7 @@ class NodeNetwork(Value, frozen=True, kw_only=True):
     errors: Mapping[str, str] = field(default_factory=dict)
     #: The node process has started, and does not have the last three fields yet. The stored ones stay.
     is_partial: bool = False
-    #: Why its running tasks are to get no new connections: it leaves. Version 0.4 also reported a silent Engine here.
+    #: Why its running tasks are to get no new connections: it leaves.
     outage: str = ""
 
 

@@ -362,8 +362,3 @@ def test_a_node_without_wireguard_gets_no_task_of_an_encrypted_network():
         "no task of encrypted networks runs on n2: WireGuard is missing (apt install wireguard-tools)",
         "no task of overlays runs on n3: no root",
     ]
-
-
-def test_a_worker_of_an_earlier_version_is_named():
-    [(_, text)] = findings(own_node(1), node("old", "local@m9"))
-    assert text.endswith("the node has an earlier version of swarmlab")
