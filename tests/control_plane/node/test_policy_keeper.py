@@ -185,6 +185,17 @@ def test_the_leader_follows_the_stored_policy_until_most_managers_have_its_flags
     assert harness.log[1:] == [("policy-followed", "random"), ("policy-changed", "random")]
 
 
+@pytest.mark.parametrize("mover", ["", "lasting-moves"])
+def test_a_stored_policy_is_followed_without_a_retired_parameter(mover):
+    parameters = {"fit": "0.3", "legacy": "True"}
+    policy = SchedulingPolicy(strategy="binpack" if mover else "lasting", rebalance=mover, parameters=parameters)
+    managers = a_manager("m1"), a_manager("m2")
+    harness = KeeperHarness(Host.load("spread"), a_cluster(StoredPolicy(policy, ("m2",))), *managers)
+    sources = harness.own.host.registry.sources
+    assert harness.own.host.strategy.name == policy.strategy
+    assert [*sources.parameters, *sources.rebalance_parameters] == ["fit"]
+
+
 def test_a_demoted_manager_no_longer_counts():
     stored = StoredPolicy(A, ("m2",))
     harness = KeeperHarness(Host.load("random"), a_cluster(stored), a_manager("m1", B), a_manager("m2", A))
