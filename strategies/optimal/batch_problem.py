@@ -320,8 +320,8 @@ class BatchProblem:
         squares = self._objective.squares
         for held, roots, loads in zip(squares.base, np.sqrt(squares.weights), squares.loads, strict=True):
             base, added = held * roots, np.outer(loads, roots[self.places])
-            if not self.is_fractional:
-                base, added = _to_integers(base.round(DIGITS)), _to_integers(added.round(DIGITS))
+            if not self.is_fractional:  # `spread` counts tasks.
+                base, added = _to_integers(base), _to_integers(added)
             yield base, {at: added[row.at].tolist() for at, row in enumerate(self.rows)}
 
     def _service_heights(self, services: Iterable[ServiceId]) -> Iterator[_Heights]:
