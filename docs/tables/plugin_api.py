@@ -31,6 +31,8 @@ ARGUMENTS = {
     "JobDetails": "job.details",
     "NodePower": "power",
 }
+#: (class, second name of an attribute). It works only because the manual of the last release shows it.
+UNLISTED = "NodeTable", "usage"
 
 
 def hooks() -> str:
@@ -59,7 +61,7 @@ def vectorized_hooks() -> str:
 def attributes(path: str, *names: str) -> str:
     """Return the named attributes of a class, or else all, beginning with those that its error messages suggest."""
     owner = _find(path)
-    members = {each.name: each for each in owner.list_members()}
+    members = {each.name: each for each in owner.list_members() if (owner.name, each.name) != UNLISTED}
     shown = vars(getattr(importlib.import_module(owner.module), owner.name)).get("__shown_members__", "")
     order = names or dict.fromkeys([*re.findall(r"(?:^|, )(\w+)", shown), *members])
     return _describe_members(owner.name, [members[name] for name in order])

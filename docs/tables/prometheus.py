@@ -20,6 +20,8 @@ EXPORTED_BY = {
 }
 #: The group of series that only carries the results of `ab` to the dashboards.
 FOR_DASHBOARDS = "Experiments"
+#: A second name of a series. It works only because the manual of the last release lists it.
+UNLISTED = "swarmlab_placement_fragmentation_ratio"
 
 
 def dashboards() -> str:
@@ -53,7 +55,7 @@ def series_tables() -> str:
         group_labels = [label for label in common_labels if all(label in series.labels for series in group)]
         if group_labels:
             introduction += f" Labels of every series: {code_list(label.name for label in group_labels)}."
-        rows = [_series(series, exporter, common_labels, group_labels) for series in group]
+        rows = [_series(series, exporter, common_labels, group_labels) for series in group if series.name != UNLISTED]
         parts += [f"### {heading}", introduction, table(("metric", "type", "labels", "meaning"), rows)]
     return "\n\n".join(parts)
 

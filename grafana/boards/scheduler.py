@@ -151,7 +151,12 @@ def create_board() -> Dashboard:
                 "Stranded capacity",
                 "Share of the free capacity that is on nodes where the typical task does not fit.",
                 "percentunit",
-                ("max by (resource) (swarmlab_placement_fragmentation_ratio{@})", "{{resource}}"),  # in all releases
+                (
+                    # Stored runs and the history of a cluster may have only the second name.
+                    "max by (resource) "
+                    "(swarmlab_placement_stranded_ratio{@} or swarmlab_placement_fragmentation_ratio{@})",
+                    "{{resource}}",
+                ),
             )
         )
     )

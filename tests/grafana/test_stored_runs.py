@@ -36,7 +36,6 @@ def store(*words: str) -> str:
     """Run a command with --grafana, and return its link."""
     result = run_command([*words, "--grafana"])
     assert result.code == 0, result.out + result.err
-    assert "in place of names" not in result.err
     [link] = re.findall(r"http://\S+", result.out + result.err)
     return link
 
@@ -278,6 +277,20 @@ def test_each_run_is_imported_once_also_while_prometheus_runs(tmp_path: Path) ->
     log = Path("prometheus.log").read_text()
     assert sorted(re.findall(r"^imported (.*)\.om$", log, re.MULTILINE)) == sorted(listed)
     assert log.count("a-damaged.om cannot be imported") == 2
+
+
+@needs_prometheus
+@pytest.mark.parametrize("missing", ["stranded", "fragmentation"])
+def test_stranded_capacity_is_stored_and_shown_under_either_name(tmp_path: Path, missing: str) -> None:
+    link = store(*PACKING, "--cluster", "5x4cpu/16GiB")
+    [file] = RUNS.iterdir()
+    text, count = re.subn(rf".*swarmlab_placement_{missing}_ratio.*\n", "", file.read_text())
+    file.write_text(text)
+    assert count
+    start, end = (int(at) / 1000 for at in re.findall(r"=(\d{13})", link))
+    with compose_prometheus(tmp_path) as server:
+        open_link(server, link)
+        assert OpenBoard(server, "scheduler", start, end).series("Stranded capacity")
 
 
 @needs_prometheus

@@ -28,7 +28,7 @@ from swarmlab.laboratory.reports.run_series import START, RunSeries, unique_run_
 _PLACEMENT = {
     "imbalance": "swarmlab_placement_imbalance_ratio",
     "allocation": "swarmlab_placement_allocated_ratio",
-    "stranded": "swarmlab_placement_fragmentation_ratio",
+    "stranded": "swarmlab_placement_stranded_ratio",
 }
 _RESOURCES = ("cpu", "memory", "tasks")
 #: Series of a result that are measures of its arm, besides the judged ones, if it has no samples.
@@ -170,6 +170,8 @@ def _add_cluster(run: RunSeries, arm: str, samples: Mapping[float, ArmSample], r
                 found.setdefault(names[measure][0], {})[names[measure][1],] = value
             elif measure == "nodes_used":
                 found["swarmlab_placement_nodes_used"] = {(): value}
+        if stranded := found.get(_PLACEMENT["stranded"]):
+            found["swarmlab_placement_fragmentation_ratio"] = stranded  # The manual of 0.12.0 lists that name.
         writer.add_snapshot(seconds, found)
 
 
