@@ -4,6 +4,9 @@ from swarmlab_strategies.queues.slurm import accounting
 
 from swarmlab import api
 from swarmlab.api import validation, x509_checks, yaml_limits
+from swarmlab.cli.laboratory.ab import sweeps
+from swarmlab.cli.laboratory.bench import arguments as bench_arguments
+from swarmlab.cli.laboratory.sim import arguments as sim_arguments
 from swarmlab.cli.run import arguments as run_arguments
 from swarmlab.control_plane.forecast import what_if
 from swarmlab.control_plane.manager.controlapi import services
@@ -19,6 +22,7 @@ from swarmlab.laboratory.experiment.meters import scene_observer
 from swarmlab.laboratory.experiment.runs import OWN_FILES
 from swarmlab.laboratory.traces import (
     generators,
+    job_groups,
     jobs,
     machines,
     tables,
@@ -52,13 +56,19 @@ def inputs() -> str:
 def _workloads() -> list[_Row]:
     return [
         ("tasks of a generator, table, stack or manifest", f"{generators.MAX_TASKS:,}", "sample a log with `?thin=`"),
+        ("tasks after `inflate` or `+`", f"{generators.MAX_TASKS:,}", "add `thin` or `slice` before it"),
+        ("services of a generator", f"{generators.MAX_SERVICES:,}", ""),
+        ("dependencies from `workflows`", f"{job_groups.MOST_DEPENDENCIES:,}", "lower `needs`"),
         ("machines of `--cluster`", f"{machines.MAX_MACHINES:,}", ""),
         ("time in a trace", f"{trace.LONGEST // _YEAR} years", "check the column's unit"),
         ("`count` of one row", f"{ROW_COUNT:,}", "use several rows"),
         ("a job's `node_count`", f"{jobs.MOST_TASKS:,}", ""),
         ("outages from `failures`", f"{transforms._MOST_FAILURES:,}", "raise `mtbf`"),
         ("samples from `usage`", f"{usage_generator.MOST_ROWS:,}", "raise `every`"),
-        ("nodes of a scenario", f"{scenario_loader._MOST_NODES:,}", ""),
+        ("nodes of a scenario", f"{scenario_loader._MOST_NODES:,}", "simulate a workload"),
+        ("`until` of a scenario", f"{scenario_loader._MOST_DAYS} days", "simulate a workload"),
+        ("heartbeats of all nodes in a scenario", f"{scenario_loader._MOST_HEARTBEATS:,}", "raise `heartbeat`"),
+        ("`times` of an event, `clients` of a load", f"{scenario_loader._MOST_REPEATS:,}", ""),
         ("managers of a scenario", f"{SCENARIO_MANAGERS}", ""),
     ]
 
@@ -82,6 +92,10 @@ def _experiments() -> list[_Row]:
     animation = f"{scene_observer.MOST_NODES:,} nodes, {scene_observer.MOST_CHANGES:,} task changes"
     return [
         ("`ab --seeds`, `--windows`", f"{SEEDS:,}", ""),
+        ("candidates times workloads of `ab`, with `--sweep`", f"{sweeps.MOST_COMBINATIONS:,}", "split the sweep"),
+        ("`sim soak --seeds`", f"{sim_arguments.MOST_SOAK_SEEDS:,}", ""),
+        ("nodes or services of `bench`", f"{bench_arguments.MOST_NODES:,}", ""),
+        ("tasks of `bench`", f"{bench_arguments.MOST_TASKS:,}", ""),
         ("animation of a run", animation, "shorten it with `slice`"),
     ]
 

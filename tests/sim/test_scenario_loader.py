@@ -119,7 +119,7 @@ def test_yaml_errors_name_the_line(tmp_path: Path) -> None:
             "Expected `int`, got `str` - at `$.events[0].deploy.b.c.replicas`",
         ),
         ("replicas: 2", "labels: {a: b, c: []}", "Expected `str`, got `array` - at `$.services.web.labels.c`"),
-        ("count: 2", "count: 100000000", "nodes[0]: 100,000,000 nodes, wanted at most 1,000,000"),
+        ("count: 2", "count: 100000000", "nodes[0]: 100,000,000 nodes, wanted at most 100,000"),
         ("at: 10s, ", "", "Object missing required field `at` - at `$.events[0]`"),
         ("at: 10s", "at: 10", "Expected `str`, got `int` - at `$.events[0].at`; a time needs a unit, as in 30s"),
         ("until: 20s", "until: 20", "Expected `str`, got `int` - at `$.until`; a time needs a unit, as in 30s"),

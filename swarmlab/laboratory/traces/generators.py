@@ -27,6 +27,8 @@ from swarmlab.laboratory.traces.trace import ENDLESS, TaskKind, Trace, build_tra
 TASKS = 10_000
 #: Maximum number of tasks. Each takes 24 bytes.
 MAX_TASKS = 20_000_000
+#: Maximum number of generated services. Each takes about 600 bytes.
+MAX_SERVICES = 1_000_000
 #: Random sizes are rounded up to one of so many steps between a size and its double. This gives few task kinds.
 STEPS = 4
 _MIB = 1 << 20
@@ -97,15 +99,18 @@ def _bursts(settings: Settings, rng: PortableRandom) -> Trace:
     found = _generate("bursts", {**settings, "batch": settings["size"]}, rng, lambda moments: moments * every)
     if not width:
         return found
+    check_time_limit(found.span + settings["width"], "bursts")
     at = found.at + np.round(rng.uniform(len(found)) * width * 10**6).astype(np.int64) * api.MICROSECOND
     about = found.about
     return build_trace(found.name, found.kinds, at, found.kind, found.lifetime, np.arange(len(at)), about=about)
 
 
 def _services(settings: Settings, rng: PortableRandom) -> Trace:
-    replicas = np.maximum(np.round(settings["replicas"].draw(rng, settings["count"])), 1).astype(np.int64)
+    _check_service_limit(settings["count"], "services")
+    check_time_limit(settings["within"], "services")
+    replicas = _draw_counts(settings["replicas"], rng, settings["count"])
     total = int(replicas.sum())
-    _check_task_limit(total)
+    check_task_limit(total, "services")
     kind, kinds = _generate_kinds(settings, rng, len(replicas), services=True)
     of = np.repeat(np.arange(len(replicas)), replicas)
     starts = np.round(rng.uniform(len(replicas)) * settings["within"] / 1000).astype(np.int64) * api.MICROSECOND
@@ -118,8 +123,11 @@ def _generate(
 ) -> Trace:
     """Generate a trace. `seconds` converts the arrivals of a Poisson process of rate 1 to the wanted ones."""
     span_wanted: api.Duration | None = settings["span"]
-    tasks: int = settings["tasks"] or (MAX_TASKS if span_wanted else TASKS)
-    if span_wanted and not settings["tasks"] and seconds(np.array([float(MAX_TASKS)]))[0] * 10**9 < span_wanted:
+    tasks: int = settings["tasks"] or (MAX_TASKS + 1 if span_wanted else TASKS)
+    _check_service_limit(settings["services"], name)
+    if not span_wanted:
+        check_task_limit(tasks, name)
+    elif tasks > MAX_TASKS and seconds(np.array([float(MAX_TASKS)]))[0] * 10**9 < span_wanted:
         raise api.InvalidSpec(f"{name}: more than {MAX_TASKS} tasks within the span, wanted: fewer")
     at, sizes, total, last = [], [], 0, 0.0
     while total < tasks:
@@ -128,20 +136,23 @@ def _generate(
         moments = last + np.cumsum(gaps)
         last = float(moments[-1])
         rounded = np.round(seconds(moments) * 10**6)
+        if span_wanted:  # At a low rate, the arrivals that are dropped may lie centuries ahead.
+            rounded = np.minimum(rounded, -(-span_wanted // api.MICROSECOND))
         check_time_limit(rounded[-1] * api.MICROSECOND, name)
         found = rounded.astype(np.int64) * api.MICROSECOND
-        more = np.maximum(np.round(settings["batch"].draw(rng, len(found))), 1).astype(np.int64)
+        more = _draw_counts(settings["batch"], rng, len(found))
+        # Batches after the span, or past the number of tasks, must not take memory.
+        more = np.diff(np.minimum(np.cumsum(more), tasks - total), prepend=0)
+        if span_wanted:
+            more[found >= span_wanted] = 0
         at.append(found)
         sizes.append(more)
         total += int(more.sum())
+        check_task_limit(total, name)
         if span_wanted and found[-1] >= span_wanted:
             break
-        _check_task_limit(total)
-    of = np.repeat(np.arange(sum(map(len, at))), np.concatenate(sizes))[:tasks]
+    of = np.repeat(np.arange(sum(map(len, at))), np.concatenate(sizes))
     moments_of = np.concatenate(at)[of]
-    if span_wanted:
-        of = of[moments_of < span_wanted]
-        moments_of = moments_of[: len(of)]
     # All tasks of a batch are equal.
     batches = int(of[-1]) + 1 if len(of) else 0
     kind, kinds = _generate_kinds(settings, rng, settings["services"] or batches, services=bool(settings["services"]))
@@ -150,9 +161,20 @@ def _generate(
     return build_trace(name, kinds, moments_of, kind[of], draw_lifetimes(settings["lifetime"], rng, len(of)), of)
 
 
-def _check_task_limit(total: int) -> None:
+def _draw_counts(law: RandomLaw, rng: PortableRandom, number: int) -> NDArray[np.int64]:
+    """Draw numbers of tasks. They end just above the limit, so that their sum cannot overflow."""
+    return np.round(law.draw(rng, number)).clip(1, MAX_TASKS + 1).astype(np.int64)
+
+
+def check_task_limit(total: int, what: str) -> None:
+    """Raise InvalidSpec if a workload would have too many tasks. Call it before they are made."""
     if total > MAX_TASKS:
-        raise api.InvalidSpec(f"{total} tasks or more, wanted: at most {MAX_TASKS}")
+        raise api.InvalidSpec(f"{what}: {total:,} tasks or more, wanted: at most {MAX_TASKS:,}")
+
+
+def _check_service_limit(total: int, what: str) -> None:
+    if total > MAX_SERVICES:
+        raise api.InvalidSpec(f"{what}: {total:,} services, wanted: at most {MAX_SERVICES:,}")
 
 
 def _generate_kinds(

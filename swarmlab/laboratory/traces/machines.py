@@ -48,7 +48,7 @@ def parse_machines(text: str) -> tuple[TraceMachine, ...]:
             resources = api.Resources(api.parse_cpus(match[2].strip()), api.parse_bytes(match[3].strip()), generic)
         except api.InvalidSpec as error:
             raise api.InvalidSpec(f"{part!r}, wanted: {expected_value(error)} in {WANTED}") from error
-        labels = _labels(match[5] or "", part)
+        labels = _labels(match[5] or "", part, number)
         found += [
             (resources, {name: values[place % len(values)] for name, values in labels.items()})
             for place in range(number)
@@ -113,7 +113,7 @@ def to_labelled_node(machine: TraceMachine) -> api.Node:
     return api.Node(spec=spec, description=api.NodeDescription(hostname=machine.name))
 
 
-def _labels(text: str, part: str) -> dict[str, Sequence[str]]:
+def _labels(text: str, part: str, machines: int) -> dict[str, Sequence[str]]:
     """Parse {label: values}. The machines get the values in turn."""
     found: dict[str, Sequence[str]] = {}
     for term in text.split(",") if text else ():
@@ -127,7 +127,7 @@ def _labels(text: str, part: str) -> dict[str, Sequence[str]]:
         before, first, again, last = series.groups()
         if again not in ("", before) or not int(first) <= int(last) <= int(first) + MAX_MACHINES:
             raise api.InvalidSpec(f"{part!r}: {value!r}, wanted: a series such as r1..r10")
-        found[name] = [f"{before}{number:0{len(first)}}" for number in range(int(first), int(last) + 1)]
+        found[name] = [f"{before}{number:0{len(first)}}" for number in range(int(first), int(last) + 1)[:machines]]
     return found
 
 

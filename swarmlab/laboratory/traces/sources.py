@@ -20,7 +20,7 @@ from swarmlab import api
 from swarmlab.formats.notation.file_reads import report_read
 from swarmlab.laboratory.traces.dependencies import join_jobs
 from swarmlab.laboratory.traces.distributions import PortableRandom, read_settings, suggest_names
-from swarmlab.laboratory.traces.generators import GENERATORS
+from swarmlab.laboratory.traces.generators import GENERATORS, check_task_limit
 from swarmlab.laboratory.traces.machines import describe_label_conflicts, parse_machines
 from swarmlab.laboratory.traces.node_columns import with_named_columns
 from swarmlab.laboratory.traces.start_nodes import join_starts
@@ -467,6 +467,8 @@ def _join(one: Trace, other: Trace) -> Trace:
         raise api.InvalidSpec(
             f"{one.name} and {other.name} both have machines, wanted: at most one source with machines"
         )
+    if len(one) and len(other):
+        check_task_limit(len(one) + len(other), f"{one.name} + {other.name}")
     kinds = list(one.kinds)
     names = {kind.name: place for place, kind in enumerate(kinds)}
     places = []

@@ -18,7 +18,7 @@ def write_trace_file(trace: Trace, path: Path, data: bytes) -> None:
 
 
 def _has_labels(kind: TaskKind) -> bool:
-    container = kind.rules and kind.rules.task.container
+    container = None if kind.rules is None else kind.rules.task.container
     if kind.labels or container is None:
         return bool(kind.labels)
     volumes = (mount.volume_options for mount in container.mounts if mount.volume_options is not None)

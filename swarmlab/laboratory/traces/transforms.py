@@ -30,6 +30,7 @@ from swarmlab.laboratory.traces.distributions import (
     share,
 )
 from swarmlab.laboratory.traces.elastic_jobs import ELASTIC_SETTINGS, make_elastic
+from swarmlab.laboratory.traces.generators import check_task_limit
 from swarmlab.laboratory.traces.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
 from swarmlab.laboratory.traces.machines import parse_machines
 from swarmlab.laboratory.traces.node_columns import find_label
@@ -294,6 +295,8 @@ def _inflate(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
         raise api.InvalidSpec(
             f"inflate: factor is {settings['factor']:g}, wanted: at least 1; use `thin` to remove tasks"
         )
+    check_task_limit(round(len(trace) * settings["factor"]), "inflate")
+    check_time_limit(trace.span + settings["within"], "inflate")
     copies = _repeat_batches(trace, settings["factor"], rng)
     tasks = np.concatenate(copies)
     # Each copy is a separate batch.
@@ -310,6 +313,7 @@ def _inflate(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
 
 
 def _jitter(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
+    check_time_limit(trace.span + settings["within"], "jitter")
     number = int(trace.batch[-1]) + 1 if len(trace) else 0
     late = np.round(rng.uniform(number) * settings["within"] / api.MICROSECOND).astype(np.int64) * api.MICROSECOND
     return with_columns(redeploy(trace), at=trace.at + late[trace.batch])
@@ -328,6 +332,7 @@ def _failures(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     # The pods of an inventory arrive a second after those of its DaemonSets.
     if not settings["span"] and until <= api.SECOND and (trace.lifetime == ENDLESS).all():
         until = DAY
+    check_time_limit(until, "failures")
     if (expected := len(trace.machines) * until // max(settings["mtbf"] + settings["mttr"], 1)) > _MOST_FAILURES:
         raise api.InvalidSpec(f"failures: about {expected:,}, wanted: at most {_MOST_FAILURES:,}; raise mtbf")
     together: dict[str, list[int]] = {}

@@ -56,7 +56,13 @@ _SYNONYMS = {
 }
 
 #: As for `--cluster`.
-_MOST_NODES = 1_000_000
+#: A node takes about 35 kB.
+_MOST_NODES = 100_000
+#: A scenario simulates each message, and this many heartbeats take about an hour.
+_MOST_HEARTBEATS = 100_000_000
+_MOST_DAYS = 365
+#: For the repetitions of an event, which are scheduled in advance, and for the clients of a load.
+_MOST_REPEATS = 100_000
 
 #: Place in the file, and a function that raises `InvalidSpec` if its value is invalid.
 _Check = tuple[str, Callable[[], object]]
@@ -266,6 +272,7 @@ def _checks(scenario: Scenario) -> Iterator[_Check]:
     nodes: set[str] = set()
     for place, node in _nodes(scenario):
         yield place, partial(_check_node, node, nodes, managers)
+    yield "until", partial(_check_length, scenario, nodes)
     if scenario.load is not None:
         yield from _load_checks(scenario.load, scenario)
     services = set()
@@ -305,7 +312,7 @@ def _managers(scenario: Scenario) -> frozenset[str]:
 
 def _load_checks(load: LoadEntry, scenario: Scenario) -> Iterator[_Check]:
     yield "load", partial(_require, scenario.managers > 1, "wanted several managers")
-    yield "load.clients", partial(_require, load.clients >= 1, f"{load.clients}, wanted 1 or more")
+    yield "load.clients", partial(_check_repeats, load.clients)
     yield (
         "load.pace",
         lambda: _require(RandomDuration.parse(load.pace).median > 0, f"{load.pace!r}, wanted more than 0"),
@@ -323,6 +330,21 @@ def _check_node(node: NodeEntry, names: set[str], managers: Collection[str]) -> 
         _require(name not in managers, f"node {name!r} has the name of a manager")
         names.add(name)
     node.description(node.name)
+
+
+def _check_length(scenario: Scenario, nodes: Collection[str]) -> None:
+    until, remedy = parse_duration(scenario.until), "or simulate a workload, which has no heartbeats"
+    _require(until <= _MOST_DAYS * 24 * api.HOUR, f"{scenario.until}, wanted at most {_MOST_DAYS * 24}h; {remedy}")
+    beats = len(nodes) * until // (parse_duration(scenario.heartbeat) or api.defaults.HEARTBEAT_PERIOD)
+    _require(
+        beats <= _MOST_HEARTBEATS,
+        f"{scenario.until} has {beats:,} heartbeats, wanted at most {_MOST_HEARTBEATS:,}; raise `heartbeat`, {remedy}",
+    )
+
+
+def _check_repeats(number: int) -> None:
+    _require(number >= 1, f"{number}, wanted 1 or more")
+    _require(number <= _MOST_REPEATS, f"{number:,}, wanted at most {_MOST_REPEATS:,}")
 
 
 def _check_service(name: str, service: ServiceEntry) -> None:
@@ -375,7 +397,7 @@ def _event_checks(
     if action in _OF_SERVICES:
         yield place, partial(_check_names, "service", [value] if isinstance(value, str) else value, services)
     if event.flap is not None or event.kill_leader is not None:
-        yield ".times", partial(_require, event.occurrences >= 1, f"{event.times}, wanted 1 or more")
+        yield ".times", partial(_check_repeats, event.occurrences)
         yield ".every", lambda: _require(_parse_duration(event.every) > 0, f"{event.every!r}, wanted more than 0")
     for action, span in (("restart-manager", event.restart_manager), ("kill-leader", event.kill_leader)):
         if span is not None:

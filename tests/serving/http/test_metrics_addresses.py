@@ -1,6 +1,9 @@
 """The addresses at which the metrics and the web UI listen. A second loopback address stands for Docker's bridge."""
 
+import asyncio
+import json
 import re
+import sys
 from pathlib import Path
 
 import aiohttp
@@ -55,6 +58,14 @@ def read_manifest_words():
 async def test_attach_listens_only_on_the_loopback(words):
     server = monitoring.metrics_server(read_config(words), MetricsSource(dict, dict), list)
     assert await list_listeners(server) == ["127.0.0.1"]
+
+
+async def test_the_health_check_of_the_image_reaches_attach():
+    [command] = re.findall(r"HEALTHCHECK .* CMD (.*)", (EXAMPLES / "Dockerfile").read_text())
+    async with monitoring.metrics_server(read_config(read_image_words()), MetricsSource(dict, dict), list) as server:
+        _, *words = json.loads(command.replace("9377", str(server.port)))
+        check = await asyncio.create_subprocess_exec(sys.executable, *words)
+        assert await check.wait() == 0
 
 
 async def test_one_value_adds_the_bridge():

@@ -2,10 +2,14 @@
 
 import argparse
 import itertools
+import math
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from swarmlab.formats.notation.errors import UsageError
+
+#: Most candidates times workloads.
+MOST_COMBINATIONS = 10_000
 
 
 class SweptWorkload(NamedTuple):
@@ -35,8 +39,21 @@ def swept_workloads(options: argparse.Namespace) -> list[SweptWorkload]:
     return [SweptWorkload(name, *setting) for setting, name in found.items()]
 
 
+def _check_size(options: argparse.Namespace) -> None:
+    repeated = options.workload, options.candidate, options.candidate_rebalance, options.candidate_queue
+    sizes = [len(values) for values in (*repeated, options.candidate_cluster) if values]
+    sizes += [text.count(",") + 1 for text in options.sweep]
+    if (total := math.prod(sizes)) > MOST_COMBINATIONS:
+        raise UsageError(
+            f"{total:,} combinations of candidates, workloads and values of --sweep, wanted: at most "
+            f"{MOST_COMBINATIONS:,}; sweep fewer values at a time",
+            "swarmlab ab",
+        )
+
+
 def _points(options: argparse.Namespace, *, of_workloads: bool) -> list[Mapping[str, str]]:
     """Return all combinations of the values of `KEY=V,V,...`, for the keys that workloads name or for the others."""
+    _check_size(options)
     axes, texts = [], " ".join([*(options.workload or ()), options.cluster or ""])
     for text in options.sweep:
         key, sign, values = text.partition("=")

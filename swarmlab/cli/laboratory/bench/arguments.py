@@ -1,15 +1,19 @@
 """Flags of the benchmarks."""
 
 from swarmlab.cli.parser import Parser, add_output, add_results, output_path, seed_count
-from swarmlab.cli.run.arguments import EXECUTORS
+from swarmlab.cli.run.arguments import EXECUTORS, MOST_MANAGERS, MOST_WORKERS
 from swarmlab.formats.notation.numbers import count, percentage, positive, positive_seconds, whole_number
+
+#: Limits of a benchmark. That of nodes also applies to services.
+MOST_NODES, MOST_TASKS = 1_000_000, 20_000_000
+_node_count, _task_count = whole_number(1, MOST_NODES), whole_number(1, MOST_TASKS)
 
 
 def _add_synthetic_cluster(parser: Parser, services: int) -> None:
     """Add the flags of benchmarks on a synthetic cluster. `services`: default of --services."""
-    parser.value("--nodes", "N", "number of nodes (default 1000)", positive)
-    parser.value("--tasks", "N", "number of tasks (default 10000)", positive)
-    parser.value("--services", "N", f"number of services that the tasks belong to (default {services})", positive)
+    parser.value("--nodes", "N", "number of nodes (default 1000)", _node_count)
+    parser.value("--tasks", "N", "number of tasks (default 10000)", _task_count)
+    parser.value("--services", "N", f"number of services that the tasks belong to (default {services})", _node_count)
     _add_seed_and_output(parser)
 
 
@@ -33,7 +37,7 @@ def scheduler_arguments(parser: Parser) -> None:
 
 
 def solving_arguments(parser: Parser) -> None:
-    parser.value("--nodes", "N", "number of nodes (default 30)", positive)
+    parser.value("--nodes", "N", "number of nodes (default 30)", _node_count)
     parser.value("--decisions", "N", "decisions in each measurement (default 1000)", positive)
     parser.value("--rounds", "N", "measurements with and without the solver, alternating (default 5)", positive)
     _add_seed_and_output(parser)
@@ -41,7 +45,7 @@ def solving_arguments(parser: Parser) -> None:
 
 def rebalance_arguments(parser: Parser) -> None:
     _add_synthetic_cluster(parser, services=200)
-    parser.value("--empty", "N", "number of nodes without tasks (default: a twentieth of the nodes)", positive)
+    parser.value("--empty", "N", "number of nodes without tasks (default: a twentieth of the nodes)", _node_count)
     parser.value("--strategy", "NAME|FILE:CLASS", "rebalancing strategy (default rebalance)")
 
 
@@ -80,8 +84,8 @@ def decisions_arguments(parser: Parser) -> None:
 
 def start_arguments(parser: Parser) -> None:
     parser.value("--executor", EXECUTORS[1:], "task executor (default docker)")
-    parser.value("--replicas", "N", "number of tasks (default 20)", positive)
-    parser.value("--workers", "N", "number of workers (default 4)", positive)
+    parser.value("--replicas", "N", "number of tasks (default 20)", _task_count)
+    parser.value("--workers", "N", "number of workers (default 4)", whole_number(1, MOST_WORKERS))
     parser.value(
         "--rounds", "N", "measurements of the runtime alone and of the cluster, alternating (default 3)", positive
     )
@@ -100,14 +104,14 @@ def raft_arguments(parser: Parser) -> None:
     With --kill-leader, clients write through all managers, with retries, while the leader receives SIGKILL. The
     benchmark measures the failover time, and counts lost acknowledged writes and restarted tasks.
     """
-    parser.value("--managers", "N", "number of managers (default 3)", positive)
+    parser.value("--managers", "N", "number of managers (default 3)", whole_number(1, MOST_MANAGERS))
     parser.value("--clients", "N", "number of clients (default 64)", positive)
     parser.value("--seconds", "SECONDS", "duration of each of the two measurements (default 10)", positive_seconds)
     parser.value("--tick", "MS", "length of a Raft tick in milliseconds (default 100)", positive)
     parser.switch("--kill-leader", "also kill the leader under load")
     parser.value("--kills", "N", "with --kill-leader: how often (default 1)", positive)
-    parser.value("--workers", "N", "with --kill-leader: number of workers (default 4)", positive)
-    parser.value("--tasks", "N", "with --kill-leader: number of running tasks (default 40)", positive)
+    parser.value("--workers", "N", "with --kill-leader: number of workers (default 4)", whole_number(1, MOST_WORKERS))
+    parser.value("--tasks", "N", "with --kill-leader: number of running tasks (default 40)", _task_count)
     add_results(parser, "json")
 
 
@@ -118,9 +122,9 @@ def live_arguments(parser: Parser) -> None:
       seconds_to_running  time from creating the service until all tasks are RUNNING in the store
       cpu_seconds_idle    CPU time of the manager during the following --idle-seconds
     """
-    parser.value("--workers", "N", "number of workers (default 100)", positive)
-    parser.value("--tasks", "N", "number of tasks of all services together (default 1000)", positive)
-    parser.value("--services", "N", "number of services that the tasks belong to (default 1)", positive)
+    parser.value("--workers", "N", "number of workers (default 100)", whole_number(1, MOST_WORKERS))
+    parser.value("--tasks", "N", "number of tasks of all services together (default 1000)", _task_count)
+    parser.value("--services", "N", "number of services that the tasks belong to (default 1)", _node_count)
     parser.value("--processes", "N", "number of processes that the workers share (default 2)", positive)
     parser.value("--idle-seconds", "SECONDS", "measure the idle manager for this time (default 5)", positive_seconds)
     add_results(parser, "json")
@@ -160,8 +164,8 @@ def requests_arguments(parser: Parser) -> None:
     parser.switch("--hosts", "measure between machines")
     parser.value("--rate", "N", "requests per second (default 1000, with --hosts 500)", positive)
     parser.value("--seconds", "SECONDS", "duration of the measurement of each event (default 60)", positive_seconds)
-    parser.value("--replicas", "N", "number of tasks that answer (default 8, with --hosts 6)", positive)
-    parser.value("--workers", "N", "number of workers (default 4)", positive)
+    parser.value("--replicas", "N", "number of tasks that answer (default 8, with --hosts 6)", _task_count)
+    parser.value("--workers", "N", "number of workers (default 4)", whole_number(1, MOST_WORKERS))
     parser.value("--events", "EVENT,...", "events to measure (default: all)")
     parser.value("--earlier", "PROGRAM", "swarmlab executable of the old version, for the upgrade event")
     add_results(parser, "json")
@@ -182,7 +186,7 @@ def overlay_arguments(parser: Parser) -> None:
     request.
     """
     parser.value("--cases", "CASE,...", "what to measure: traffic, new-task, change (default: all)")
-    parser.value("--services", "N", "services in the case change, with ten tasks each (default 500)", positive)
+    parser.value("--services", "N", "services in the case change, with ten tasks each (default 500)", _node_count)
     parser.value("--rounds", "N", "measurements of each kind (default 9)", positive)
     parser.value("--seconds", "N", "duration of each measurement of traffic, in whole seconds (default 3)", positive)
     add_results(parser, "json")
@@ -212,8 +216,8 @@ def kubernetes_arguments(parser: Parser) -> None:
         "DIR",
         "directory with etcd, kube-apiserver and kube-scheduler (default $SWARMLAB_KUBERNETES_BIN, else found in PATH)",
     )
-    parser.value("--nodes", "N", "number of nodes (default 1000; attached: 5000; openb: all)", positive)
-    parser.value("--pods", "N", "number of pods (default 5000; attached: 50000)", positive)
+    parser.value("--nodes", "N", "number of nodes (default 1000; attached: 5000; openb: all)", _node_count)
+    parser.value("--pods", "N", "number of pods (default 5000; attached: 50000)", _task_count)
     parser.value(
         "--workloads", "N", "number of Deployments that the pods belong to (default 50; attached: 500)", positive
     )
@@ -274,9 +278,9 @@ def shadow_arguments(parser: Parser) -> None:
       cpu_ms     CPU time of the manager's process per service
       cpu_share  relative increase in cpu_ms
     """
-    parser.value("--nodes", "N", "number of nodes (default 1000)", positive)
+    parser.value("--nodes", "N", "number of nodes (default 1000)", _node_count)
     parser.value("--decisions", "N", "number of services in each measurement (default 300)", positive)
-    parser.value("--tasks", "N", "number of tasks of each service (default 10)", positive)
+    parser.value("--tasks", "N", "number of tasks of each service (default 10)", _task_count)
     parser.value("--rounds", "N", "measurements with and without shadow strategies, alternating (default 4)", positive)
     parser.many("--shadow", "NAME,NAME", "shadow strategies (default binpack)")
     parser.value("--seed", "N", "seed of the node sizes (default 0)", count)
