@@ -77,7 +77,7 @@ def test_a_node_returns(system):
             with urlopen(re.search(r"http://[\d.:]+", greeting)[0] + path) as answer:
                 assert b"swarmlab" in answer.read()
         if system == "macos":
-            assert "Tasks are simulated" in greeting
+            assert ("Tasks are simulated" in greeting, "--executor process" in greeting) == (True, False)
             for words in ("create --name open --publish 8080:80 alpine sleep 1", "update --publish-add 8080:80 web"):
                 assert "ports in mode ingress need Linux" in run(f"swarmlab service {words}", fails=True)
             run("swarmlab service create --name open --publish mode=host,target=80 alpine sleep 1")
@@ -106,7 +106,7 @@ def test_a_strategy_file_runs(system):
     "words",
     [
         "--executor process --metrics off",
-        "daemon --state-dir state",
+        "daemon --state-dir state --executor process",
         "evaluate most_free_cpu.py",
         "sim run --strategy ./most_free_cpu.py:MostFreeCpu --workload poisson:rate=1/s,span=5s --memory-limit 1G",
     ],

@@ -139,6 +139,8 @@ def test_a_simulation_that_was_asked_for_is_no_problem(tmp_path):
         assert cluster.run("service", "create", "--name=web", "nginx").err.count("simulated") == 0
         assert "executor" not in read_problems(cluster)
         assert "tasks on w1 are simulated" in cluster.ok("doctor", "-o", "json")
+        cluster.ok("node", "update", "--availability=drain", "w1")  # As a manager without Docker may be.
+        assert "simulated" not in cluster.run("service", "create", "--publish=8080:80", "nginx").err
 
 
 @pytest.mark.parametrize("words", ["daemon", "swarm init", "swarm join --token SWMTKN-1-a-b 127.0.0.1:1"])

@@ -99,13 +99,20 @@ def find_wrong_socket(spec: api.ServiceSpec, nodes: Sequence[api.Node], docker_s
 
 
 def find_simulated_nodes(nodes: Sequence[api.Node]) -> list[api.Node]:
-    """Return the ready nodes that simulate their tasks."""
-    return [node for node in nodes if node.status.state is api.NodeState.READY and _engine_version(node) == SIM_ENGINE]
+    """Return the ready, undrained nodes that simulate their tasks."""
+    return _find_usable_nodes(nodes, SIM_ENGINE)
 
 
-def _engine_version(node: api.Node) -> str:
-    engine = node.description.engine if node.description is not None else None
-    return engine.engine_version if engine is not None else ""
+def _find_usable_nodes(nodes: Sequence[api.Node], version: str) -> list[api.Node]:
+    """Return the ready, undrained nodes whose engine version begins with `version`."""
+    found = []
+    for node in nodes:
+        if node.status.state is not api.NodeState.READY or node.spec.availability is api.Availability.DRAIN:
+            continue
+        engine = node.description.engine if node.description is not None else None
+        if engine is not None and engine.engine_version.startswith(version):
+            found.append(node)
+    return found
 
 
 def _simulation_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
@@ -119,7 +126,7 @@ def _simulation_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> It
 
 def _read_only_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
     """Yield a warning for each read-only mount if a node runs processes, whose mounts are only symbolic links."""
-    names = sorted(api.node_name(node) for node in nodes if _engine_version(node).startswith(PROCESS_ENGINE))
+    names = sorted(map(api.node_name, _find_usable_nodes(nodes, PROCESS_ENGINE)))
     if names and spec.task.container is not None:
         for mount in spec.task.container.mounts:
             if mount.readonly:
