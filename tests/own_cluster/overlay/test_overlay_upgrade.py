@@ -5,7 +5,7 @@ import signal
 import sys
 
 import pytest
-from fleet.earlier_release import LAST_RELEASE, unpack_release
+from fleet.earlier_release import LAST_RELEASE, install_this_version, unpack_release
 from interop.hosts import engine_programs
 
 from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
@@ -59,14 +59,16 @@ def test_an_upgrade_replaces_the_overlay_process_and_loses_no_request(tmp_path):
     (stack := tmp_path / "stack.yml").write_text(STACK)
     with EngineHosts("n1", programs=engine_programs()) as hosts:
         hosts.start_engines("n1")
-        host, cluster = hosts["n1"], NodeCluster(hosts, version=unpack_release(LAST_RELEASE, tmp_path))
+        release = unpack_release(LAST_RELEASE, tmp_path)
+        host, cluster = hosts["n1"], NodeCluster(hosts, version=release)
         cluster.create()
         cluster.cli("stack", "deploy", "--wait", "-c", str(stack), "s")
         [app], [first] = cluster.tasks("s_app"), overlay_processes(host)
         loop = "for _ in $(seq 9999); do [ -e /tmp/end ] && break; wget -qO /dev/null http://web/hostname || exit; done"
         client = host.start(host.tool("docker"), "exec", app.container, "sh", "-c", loop, log="client.log")
+        install_this_version(release)
         cluster["n1"].stop()
-        NodeCluster(hosts).start("n1")
+        cluster.start("n1")
         wait_until(lambda: len(now := overlay_processes(host)) == 1 and now != [first], "a new process is alone")
         cluster.exec(app, "touch", "/tmp/end")
         assert client.wait(60) == 0, host.tail("client.log")
