@@ -17,6 +17,7 @@ from swarmlab.edges.grpc.authorisation import RAFT, RAFT_ID, SPEAKS
 from swarmlab.edges.grpc.handlers import Methods
 from swarmlab.edges.grpc.interceptor import current_caller, current_node_id
 from swarmlab.edges.grpc.rpc_client import call_server
+from swarmlab.edges.network_address import split_address
 
 if TYPE_CHECKING:
     from swarmlab.edges.grpc.control_plane import ReplicatedControlPlane
@@ -26,7 +27,7 @@ RESOLVER = membership_pb2.DESCRIPTOR.services_by_name["Raft"]
 #: Metadata of a swarmlab manager.
 _OWN_PROTOCOL = ((SPEAKS, RAFT),)
 #: Unspecified addresses. The address of the connection replaces them.
-_UNSPECIFIED = ("", "0.0.0.0", "[::]", "::")  # noqa: S104  # only compared, never bound
+_UNSPECIFIED = ("", "0.0.0.0", "::")  # noqa: S104  # only compared, never bound
 
 
 def methods(group: "ReplicatedControlPlane") -> Methods:
@@ -100,7 +101,7 @@ async def leave_group(channel: grpc.aio.Channel, raft_id: int, seconds: float) -
 
 def _resolve_unspecified(addr: str, seen: str) -> str:
     """Return the address. An unspecified host is replaced by that of the connection."""
-    host, _, port = addr.rpartition(":")
+    host, port = split_address(addr)
     if host not in _UNSPECIFIED or not seen:
         return addr
     return f"[{seen}]:{port}" if ":" in seen else f"{seen}:{port}"

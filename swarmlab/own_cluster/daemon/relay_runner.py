@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.edges.disk import make_directory
 from swarmlab.edges.grpc.dispatcher_client import OpenRoutes, SendReport
-from swarmlab.edges.network_address import parse_address
+from swarmlab.edges.network_address import parse_address, to_address
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.own_cluster.daemon.config import RELAY_PORT, RELAY_TRIES, DaemonConfig
 from swarmlab.own_cluster.daemon.overlay_runner import OverlayRunner
@@ -64,9 +64,9 @@ class RelayRunner:
         self._lingers = linger_seconds > 0
         #: Returns the relay's metrics; empty before its start.
         self.metrics_snapshot = self._process.metrics_snapshot
-        host, _, port = self._process.address.rpartition(":")
+        bound = to_address(self._process.address)
         #: The address for other relays, as label of the nodes. Managers add a missing host.
-        self.label = f":{port}" if host in ("0.0.0.0", "[::]") else self._process.address  # noqa: S104 - compared
+        self.label = f":{bound.port}" if bound.is_wildcard else bound.text
         #: Whether tasks are containers. Docker's proxy is in front of them if they have no address of their own.
         self.has_containers = False
         #: {address of Docker's proxy: that of the container}

@@ -8,9 +8,10 @@ from collections.abc import Callable
 from functools import partial
 
 from swarmlab import api
+from swarmlab.edges.network_address import to_address
 from swarmlab.own_cluster.relay.datagrams import TaskDatagrams
 from swarmlab.own_cluster.relay.link import TaskAddress
-from swarmlab.own_cluster.relay.peer import RelayPeer, split_address
+from swarmlab.own_cluster.relay.peer import RelayPeer
 from swarmlab.own_cluster.relay.poller import READ, WRITE, Poller
 from swarmlab.own_cluster.relay.stream import SocketEnd, StreamEnd
 from swarmlab.own_cluster.relay.tls import RelayTls
@@ -67,7 +68,7 @@ class TaskConnector:
             else:
                 peer.open(TaskAddress(route.protocol, route.port, backend.task_id), on_connected)
             return
-        address = split_address(backend.address)
+        address = to_address(backend.address)
         is_udp = route.protocol is api.PortProtocol.UDP
         connection = self._open_socket(address, socket.SOCK_DGRAM if is_udp else socket.SOCK_STREAM)
         if connection is None:

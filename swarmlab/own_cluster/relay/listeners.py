@@ -7,6 +7,7 @@ import socket
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 
 from swarmlab import api
+from swarmlab.edges.network_address import to_address
 from swarmlab.framework.process.connection_settings import enable_keepalive
 from swarmlab.own_cluster.relay.port_holder import (
     NAME_PREFIX,
@@ -199,9 +200,7 @@ class PortListeners:
     def _own_ports(self, route: api.Route) -> list[PortKey]:
         """Return the ports of the tasks that run on this machine."""
         addresses = (backend.address for backend in route.backends if not backend.relay)
-        return [
-            (route.protocol, int(address.rpartition(":")[2])) for address in addresses if address.startswith("127.")
-        ]
+        return [(route.protocol, to_address(address).port) for address in addresses if address.startswith("127.")]
 
     # Sockets
 
