@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.edges.file_replacement import replace_atomically
 from swarmlab.edges.process_table import ProcessReaper, ProcessSession, boot_id, kill_all_of
 from swarmlab.own_cluster.executors.process.child_process import ChildProcess, LaunchSpec
 from swarmlab.own_cluster.executors.process.health import HealthCheck, watch_health
@@ -86,9 +87,8 @@ class TaskProcess:
         return self.record is not None and self.record.pid != 0
 
     def save_record(self, record: ProcessRecord) -> Self:
-        new_file = self.directories.task / (_RECORD + ".new")
-        new_file.write_bytes(msgspec.json.encode(record))
-        new_file.replace(self.directories.task / _RECORD)
+        with replace_atomically(self.directories.task / _RECORD) as draft:
+            draft.write_bytes(msgspec.json.encode(record))
         self.record = record
         return self
 
