@@ -27,7 +27,7 @@ def test_the_scheduler_bench(words: list[str], services: int, capsys: pytest.Cap
     [
         (["--one-off", "--services", "3"], 2, "--one-off and --services cannot be combined"),
         (["--distinct"], 2, "--distinct needs --one-off"),
-        (["--nodes", "0"], 2, "--nodes: '0', wanted: a whole number >= 1"),
+        (["--nodes", "0"], 2, "--nodes: '0', wanted: a whole number from 1 to 1000000"),
         (["--strategy", "spred"], 4, "did you mean spread?"),
     ],
 )
@@ -113,7 +113,7 @@ def test_parameters_of_the_live_bench(
         (["raft", "--seconds", "0"], "--seconds: '0', wanted: a number of seconds, more than 0 and at most 3600"),
         (["raft", "--seconds", "nan"], "--seconds: 'nan', wanted: a number of seconds"),
         (["live", "--tasks", "2", "--services", "3"], "--services: 3, wanted: at most 2, the number of --tasks"),
-        (["live", "--workers", "0"], "--workers: '0', wanted: a whole number >= 1"),
+        (["live", "--workers", "0"], "--workers: '0', wanted: a whole number from 1 to 10000"),
     ],
 )
 def test_bad_benches_of_processes(words: list[str], message: str, capsys: pytest.CaptureFixture[str]) -> None:

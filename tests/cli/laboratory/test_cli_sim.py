@@ -126,7 +126,7 @@ def test_a_failed_seed_has_a_command_to_repeat_it(
     [
         (["--managers", "1"], Exit.USAGE, "--managers: 1, wanted: 2 to 7"),
         (["--managers", "8"], Exit.USAGE, "--managers: 8, wanted: 2 to 7"),
-        (["--seeds", "0"], Exit.USAGE, "--seeds: '0', wanted: a whole number >= 1"),
+        (["--seeds", "0"], Exit.USAGE, "--seeds: '0', wanted: a whole number from 1 to 1000000"),
         (["--stories", "/no/such"], Exit.STATE, "/no/such: no such directory"),
     ],
 )

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.api.logins import has_login
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.evolve.arguments import API_BASE, MODEL
 from swarmlab.cli.laboratory.evolve.evaluate import task_of
@@ -58,6 +59,8 @@ def new(options: argparse.Namespace) -> int:
     for name, text in sorted(written.items()):
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
+        if has_login(text):
+            path.touch(0o600)
         path.write_text(text, encoding="utf-8")
     show_names(str(folder / name) for name in sorted(written))
     return Exit.OK
