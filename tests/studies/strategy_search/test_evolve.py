@@ -36,6 +36,15 @@ def test_only_other_apis_are_local_ones_for_shinkaevolve(tmp_path, monkeypatch, 
     assert f'llm_models: ["{model}' in (tmp_path / "search/shinka.yaml").read_text()
 
 
+@pytest.mark.slow
+def test_only_the_owner_reads_the_files_with_a_login(tmp_path):
+    folder = tmp_path / "search"
+    assert run_command(["evolve", "new", str(folder), *TASK.split(), "--api-base=http://ann:plum@h/v1"]).code == 0
+    files = [file for file in folder.iterdir() if file.is_file()]
+    private = [file for file in files if file.stat().st_mode & 0o777 == 0o600]
+    assert private == [file for file in files if "plum" in file.read_text()] != []
+
+
 def test_programs_are_scored_as_each_tool_asks(tmp_path, monkeypatch):
     """The task is the one of `evolve new`, wherever a tool copies or starts the evaluator."""
     folder, workspace = tmp_path / "search", tmp_path / "workspace"
