@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 from command_line import CommandResult, run_command
 from interop.attach_process import AttachProcess
-from kubernetes_plane import KubernetesPlane, deployment, node
+from kubernetes_plane import KubernetesPlane, deployment, node, pod
 from waiting import wait_until
+
+from swarmlab.formats.kubernetes.watchdog import HELD_BY, REMOVE_MARKS
 
 OWN = "'swarmlab attach' does not run here for it."
 
@@ -57,6 +59,31 @@ def test_commands_attach_for_their_own_duration_and_write_nothing(kubernetes, sw
     for line in ("status --kube", "sim place --kube"):
         code, _, err = swarmlab(line)
         assert (code, "lacks the RBAC permission to list pods" in err) == (6, True), err
+
+
+def test_a_held_pod_preempts_nothing_and_is_reported_without_attach(kubernetes, swarmlab, tmp_path) -> None:
+    (rule := tmp_path / "region.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\n"
+        "def swarmlab_filter(task, node): return task.service != 'records' or node.name == 'home'"
+    )
+    kubernetes.create(node("home", 1), node("abroad", 4), *(pod(f"low{n}", 2, nodeName="abroad") for n in (1, 2)))
+    urgent = {"gated": True, "cpu": 2, "priorityClassName": "system-cluster-critical"}
+
+    def find_held() -> list[str]:
+        pods = kubernetes.list("pods")
+        return [
+            each["metadata"]["labels"]["app"] for each in pods if HELD_BY in each["metadata"].get("annotations", ())
+        ]
+
+    with AttachProcess(kubernetes, f"--plugin={rule}") as attach:
+        kubernetes.create(deployment("records", **urgent))
+        wait_until(lambda: find_held() == ["records"], lambda: attach.log)
+        kubernetes.create(deployment("web", **urgent))
+        kubernetes.wait_for_pods(1, labelSelector="app=web")
+    assert sorted(each["metadata"]["name"][:3] for each in kubernetes.list("pods")) == ["low", "rec", "web"]
+    findings = {one["check"]: one for one in json.loads(swarmlab("doctor --kube -q -o json").out)}
+    assert findings["gate"]["text"].startswith("1 pod waits at the gate")
+    assert f"'{REMOVE_MARKS}'" in findings["held"]["remedy"]
 
 
 def test_commands_use_a_running_attach_and_else_apply_makes_the_moves(kubernetes, swarmlab) -> None:

@@ -396,13 +396,13 @@ class PodPlacer:
 
     def _check_holds(self, now: api.Instant) -> None:
         """Update the marks of the held pods. Offer those again whose rule has gone, or whose write has failed."""
-        if now < self._next_check or not self._acting.is_acting:
+        if now < self._next_check:
             return
         self._next_check = api.after(now, CHECK_INTERVAL)
         for uid in self._deadlines:
             asking = self.pods[uid]
-            had_rule = asking.rule is not None
-            if asking.is_held or had_rule or asking.mark:
+            if asking.is_held or asking.mark:
+                had_rule = asking.rule is not None
                 has_rule = self._update_mark(asking, now)
                 if asking.step is PAUSED or (asking.step is OFFERED and had_rule and not has_rule):
                     self._take_back(asking)

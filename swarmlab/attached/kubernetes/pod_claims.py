@@ -23,7 +23,7 @@ from swarmlab.attached.kubernetes.workload_index import WorkloadIndex
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.framework.component import Effect, PostEvent
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import Placement, Refusals
+from swarmlab.plugin import Move, Placement, Refusals
 from swarmlab.scheduling.scheduler import filters
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -133,19 +133,20 @@ def find_lack(view: SchedulerView, task: api.Task, move: PodMove, hinted: Iterab
         return "it is gone"
     refusals = filters.refusals(view.group_of(task.service_id), view.table)
     if is_gated:
-        refusals += _list_plugin_refusals(view, task, move.move.task)
+        refusals += _list_plugin_refusals(view, task, move.move)
     else:
         refusals = [each for each in refusals if each.kind == "node"]
     return ", ".join(dict.fromkeys(each.reason for each in refusals if each.mask[at]))
 
 
-def _list_plugin_refusals(view: SchedulerView, task: api.Task, old_id: api.TaskId) -> list[Refusals]:
-    """Return the refusals of filters and of terms about nodes, which may have changed since the plan.
+def _list_plugin_refusals(view: SchedulerView, task: api.Task, move: Move) -> list[Refusals]:
+    """Return the refusals of filters and hard terms, which may have changed since the plan.
 
-    Limits and terms about tasks are left to the plan: they may hold only after its other moves.
+    Limits are left to the plan, since the extra pods of its other moves count against them.
     """
-    old = view.snapshot.task(old_id)
+    old = view.snapshot.task(move.task)
     if old is not None and view.is_on_node(old):
-        view = view.with_replaced(old_id)
+        view = view.with_replaced(move.task)
     refusals = view.plugin_refusals(view.group_of(task.service_id))
-    return [each for each in refusals if each.kind not in ("count", "apart", "partner")]
+    ignored = ("count", "partner") if move.goes_ahead else ("count",)
+    return [each for each in refusals if each.kind not in ignored]

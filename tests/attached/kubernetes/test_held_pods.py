@@ -22,13 +22,13 @@ def swarmlab_filter(task, node):
     """data stays at home"""
     return task.cpus < 0.5 or node.labels.get("region") != "abroad"
 '''
-SEVEN_PODS = """import numpy as np
+TEN_PODS = """import numpy as np
 from swarmlab.plugin import Limit, hookimpl
 
 @hookimpl
 def swarmlab_limit(nodes, view):
     used = sum(int(nodes.tasks_of(service).sum()) for service in view.services)
-    return Limit(np.zeros(len(nodes), np.int64), np.array([max(0, 7 - used)]), "seven pods")
+    return Limit(np.zeros(len(nodes), np.int64), np.array([max(0, 10 - used)]), "ten pods")
 """
 ABROAD = {"region": "abroad"}
 WITHOUT_LEASE = ActingChanged(is_acting=False, opens_gates=True)
@@ -163,6 +163,37 @@ def test_a_mark_that_is_removed_beside_attach_comes_back(start):
     assert marks(cluster) == {"db": "region"}
 
 
+def test_a_needless_mark_is_removed():
+    cluster = PlacerHarness(node("home"), gated(), strategy=SkipsAll)
+    cluster.settle(2)
+    annotations(cluster)[HELD_BY] = "region"
+    cluster.touch(cluster.pods["db"])
+    cluster.settle(30)
+    assert (cluster.gated(), annotations(cluster)) == ([], {})
+
+
+def test_the_annotation_follows_the_rule_that_refuses():
+    terms = {"swarmlab.affinity.1": "node.labels.region!=east", "swarmlab.affinity.2": "node.labels.region!=west"}
+    cluster = PlacerHarness(node("n1"), gated(annotations=terms, labels=HOLDS["gang"][0]["metadata"]["labels"]))
+    for region in ("east", "west"):
+        set_region(cluster, "n1", region)
+        cluster.settle(6)
+        assert region in annotations(cluster)[HELD]
+
+
+def test_a_hint_under_way_stays_when_the_rule_ends(start):
+    cluster = start(gated())
+    cluster.settle(2)
+    cluster.create(node("second"))
+    cluster.deliver()
+    set_region(cluster, "abroad", "home")
+    cluster.deliver()
+    version = cluster.core.view.version
+    cluster.time.run_until(api.seconds(8))
+    cluster.deliver()
+    assert (cluster.core.view.version, cluster.task("db").node_id) == (version, "second")
+
+
 # --- gangs, queues and quotas
 
 QUOTA = {"plugins": ["quota"], "parameters": {"quota.label": "swarmlab.team", "quota.limits": "a cpus=0.5"}}
@@ -182,6 +213,9 @@ def test_a_pod_that_is_held_anyway_has_the_mark_only_while_a_node_is_refused(sta
         cluster.settle(6)
         assert (marks(cluster), cluster.gated()) == (wanted, ["db"])
         assert ("data stays at home" in annotations(cluster)[HELD]) == bool(wanted)
+    version = cluster.core.view.version
+    cluster.settle(20)
+    assert cluster.core.view.version == version, "it is not offered again and again"
 
 
 # --- the deadline
@@ -252,11 +286,12 @@ def test_a_standby_without_the_plugin_keeps_the_mark_of_the_leader():
 @pytest.mark.parametrize("status", [403, 500])
 @pytest.mark.parametrize("write", ["hint", "open"])
 def test_after_a_failed_write_the_node_is_chosen_again(start, write, status):
-    cluster = start(gated(), home=8)
+    cluster = start(gated(), gated("small", "100m"), home=8)
     cluster.failing[write] = status
     cluster.settle(70)
-    assert (cluster.gated(), marks(cluster)) == (["db"], {"db": "region"})
-    assert [kind for kind, _ in cluster.answered].count(write) <= 16
+    assert marks(cluster) == {"db": "region"}
+    assert cluster.answered.count((write, ["db"])) <= 16, "once in five seconds"
+    cluster.delete("small")
     assert cluster.events[0][2].endswith(f"data stays at home; {write} failed with {status}")
     set_region(cluster, "home", "abroad")
     cluster.create(node("second"))
@@ -371,13 +406,42 @@ def test_a_filter_does_not_count_the_pod_that_a_move_replaces(tmp_path):
 
 
 def test_the_extra_pod_of_one_move_does_not_fail_another_at_a_limit(tmp_path):
-    (path := tmp_path / "seven.py").write_text(SEVEN_PODS)
-    harness = uneven(deployment("api", 3, gated=True))
+    (path := tmp_path / "ten.py").write_text(TEN_PODS)
+    harness = uneven(deployment("api", 3, gated=True), deployment("shop", 3, gated=True))
     harness.plugins = (str(path),)
     harness.start()
-    assert len(harness.apply().moves) == 2
+    assert len(harness.apply().moves) == 3
     harness.run(LONG)
-    assert [each["outcome"] for each in harness.process.fields_of("rebalance-move")] == ["moved", "moved"]
+    assert [each["outcome"] for each in harness.process.fields_of("rebalance-move")] == ["moved"] * 3
+
+
+def test_pods_that_must_stay_together_move_together(tmp_path):
+    def tied(partner):
+        return {"annotations": {"swarmlab.affinity.1": f"service=={partner}"}, "gated": True}
+
+    harness = uneven(deployment("api", 2, **tied("web")), replicas=2, **tied("api"))
+    (path := tmp_path / "mover.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_rebalance(cluster):\n"
+        "    return [task.move_to(cluster.node('n3'), 'why') for task in cluster.node('n2').tasks]"
+    )
+    harness.plugins = ("affinity", str(path))
+    harness.start()
+    plan = harness.apply()
+    harness.run(LONG)
+    assert [each["outcome"] for each in harness.process.fields_of("rebalance-move")] == ["moved"] * 2, plan
+
+
+def test_a_move_ends_if_its_target_loses_the_partner():
+    term = {"swarmlab.affinity.1": "service==cache"}
+    caches = (pod(f"cache{n}", nodeName=f"n{n}", labels={"app": "cache"}) for n in (1, 2, 3))
+    harness = uneven(*(owned(each, "StatefulSet", "cache") for each in caches), annotations=term)
+    harness.plugins = ("affinity",)
+    harness.start()
+    harness.apply()
+    harness.run(LONG, until=lambda: released(harness.model))
+    harness.model.delete("Pod", "cache3")
+    harness.run(LONG)
+    assert "must be where cache is" in result(harness)[1]
 
 
 @pytest.mark.search(20)
