@@ -41,6 +41,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--help"), "about the command") | {
     "def swarmlab_measure(": "it decides nothing: tests/laboratory/experiment/test_usage_of_runs.py",
     "swarmlab.cluster": "Engine: tests/own_cluster/executors/docker",
     "swarmlab.nodes": "a driver option: tests/own_cluster/overlay/test_overlay_managers.py",
+    "swarmlab.metrics": "it decides nothing: tests/serving/http/test_metrics_server.py",
     "swarmlab.internal": "a search domain",
     "swarmlab.service": "a file name",
     "swarmlab.sock": "a file name",
