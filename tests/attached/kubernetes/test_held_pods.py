@@ -189,7 +189,7 @@ def test_a_hint_under_way_stays_when_the_rule_ends(start):
     set_region(cluster, "abroad", "home")
     cluster.deliver()
     version = cluster.core.view.version
-    cluster.time.run_until(api.seconds(8))
+    cluster.time.run_until(api.after(cluster.time.clock(), api.seconds(8)))
     cluster.deliver()
     assert (cluster.core.view.version, cluster.task("db").node_id) == (version, "second")
 
@@ -237,7 +237,7 @@ def test_a_backlog_outlasts_its_deadline(start):
     cluster = start(*(owned(gated(f"db{n}"), "ReplicaSet", "db") for n in range(count)))
     cluster.create(node("large", count, "1Ti", resources={"pods": count}))
     cluster.deliver()
-    cluster.time.run_until(api.seconds(40))  # The API server does not answer meanwhile.
+    cluster.time.run_until(api.after(cluster.time.clock(), api.seconds(40)))  # The API server does not answer.
     cluster.settle(1)
     assert (cluster.per_node(), marks(cluster), cluster.status.late_gates) == ({"large": count}, {}, 0)
 
