@@ -72,6 +72,8 @@ class RemotePlugin(NamedTuple):
     parameters: Mapping[str, Any] | None = None
     #: `Strategy.deadline_seconds`
     deadline_seconds: float = 0.0
+    #: Nanoseconds that the first import of a plugin took.
+    import_time: int = 0
 
 
 class ProcessConnection(PluginConnection):
