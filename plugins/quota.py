@@ -33,8 +33,10 @@ def swarmlab_limit(
     group: Group, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
 ) -> Sequence[Limit] | None:
     """Return how many tasks of this group the team's remaining quota allows."""
-    label, limits = options["quota.label"], parse_limits(options["quota.limits"])
+    label, text = options["quota.label"], options["quota.limits"]
     team = group.labels.get(label, "")
+    # An error keeps the service pending. So in a live cluster, a typo stops only the teams that it is about.
+    limits = parse_limits(_select_entries(text, team) if view.real_time else text)
     quota = limits.get(team, limits.get("*")) if team else None
     if not quota:
         return None
@@ -53,6 +55,12 @@ def swarmlab_limit(
             have, room = np.array([left], np.int64), np.array([left // need], np.int64)
             found.append(Limit(everywhere, room, f"quota of {label} {team} in {kind}", need, have, KINDS[kind][0]))
     return found
+
+
+def _select_entries(text: str, team: str) -> str:
+    """Return the part of the option that applies to this value of the label."""
+    entries = {entry.split()[0]: entry for entry in text.split(",") if entry.strip()}
+    return entries.get(team, entries.get("*", "")) if team else ""
 
 
 def parse_limits(text: str) -> dict[str, dict[str, int]]:

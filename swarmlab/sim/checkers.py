@@ -330,7 +330,7 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
         "spec": frozenset({"roles"}),
         "attachments": frozenset({"allocator"}),
     },
-    api.Resource: {"payload": frozenset({"rebalancer", "runtimes", "data"})},
+    api.Resource: {"payload": frozenset({"rebalancer", "runtimes", "data", "hard-terms"})},
     api.Network: {"driver_state": frozenset({"allocator"}), "ipam": frozenset({"allocator"})},
     api.Cluster: {
         "network_bootstrap_keys": frozenset({"keymanager"}),
@@ -340,16 +340,16 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
 _CREATORS: Mapping[type[api.StoreObject], frozenset[str]] = {
     # A queue fills the slot of a task that it stops.
     api.Task: _ORCHESTRATORS | {"scheduler"},
-    # They hold the rebalancer's persistent state, the run times, and where data lies.
-    api.Extension: frozenset({"rebalancer", "runtimes", "data"}),
-    api.Resource: frozenset({"rebalancer", "runtimes", "data"}),
+    # They hold the rebalancer's persistent state, the run times, where data lies, and the hard terms of plugins.
+    api.Extension: frozenset({"rebalancer", "runtimes", "data", "hard-terms"}),
+    api.Resource: frozenset({"rebalancer", "runtimes", "data", "hard-terms"}),
     # The ingress network, when the first stock Engine joins.
     api.Network: frozenset({"allocator"}),
 }
 #: Orchestrators remove the tasks of removed nodes.
 _REMOVERS: Mapping[type[api.StoreObject], frozenset[str]] = {
     api.Task: _ORCHESTRATORS | {"reaper"},
-    api.Resource: frozenset({"runtimes", "data"}),
+    api.Resource: frozenset({"runtimes", "data", "hard-terms"}),
     # Networks whose removal waits until no task uses them.
     api.Network: frozenset({"allocator"}),
 }

@@ -108,6 +108,18 @@ def choose_policy(stored: StoredPolicy | None, flags: Mapping[str, SchedulingPol
     return replace(stored, authors=tuple(sorted(authors))) if authors else stored
 
 
+def list_holders(plugin: str, managers: Iterable[api.Node]) -> list[api.NodeId]:
+    """Return the managers that report a file or an installed package with this plugin, in any version."""
+    holders = []
+    for node in managers:
+        report = read_report(node)
+        if report is None:
+            continue
+        if plugin in report.packages or (report.policy is not None and plugin in report.policy.files):
+            holders.append(node.id)
+    return holders
+
+
 def find_differences(cluster: api.Cluster | None, nodes: Iterable[api.Node]) -> Iterator[tuple[api.Node, str]]:
     """Yield each manager that would not decide as the cluster's policy says, or whose flags say otherwise, and how."""
     wanted = (read_policy(cluster) or StoredPolicy()).policy
@@ -136,7 +148,7 @@ def _compare(wanted: SchedulingPolicy, report: PolicyReport) -> Iterator[str]:
             yield f"has the {name.replace('_', ' ')} {has or 'none'}, and the cluster {other or 'none'}"
     for name, digest in wanted.files.items():
         if name not in own.files:
-            yield f"was not started with {name}, and would lead without it"
+            yield f"was not started with {name}"
         elif own.files[name] != digest:
             yield f"has other code or options for {name}"
     yield from (f"has not installed {name}" for name in wanted.packages if name not in report.packages)

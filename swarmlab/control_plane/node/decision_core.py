@@ -16,6 +16,7 @@ from swarmlab.control_plane.forecast import DecisionState
 from swarmlab.control_plane.manager.meter import ManagerMeter
 from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
 from swarmlab.control_plane.manager.wiring import ManagerWiring
+from swarmlab.control_plane.node.hard_terms_keeper import HardTermsKeeper
 from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
 from swarmlab.control_plane.node.policy_keeper import FilesReloaded, PolicyKeeper
@@ -164,7 +165,9 @@ class DecisionCore(ManagerWiring, ABC):
         self._manual_plans = ManualPlans(host, self._rebalancer)
         self._meter = ManagerMeter(host, self._scheduler, self._rebalancer)
         host.caller.on_duration = self._meter.record_call_duration
-        keepers = [] if policy is None else [PolicyKeeper(policy, config.manager_id)]
+        keepers: list[Component] = [] if policy is None else [PolicyKeeper(policy, config.manager_id)]
+        if host.caller.deadlines is not None and config.places:
+            keepers.append(HardTermsKeeper(host))
         components: list[Component] = [*keepers, self.recorder, *self._create_components(rng), self._meter]
         #: {class of message: the component that takes it}, from `takes` of each component.
         self._takers: dict[type[Any], str] = {

@@ -17,6 +17,7 @@ from swarmlab.control_plane.manager.rolemanager import LeaveRaft, RaftLeft, Role
 from swarmlab.control_plane.manager.route_distributor import RouteDistributor
 from swarmlab.control_plane.node.decision_core import DecisionCore, ManagerConfig
 from swarmlab.control_plane.node.own_policy import OwnPolicy
+from swarmlab.control_plane.node.policy_keeper import TransferLead
 from swarmlab.control_plane.node.ports import NO_PEERS, AuthorityPorts, ClusterPeers, Ports
 from swarmlab.control_plane.raft import RaftId
 from swarmlab.framework.component import Component, Disconnected, Effect, EffectHandler, Received, Send, effect_handler
@@ -88,7 +89,7 @@ class Manager(DecisionCore):
     def _effect_handlers(self) -> Sequence[tuple[type[Effect], EffectHandler]]:
         return [
             *([] if self._authority is None else self._authority_handlers(self._authority)),
-            *([] if self._replica is None else [self._leave_handler(self._replica)]),
+            *([] if self._replica is None else self._replica_handlers(self._replica)),
             effect_handler(Send, self._answer),
         ]
 
@@ -140,11 +141,14 @@ class Manager(DecisionCore):
             effect_handler(MakeRoot, lambda _, effect: authority.make_root(effect, answer)),
         ]
 
-    def _leave_handler(self, replica: "Replica") -> tuple[type[Effect], EffectHandler]:
+    def _replica_handlers(self, replica: "Replica") -> list[tuple[type[Effect], EffectHandler]]:
         def leave(source: str, effect: LeaveRaft) -> None:
             replica.leave(RaftId(effect.raft_id), lambda error: self._post(source, RaftLeft(effect.node_id, error)))
 
-        return effect_handler(LeaveRaft, leave)
+        return [
+            effect_handler(LeaveRaft, leave),
+            effect_handler(TransferLead, lambda _, effect: replica.transfer(effect.managers)),
+        ]
 
     def _answer(self, _: str, effect: Send) -> None:
         if type(effect.message) is api.HeartbeatResponse:

@@ -12,6 +12,7 @@ from swarmlab.control_plane.manager.policy import (
     choose_policy,
     find_differences,
     find_mixed_versions,
+    list_holders,
     list_managers,
     read_policy,
     read_report,
@@ -26,10 +27,22 @@ from swarmlab.framework.component import (
     ProposalQueue,
     Proposed,
     Record,
+    SetTimer,
     TimerFired,
 )
 from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
+from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, load_plugin_state
+
+_TRANSFER_TIMER = "transfer"
+#: Time between two attempts to transfer the lead. Nothing can be stored during one, for up to an election timeout.
+_TRANSFER_PAUSE = api.seconds(15)
+
+
+class TransferLead(Effect, frozen=True):
+    """Let one of these managers lead."""
+
+    managers: tuple[api.NodeId, ...]
 
 
 class FilesReloaded(Event, frozen=True):
@@ -37,19 +50,25 @@ class FilesReloaded(Event, frozen=True):
 
 
 class PolicyKeeper:
-    """Gets each event before the scheduler, so that a new leader decides nothing by its own flags."""
+    """Gets each event before the scheduler, so that a new leader decides nothing by its own flags.
+
+    A leader may lack a plugin with rules that most managers have. It then places nothing, and transfers the lead to one
+    of them. So placement goes on while a plugin is added or removed one manager at a time.
+    """
 
     name = "policy"
 
     def __init__(self, own: OwnPolicy, manager: str) -> None:
         self._own, self._manager, self._view = own, manager, EMPTY
         self._proposals: ProposalQueue[None] = ProposalQueue()
+        #: The managers that have all of the host's `absent_rules`; none if no rule is absent.
+        self._successors: tuple[api.NodeId, ...] = ()
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects: list[Effect] = []
         match event:
             case BecameLeader(view):
-                self._view = view
+                self._view, self._successors = view, ()
                 self._proposals.reset()
             case Committed(view, changes):
                 self._view = view
@@ -57,11 +76,13 @@ class PolicyKeeper:
                     return ()
             case TimerFired(name) if name == RETRY_TIMER:
                 self._proposals.resume()
+            case TimerFired(name) if name == _TRANSFER_TIMER and self._successors:
+                return TransferLead(self._successors), SetTimer(_TRANSFER_TIMER, api.after(now, _TRANSFER_PAUSE))
             case Proposed():
                 effects += self._proposals.on_proposal_result(event, now).effects
             case _ if not isinstance(event, FilesReloaded):
                 return ()
-        return [*effects, *self._update()]
+        return [*effects, *self._update(now)]
 
     def _choose(self, stored: StoredPolicy | None) -> StoredPolicy | None:
         reports = {str(node.id): read_report(node) for node in list_managers(self._view.nodes())}
@@ -73,7 +94,7 @@ class PolicyKeeper:
             stored, {manager: report.policy if report else None for manager, report in reports.items()}
         )
 
-    def _update(self) -> Iterator[Effect]:
+    def _update(self, now: api.Instant) -> Iterator[Effect]:
         cluster, own = self._view.cluster(), self._own
         chosen = self._choose(stored := read_policy(cluster))
         policy = own.policy if chosen is None else chosen.policy
@@ -82,6 +103,7 @@ class PolicyKeeper:
                 yield Record("policy-followed", _to_fields(policy))
         except api.PluginError as error:
             yield Record("plugin-failed", {"plugin": error.plugin, "hook": "import", "error": f"policy: {error}"})
+        yield from self._find_absent_rules(policy, now)
         if cluster is not None and chosen != stored and not self._proposals.is_busy:
             labels = {key: text for key, text in cluster.spec.annotations.labels.items() if key != POLICY_LABEL}
             annotations = replace(
@@ -90,6 +112,23 @@ class PolicyKeeper:
             update = api.Update(replace(cluster, spec=replace(cluster.spec, annotations=annotations)))
             records = () if stored and stored.policy == policy else (Record("policy-changed", _to_fields(policy)),)
             yield from self._proposals.propose([ProposalItem(None, (update,), records)])
+
+    def _find_absent_rules(self, policy: SchedulingPolicy, now: api.Instant) -> Iterator[Effect]:
+        """Set the host's `absent_rules`, and begin a transfer of the lead if there are any."""
+        host, disabled = self._own.host, load_plugin_state(self._view).disabled
+        managers = list_managers(self._view.nodes())
+        others = [node for node in managers if node.id != self._manager]
+        absent, successors = [], {node.id for node in others}
+        for name in policy.rules:
+            holders = list_holders(name, others)
+            if name not in host.hooks.plugins and name not in disabled and 2 * len(holders) > len(managers):
+                absent.append(name)
+                successors.intersection_update(holders)
+        before, self._successors = self._successors, tuple(sorted(successors)) if absent else ()
+        host.absent_rules = tuple(absent)
+        if self._successors and not before:
+            yield Record("leader-lacks-plugin", {"plugins": absent})
+            yield SetTimer(_TRANSFER_TIMER, now)
 
     def metrics_snapshot(self) -> MetricsSnapshot:
         """Return the gauge of the managers that differ."""
@@ -103,7 +142,7 @@ class PolicyKeeper:
 def _may_change_policy(change: api.Change) -> bool:
     if type(change.object) is api.Node:
         return bool(list_managers(each for each in (change.object, change.old) if isinstance(each, api.Node)))
-    return type(change.object) is api.Cluster
+    return type(change.object) is api.Cluster or change.object.id == PLUGIN_STATE
 
 
 def _to_fields(policy: SchedulingPolicy) -> dict[str, object]:

@@ -1,7 +1,7 @@
 """Replica: one manager's member of the Raft group. Its log keeps the stores of all managers equal."""
 
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -391,10 +391,13 @@ class Replica:
             self._changes.remove(raft_id, done)
             self._process_ready()
 
-    def transfer(self) -> None:
-        """Transfer the lead to the reachable voter with the longest log, if there is one."""
+    def transfer(self, among: Collection[api.NodeId] = ()) -> None:
+        """Transfer the lead to the reachable voter with the longest log, if any. `among` limits the choice."""
+        others = {member.raft_id for member in self.members() if among and member.node_id not in among}
         matches = {
-            raft_id: progress.match for raft_id, progress in self._raft.progress().items() if raft_id in self.voters
+            raft_id: progress.match
+            for raft_id, progress in self._raft.progress().items()
+            if raft_id in self.voters and raft_id not in others
         }
         target = self._group.choose_successor(matches, self._ticks)
         if target is not None:

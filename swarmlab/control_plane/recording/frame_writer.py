@@ -92,7 +92,7 @@ class FrameWriter:
         yield encode_frame(
             SnapshotStart(
                 at=state.now,
-                format=FORMAT if earlier else QUEUE_FORMAT if self._host.hooks.queues else 1,
+                format=FORMAT if earlier else QUEUE_FORMAT if self._host.registry.loaded_hooks.queues else 1,
                 release=self._release,
                 cluster=cluster.id if cluster is not None else api.ClusterId(""),
                 version=view.version,

@@ -13,6 +13,7 @@ from swarmlab.scheduling.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
 from swarmlab.scheduling.facts.mounts import redact_mount
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import PROMISE_KIND, REBALANCER_STATE
+from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE
 from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
 
 T = TypeVar("T", bound=api.StoreObject)
@@ -95,7 +96,7 @@ class Redactor:
                 redacted = _redact_network(original)
             case api.Volume():
                 redacted = replace(original, spec=replace(original.spec, driver=_without_options(original.spec.driver)))
-            case api.Resource() if original.id == REBALANCER_STATE or original.kind in _READABLE_KINDS:
+            case api.Resource() if original.id in (REBALANCER_STATE, PLUGIN_STATE) or original.kind in _READABLE_KINDS:
                 pass
             case api.Resource() if original.payload is not None:
                 redacted = replace(original, payload=api.AnyValue(original.payload.type_url))

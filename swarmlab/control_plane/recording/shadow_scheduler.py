@@ -15,6 +15,7 @@ from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
+from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, follow_plugin_state
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.scheduling.scheduler.round import SchedulingRound
 from swarmlab.scheduling.scheduler.run_times import find_runs, is_counting, with_runs
@@ -73,9 +74,8 @@ class ShadowScheduler:
         for task in view.tasks():
             self._update_pending(task)
         self._select_strategies(view.cluster())
-        self._queue = JobQueue(host) if host.hooks.queues else None
-        if self._queue is not None:
-            self._queue.index.load(view, api.Instant(0))
+        self._queue: JobQueue | None = None
+        self._follow_plugins(view, api.Instant(0))
 
     def apply_commit(self, view: Snapshot, changes: Sequence[api.Change], now: api.Instant) -> None:
         """Follow a commit. If the recorded cluster counts no run times, count those that the shadow reads."""
@@ -90,6 +90,8 @@ class ShadowScheduler:
         self._columns.apply_commit(view, changes)
         if self._queue is not None:
             self._queue.index.apply_commit(view, changes, now)
+        if view.get(api.Resource, PLUGIN_STATE) is not self._view.get(api.Resource, PLUGIN_STATE):
+            self._follow_plugins(view, now)
         if is_counting(view):
             self.host.preset_run_times = None
         elif self.host.reads_run_times:
@@ -125,7 +127,7 @@ class ShadowScheduler:
 
     def plan_moves(self, frame: MovesPlanned) -> VettedPlan:
         """Repeat a plan of moves. Raises PluginError if there is no rebalance strategy."""
-        self.host.caller.block(frame.left_out)
+        self.host.block_hooks(frame.left_out)
         trigger = Trigger(frame.trigger, frame.nodes)
         state, history = load_state(self._view), self._columns.failure_history()
         context = VettingContext(self._view, state, trigger, frame.flapping, frame.at, frame.arrived, history)
@@ -143,6 +145,15 @@ class ShadowScheduler:
             self._pending_tasks.add(task)
         else:
             self._pending_tasks.remove(task.id)
+
+    def _follow_plugins(self, view: Snapshot, now: api.Instant) -> None:
+        """Disable the plugins that the cluster has disabled. One of them may be the queue."""
+        follow_plugin_state(self.host, view)
+        if not self.host.hooks.queues:
+            self._queue = None
+        elif self._queue is None:
+            self._queue = JobQueue(self.host)
+            self._queue.index.load(view, now)
 
     def _select_strategies(self, cluster: api.Cluster | None) -> None:
         self.host.registry.apply_choices(choices_of(cluster.spec.annotations.labels if cluster is not None else {}))

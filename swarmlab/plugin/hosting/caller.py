@@ -3,6 +3,8 @@
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.api import summarize_exception
 from swarmlab.api.errors import RAISED
@@ -19,6 +21,7 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     PluginTimeout,
 )
 from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations, with_traceback
+from swarmlab.plugin.hosting.trial_turns import TrialTurns
 from swarmlab.plugin.strategy import Strategy
 
 _T = TypeVar("_T")
@@ -28,8 +31,8 @@ CallCallback = Callable[[str, str, Mapping[str, Any], object], None]
 #: Callback for durations: plugin, hook, duration.
 DurationCallback = Callable[[str, str, api.Duration], None]
 #: Hooks that can keep a task from a node; and all whose faults concern only the service of their group.
-RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity")
-GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_gang", "swarmlab_score", "swarmlab_scale_down")
+RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity", "swarmlab_gang")
+GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_score", "swarmlab_scale_down")
 #: Hooks on which no placement and no move depends.
 _SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "score_removals")
 
@@ -48,6 +51,9 @@ class PluginCaller:
 
     A call with a `scope` has its own block and breaker. Only timeouts in several scopes open that of the whole hook,
     since each of them holds up the cluster.
+
+    Tasks may be pending because one of `RULE_HOOKS` fails. So the back-off of these hooks does not grow, and a call
+    that a breaker prevents counts as a fault until `pop_faults`: a decision must not use the rule for some tasks only.
     """
 
     def __init__(self, *, strict: bool, deadlines: DeadlineRunner | None, limits: FaultPolicy) -> None:
@@ -62,7 +68,12 @@ class PluginCaller:
         #: Called with the duration of each call, if there are deadlines: plugin, hook, duration.
         self.on_duration: DurationCallback | None = None
         self._faults: list[api.PluginError] = []
-        self._blocked: set[tuple[str, str]] = set()
+        #: {hook or scope: {plugin: its error}} since the last `pop_faults`.
+        self._blocked: dict[str, dict[str, str]] = {}
+        #: How often a hook or scope has been blocked so far.
+        self.blocks = 0
+        #: By (plugin, hook).
+        self._turns: dict[tuple[str, str], TrialTurns] = {}
         #: Strategies and plugins whose code was interrupted.
         self._interrupted: set[str] = set()
         self._calls: CallStack | None = None
@@ -98,9 +109,7 @@ class PluginCaller:
         `is_last`: no other implementation of this plugin follows, so that a success closes the circuit breaker.
         `scope`: a result of `to_scope`.
         """
-        if (self._blocked or self._breakers) and (
-            (scope and self.is_blocked(plugin, scope)) or self.is_blocked(plugin, hook)
-        ):
+        if (self._blocked or self._breakers) and not self._allows_call(plugin, hook, scope):
             return otherwise
         self.calls += 1
         if scope:
@@ -119,12 +128,41 @@ class PluginCaller:
         finally:
             if began is not None:
                 self.record_duration(plugin, hook, began)
-        for key in ((plugin, hook), (plugin, scope)) if self._breakers and is_last else ():
-            if key in self._breakers:
-                self._breakers[key].record_success()
+        if self._breakers and is_last:
+            self._record_success(plugin, hook, scope)
         if self.on_call is not None and arguments is not None:
             self.on_call(hook, plugin, arguments, result)
         return result
+
+    def _allows_call(self, plugin: str, hook: str, scope: str) -> bool:
+        """Return whether the hook may be called now. If a rule may not, record that for the service."""
+        if self._awaits_turn(plugin, hook, scope) or (scope and self.is_blocked(plugin, scope)):
+            cause = scope
+        elif self.is_blocked(plugin, hook):
+            cause = hook
+        else:
+            return True
+        if hook in RULE_HOOKS:
+            error = self._blocked.get(cause, {}).get(plugin) or self._breakers[plugin, cause].error
+            self._block(plugin, scope, error)
+        return False
+
+    def _awaits_turn(self, plugin: str, hook: str, scope: str) -> bool:
+        turns = self._turns.get((plugin, hook))
+        return turns is not None and self.deadlines is not None and not turns.allows_call(scope, self.deadlines.now())
+
+    def _block(self, plugin: str, scope: str, error: str) -> None:
+        errors = self._blocked.setdefault(scope, {})
+        if plugin not in errors:
+            errors[plugin] = error
+            self.blocks += 1
+
+    def _record_success(self, plugin: str, hook: str, scope: str) -> None:
+        for key in (plugin, hook), (plugin, scope):
+            if key in self._breakers:
+                self._breakers[key].record_success()
+        if (plugin, hook) in self._turns:
+            self._turns[plugin, hook].record_return(scope)
 
     def timeout_of(self, strategy: Strategy) -> api.Duration:
         """Return the timeout of a strategy's decisions."""
@@ -191,7 +229,7 @@ class PluginCaller:
         """Return whether the hook must not be called now. A breaker whose back-off has ended allows a trial call."""
         if not self._blocked and not self._breakers:
             return False
-        if (plugin, hook) in self._blocked:
+        if plugin in self._blocked.get(hook, ()):
             return True
         breaker = self._breakers.get((plugin, hook))
         return breaker is not None and self.deadlines is not None and not breaker.allows_call(self.deadlines.now())
@@ -199,25 +237,33 @@ class PluginCaller:
     def was_blocked(self, plugin: str, hook: str) -> bool:
         """Return whether the last call was blocked or failed. Unlike `is_blocked`, this never starts a trial call."""
         breaker = self._breakers.get((plugin, hook))
-        return (plugin, hook) in self._blocked or (breaker is not None and breaker.state == "open")
+        return plugin in self._blocked.get(hook, ()) or (breaker is not None and breaker.state == "open")
 
     def has_blocked_plugin(self, hook: str) -> bool:
         """Return whether any plugin's implementation of the hook is blocked because of a fault."""
-        return any(blocked.partition(" ")[0] == hook for _, blocked in (*self._blocked, *self.blocked_hooks))
+        return any(blocked.partition(" ")[0] == hook for blocked in self._list_blocked_scopes())
 
-    def find_blocked_rules(self, service: str) -> set[str]:
-        """Return the plugins with one of `RULE_HOOKS` whose last call for this service was blocked or failed."""
-        if not self._blocked and not self._breakers:
-            return set()
-        names = {*RULE_HOOKS, *(to_scope(hook, service) for hook in RULE_HOOKS)}
-        return {plugin for plugin, blocked in (*self._blocked, *self.blocked_hooks) if blocked in names}
+    def _list_blocked_scopes(self) -> list[str]:
+        return [*self._blocked, *(scope for _, scope in self.blocked_hooks)]
+
+    @property
+    def has_blocks(self) -> bool:
+        """Whether a call has failed since the last `pop_faults`, or a rule could not be called."""
+        return bool(self._blocked)
+
+    def find_errors(self, hook: str, service: str) -> Mapping[str, str]:
+        """Return {plugin: error} of the calls of a rule for this service that have had no result since `pop_faults`."""
+        return self._blocked.get(to_scope(hook, service), {})
 
     def reset_service(self, service: str) -> None:
         """Remove the circuit breakers of a service that was changed or removed."""
         self._remove_breakers([key for key, each in self._breakers.items() if key[1] == to_scope(each.hook, service)])
 
     def _remove_breakers(self, keys: Iterable[tuple[str, str]]) -> None:
-        for breaker in map(self._breakers.pop, keys):
+        for plugin, scope in keys:
+            breaker = self._breakers.pop((plugin, scope))
+            if (plugin, breaker.hook) in self._turns:
+                self._turns[plugin, breaker.hook].remove(scope)
             if breaker.state != "closed":
                 self._on_change(
                     BreakerChange(
@@ -234,7 +280,7 @@ class PluginCaller:
         """Whether any hook is blocked because of a fault, except for `_SIDE_HOOKS`."""
         if not self._blocked and not self._breakers:
             return False
-        return any(not hook.startswith(_SIDE_HOOKS) for _, hook in (*self._blocked, *self.blocked_hooks))
+        return any(not hook.startswith(_SIDE_HOOKS) for hook in self._list_blocked_scopes())
 
     @property
     def blocked_hooks(self) -> tuple[tuple[str, str], ...]:
@@ -243,7 +289,8 @@ class PluginCaller:
 
     def block(self, hooks: Iterable[tuple[str, str]]) -> None:
         """Block these hooks until the next `pop_faults`, as if they had just failed."""
-        self._blocked.update(hooks)
+        for plugin, scope in hooks:
+            self._block(plugin, scope, f"{plugin}: {scope} did not work in the recorded decision")
 
     @property
     def breakers(self) -> Collection[CircuitBreaker]:
@@ -258,7 +305,10 @@ class PluginCaller:
         """Remove the circuit breakers of plugins that were replaced."""
         names = set(plugins)
         self._remove_breakers([key for key in self._breakers if key[0] in names])
-        self._blocked = {key for key in self._blocked if key[0] not in names}
+        blocked, self._blocked = self._blocked, {}
+        for scope, errors in blocked.items():
+            if kept := {plugin: error for plugin, error in errors.items() if plugin not in names}:
+                self._blocked[scope] = kept
         self._tracebacks = {key for key in self._tracebacks if key[0] not in names}
 
     def take_traceback(self, fault: api.PluginError) -> str:
@@ -297,24 +347,46 @@ class PluginCaller:
             raise fault from (error.__cause__ if isinstance(error, api.PluginError | InvalidResult) else error)
         self._faults.append(with_traceback(fault, format_traceback(error)))
         scope = self._scopes.get((plugin, hook), hook)
-        self._blocked.add((plugin, scope))
+        text = f"{fault}{scope.removeprefix(hook)}"
+        if isinstance(fault, PluginTimeout) and hook in RULE_HOOKS and not fault.is_crash:
+            text += " (--hook-timeout raises the limit)"
+        self._block(plugin, scope, text)
         if self.deadlines is None:
             return
         now, is_timeout = self.deadlines.now(), isinstance(fault, PluginTimeout)
-        self._get_breaker(plugin, hook, scope).record_failure(
-            f"{fault}{scope.removeprefix(hook)}", now, at_once=is_timeout
-        )
-        if is_timeout and scope != hook:
-            recent = {key: at for key, at in self._timeouts.items() if now - at < self.limits.window}
-            self._timeouts = {**recent, (plugin, hook, scope): now}
-            whole = self._breakers.get((plugin, hook))
-            if sum(key[:2] == (plugin, hook) for key in self._timeouts) >= self.limits.faults or (
-                whole and whole.state != "closed"
-            ):
-                self._get_breaker(plugin, hook, hook).record_failure(str(fault), now, at_once=True)
+        breaker = self._get_breaker(plugin, hook, scope)
+        is_trial = breaker.state == "half-open"
+        breaker.record_failure(text, now, at_once=is_timeout)
+        turns = self._turns.setdefault((plugin, hook), TrialTurns(self.limits.back_off))
+        if not is_timeout:
+            turns.record_return(scope)
+            return
+        # A service that is known to hang says nothing about the others.
+        if scope != hook and scope not in turns:
+            self._count_timeout(plugin, hook, scope, text, now)
+        # A single timeout may be chance, so its service gets a trial call without waiting for a turn.
+        if hook in RULE_HOOKS and (is_trial or self.was_blocked(plugin, hook)):
+            turns.record_timeout(scope, now)
+
+    def _count_timeout(self, plugin: str, hook: str, scope: str, error: str, now: api.Instant) -> None:
+        """Open the breaker of the whole hook after timeouts for several services, or in its trial call."""
+        recent = {key: at for key, at in self._timeouts.items() if now - at < self.limits.window}
+        self._timeouts = {**recent, (plugin, hook, scope): now}
+        whole = self._breakers.get((plugin, hook))
+        count = sum(key[:2] == (plugin, hook) for key in self._timeouts)
+        # With a raised timeout, fewer calls stop the manager for as long.
+        is_frequent = count * max(self.limits.hook, api.SECOND) >= self.limits.faults * api.SECOND
+        if is_frequent or (whole is not None and whole.state != "closed"):
+            self._get_breaker(plugin, hook, hook).record_failure(error, now, at_once=True)
+            self._block(plugin, hook, error)  # A restart of the process may take longer than the back-off.
 
     def _get_breaker(self, plugin: str, hook: str, scope: str) -> CircuitBreaker:
-        return self._breakers.setdefault((plugin, scope), CircuitBreaker(plugin, hook, self.limits, self._on_change))
+        limits = self.limits
+        if hook in RULE_HOOKS:
+            # The breaker of the whole hook also stops healthy services. It only leaves the manager time for other work.
+            back_off = api.Duration(2 * limits.hook) if scope == hook else limits.back_off
+            limits = replace(limits, back_off=back_off, longest=back_off)
+        return self._breakers.setdefault((plugin, scope), CircuitBreaker(plugin, hook, limits, self._on_change))
 
     def _on_change(self, change: BreakerChange) -> None:
         self._changes.append(change)

@@ -3,7 +3,7 @@
 import ast
 import inspect
 import textwrap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from difflib import get_close_matches
 from itertools import chain
 from types import ModuleType, SimpleNamespace
@@ -214,6 +214,14 @@ class HookImplementations:
     def without(self, hook: str) -> "HookImplementations":
         """Return a copy without the implementations of one hook."""
         return HookImplementations(self.plugins, self.options, self.given, {**self.by_hook, hook: ()})
+
+    def without_plugins(self, names: Container[str]) -> "HookImplementations":
+        """Return a copy in which these plugins are still loaded, but implement no hook."""
+        by_hook = {
+            hook: tuple(each for each in functions if each.plugin not in names)
+            for hook, functions in self.by_hook.items()
+        }
+        return HookImplementations(self.plugins, self.options, self.given, by_hook)
 
     @property
     def simulation_plugins(self) -> list[str]:

@@ -96,11 +96,9 @@ class Host(HookCalls):
     """Calls the strategies and plugins of one cluster, or of one arm of an experiment.
 
     `registry` has the strategies and plugins in use, `caller` makes the calls. If one fails, the host decides without
-    that plugin, or with the fallback strategy.
+    that score, or with the fallback strategy. Without a hard rule, it places no task of the service.
     """
 
-    #: Whether time passes during calls; see `ClusterView.real_time`.
-    real_time: bool = False
     #: See `ClusterView.is_estimate`.
     is_estimate: bool = False
     #: Whether a strategy or plugin has read `ClusterView.run_times`. Then the cluster counts them.
@@ -296,7 +294,9 @@ class Host(HookCalls):
             limits=self.caller.limits,
             sources=sources,
         )
-        clone.registry.hooks = clone.hooks.without("swarmlab_observe")
+        clone.registry.loaded_hooks = clone.registry.hooks = clone.hooks.without("swarmlab_observe")
+        clone.registry.disable(own.disabled)
+        clone.hard_terms.add(self.hard_terms.to_bound_services())
         clone.usage_history, clone.lacking_rules = self.usage_history, self.lacking_rules
         clone.differing_plugins = self.differing_plugins
         clone.preemption_budget = self.preemption_budget
@@ -463,13 +463,25 @@ class Host(HookCalls):
         """Return the strategy's validated plan; None if it fails."""
 
         def work() -> Plan:
-            plan = StepwisePlanner(self, strategy, is_trial=arguments is None).plan(groups, view)
+            plan = self._plan_until_rules_settle(strategy, groups, view, is_trial=arguments is None)
             if plan.retry_at is not None:
                 self._keep_retry(plan.retry_at, view.now)
             return plan
 
         timeout = None if self.caller.deadlines is None else self.caller.timeout_of(strategy)
         return self._call_strategy(strategy, work, "place", None, timeout=timeout, arguments=arguments)
+
+    def _plan_until_rules_settle(
+        self, strategy: Strategy, groups: Sequence[Group], view: ClusterView, *, is_trial: bool
+    ) -> Plan:
+        """Return the plan. A rule that fails meanwhile takes back room that the strategy has seen: it plans again."""
+        while True:
+            blocks = self.caller.blocks
+            try:
+                return StepwisePlanner(self, strategy, is_trial=is_trial).plan(groups, view)
+            except Exception:
+                if self.caller.blocks == blocks:
+                    raise
 
     def _keep_retry(self, at: float, now: api.Instant) -> None:
         """Store a plan's request for a round. Raises InvalidResult if time nearly stands."""

@@ -110,7 +110,7 @@ def _switch_code(
 def _restore_other_rules(host: Host, loader: ReloadingLoader, names: Collection[str]) -> None:
     """Raise PluginError if the reload of `names` has ended the plugin process, and other hard rules no longer load."""
     for name in host.registry.sources.plugins:
-        if name not in (*names, *host.unloaded_rules) and host.has_hard_rules(name):
+        if name not in (*names, *host.unloaded_rules, *host.registry.disabled) and host.has_hard_rules(name):
             load = partial(loader.restore_plugin, host.hooks.plugins[name])
             host.caller.call_with_timeout(load, name, "import", host.caller.limits.decision)
 
@@ -225,7 +225,7 @@ def _with_current_files(host: Host, names: Collection[str]) -> Host:
     if (rebalancing := registry.configured_rebalance_strategy) is not None:
         rebalancing = renew(rebalancing, sources.rebalance_strategy, sources.rebalance_parameters)
         check_rebalance_strategy(rebalancing, initial if registry.strategy is registry.initial else registry.strategy)
-    return Host(
+    reloaded = Host(
         initial,
         plugins,
         parameters=registry.hooks.given,
@@ -236,6 +236,8 @@ def _with_current_files(host: Host, names: Collection[str]) -> Host:
         limits=caller.limits,
         sources=sources,
     )
+    reloaded.registry.disable(registry.disabled.difference(names))
+    return reloaded
 
 
 def _score_replicas(host: Host, group: Group, view: ClusterView) -> None:

@@ -71,6 +71,7 @@ class AffinityIndex:
             self._changed = {service.id for service in snapshot.services()}
         if not self._changed:
             return
+        incomplete = set()
         for service_id in sorted(self._changed):
             self._remove(service_id)
             service = snapshot.service(service_id)
@@ -80,9 +81,10 @@ class AffinityIndex:
                 host.plugin_notes.add_names("service label", labels)
             if service is not None and host.hooks.affinities:
                 self._add(service, host.affinity(group_of_service(service, 1), view))
-        # While a circuit breaker is open or code is not loaded, terms are missing: call the plugins again next time.
-        if not (host.caller.has_blocked_plugin("swarmlab_affinity") or host.unloaded_rules):
-            self._changed = set()
+                # Terms are missing, so the plugins are called again next time.
+                if host.unloaded_rules or host.caller.find_errors("swarmlab_affinity", service.spec.annotations.name):
+                    incomplete.add(service_id)
+        self._changed = incomplete
         self.has_rivals = any(term.owner and term.avoid for terms in self._terms.values() for _, term in terms)
         self.has_hard_terms = any(term.hard for terms in self._terms.values() for _, term in terms)
         self.has_attraction = any(

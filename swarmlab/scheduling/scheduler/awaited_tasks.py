@@ -15,7 +15,6 @@ from swarmlab.plugin import (
     FAILURES,
     Counts,
     Group,
-    Host,
     Ints,
     Placement,
     Refusals,
@@ -53,9 +52,7 @@ class _UnmetTerm(NamedTuple):
     followers: Ints
 
 
-def find_awaited(
-    batches: Sequence[TaskBatch], view: SchedulerView, host: Host
-) -> tuple[list[AwaitedTask], list[TaskBatch]]:
+def find_awaited(batches: Sequence[TaskBatch], view: SchedulerView) -> tuple[list[AwaitedTask], list[TaskBatch]]:
     """Return one task for each domain that lacks one and has room, and the batches that may not come after these."""
     groups = {batch.id: view.register_group(batch.to_group(view.snapshot)) for batch in batches}
     batches = sorted(batches, key=lambda batch: -groups[batch.id].priority)
@@ -64,10 +61,10 @@ def find_awaited(
         after = _add_awaited(batch, replace(groups[batch.id], count=1), after, awaited)
     if not awaited:
         return [], []
-    gangs = {host.gang(groups[each.batch.id]) for each in awaited} - {""}
+    gangs = {view.gang_of(groups[each.batch.id]) for each in awaited} - {""}
     lowest = groups[awaited[-1].batch.id].priority
     higher = [groups[batch.id] for batch in batches if groups[batch.id].priority > lowest]
-    first = {group.id for group in groups.values() if host.gang(group) in gangs}
+    first = {group.id for group in groups.values() if view.gang_of(group) in gangs}
     if _count_fitting(higher, after) < _count_fitting(higher, view):
         first.update(group.id for group in higher)
     return awaited, [batch for batch in batches if batch.id in first]

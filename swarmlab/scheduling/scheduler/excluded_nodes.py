@@ -26,6 +26,8 @@ def find_excluded(
     if not view.needs_filters(group):
         group = replace(group, id=f"full:{group.id}", arrived=api.Instant(0))  # Filters are always called for this.
     refused, earlier, further = _find_refused(group, view), set(), set()
+    if view.refuse_failed(group):
+        return {task.id: api.Reason("plugin", task.status.err) for task, _ in tasks if is_excluded(task)}
     for task, place in tasks:
         if is_excluded(task) and (refused[place] or not view.nodes.ready[place]):  # Filters judge only ready nodes.
             earlier.add(task.id)

@@ -446,6 +446,8 @@ def count_shortages(refused: Sequence[Refusals]) -> tuple[api.Shortage, ...]:
 
     A node counts for each of its reasons, unless it is not available at all. A filter may have several.
     """
+    if failed := [each for each in refused if each.kind == "failed"]:  # Other reasons may follow from the missing rule.
+        return tuple(api.Shortage(each.plugin, each.reason, len(each.mask)) for each in failed)
     masks: dict[tuple[str, str], Flags] = {}
     for refusal in refused:
         key = refusal.plugin, refusal.reason

@@ -10,6 +10,7 @@ from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.plugin import Group, Host, Plan, StrategyPlan
 from swarmlab.plugin.hosting.round_pause import RoundPause
 from swarmlab.scheduling.facts.task_states import is_live
+from swarmlab.scheduling.scheduler.failed_rules import describe_failure
 from swarmlab.scheduling.scheduler.filters import resource_capacity
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
@@ -46,7 +47,7 @@ def plan_with_gangs(
             units.setdefault(("job", group.job), []).append(group)
     gangs: dict[str, list[Group]] = {}
     for group in requested if host.registry.hooks.gangs else ():
-        if name := host.gang(group):
+        if name := view.gang_of(group):
             gangs.setdefault(name, []).append(group)
             units[GANG, name] = gangs[name]
     groups = view.order_tied(requested)
@@ -171,8 +172,15 @@ def _incomplete(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host:
     if not gangs:
         return {}
     missing, active, bound = Counter[str](), Counter[str](), Counter[str]()
+    #: Why the gang of a service with missing tasks is not known.
+    unknown = ""
     for service in view.services.values():
-        name = host.gang(view.group_of(service.id)) if service.mode == "replicated" else ""
+        if service.mode != "replicated":
+            continue
+        name = view.gang_of(view.group_of(service.id))
+        errors = host.caller.find_errors("swarmlab_gang", service.name)
+        if errors and view.nodes.tasks_of(service.id).sum() < service.replicas:
+            unknown = describe_failure(*min(errors.items()), view.snapshot)
         if name in gangs:
             count = int(view.nodes.tasks_of(service.id).sum())
             active[name] += count
@@ -182,7 +190,10 @@ def _incomplete(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host:
     found = {}
     for name, groups in gangs.items():
         there = sum(group.count for group in groups)
-        if there + bound[name] < missing[name]:
+        if unknown and name != groups[0].service_name:  # A gang with the name of its service is that service alone.
+            found[name] = f"its members are unknown: {unknown}"
+            host.retry_rules(view.now)
+        elif there + bound[name] < missing[name]:
             found[name] = f"{there + bound[name]} of {missing[name]} tasks have come"
         elif there < missing[name] and not active[name]:
             found[name] = f"local data holds back {missing[name] - there} of {missing[name]} tasks"

@@ -122,7 +122,7 @@ class StepPlacer:
         """Place the tasks that running tasks lack as their partners. Return those that are still to be planned."""
         changes = self._changes
         with changes.view.refusing([], closed) as view:
-            awaited, preceding = find_awaited(batches, view, self._host)
+            awaited, preceding = find_awaited(batches, view)
         first, refusals, done = list[TaskBatch](), dict[str, list[Refusals]](), set[api.TaskId]()
         for batch, task, elsewhere in awaited:
             if elsewhere:

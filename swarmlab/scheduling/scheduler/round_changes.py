@@ -243,7 +243,7 @@ class RoundChanges:
         devices: DeviceChoice = self.view.table.choose_devices(group, placement) if group.reservation.devices else {}
         self.view = self.view.after(placement) if strategy is None else self.view.after_checked(placement)
         nodes = [self._node_ids.item(places.item())] if len(places) == 1 else self._node_ids[places].tolist()
-        if missing := self._host.find_missing_rules(group):
+        if missing := self._host.find_skipped_rules(group):
             tasks = tuple(_with_label(task, UNCHECKED, ",".join(missing)) for task in tasks)
             self.records.append(
                 Record("placed-without-rule", {"service": group.service_name, "plugins": missing, "tasks": len(tasks)})

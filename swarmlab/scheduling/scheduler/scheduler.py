@@ -53,6 +53,7 @@ from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, N
 from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
+from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, follow_plugin_state
 from swarmlab.scheduling.scheduler.queue.job_plans import reserved_nodes
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.scheduling.scheduler.replica_scores import has_placement_rules
@@ -351,6 +352,7 @@ class Scheduler:
         return columns.cluster_view(view, now, random.Random(0), host)
 
     def _become_leader(self, view: Snapshot, now: api.Instant) -> Sequence[Effect]:
+        disabled = follow_plugin_state(self._host, view)
         self._reset()
         self._columns.reset(view)
         if self._initial_failure_history is not None:
@@ -362,7 +364,7 @@ class Scheduler:
         self._view = view
         self._dirty = True
         chosen = self._select_strategies(view.cluster(), None)
-        return [CancelTimer(TICK), *chosen, *warning_records(self._host, view), *self._round(now)]
+        return [CancelTimer(TICK), *disabled, *chosen, *warning_records(self._host, view), *self._round(now)]
 
     def _on_commit(self, view: Snapshot, changes: Sequence[api.Change], now: api.Instant) -> Sequence[Effect]:
         if self._view is None:
@@ -389,6 +391,9 @@ class Scheduler:
             if type(new) is api.Cluster:
                 if chosen := self._select_strategies(new, change.old):
                     effects += *chosen, *warning_records(self._host, view)
+            elif new.id == PLUGIN_STATE:
+                effects += follow_plugin_state(self._host, view)
+                self._dirty = True
             elif type(new) is api.Service:
                 if change.kind is _REMOVED:
                     removed.append(new.id)
@@ -489,6 +494,8 @@ class Scheduler:
             if self._queue is not None:
                 self._queue.next_turn = None  # It has no turn while no job waits.
             return ()
+        # A rule that has failed since the last round, as in an explanation, gets a new call.
+        effects: list[Effect] = [*fault_records(self._host)] if self._host.caller.has_news else []
         view = self._columns.cluster_view(self._view, now, self._rng, self._host)
         scheduling_round = SchedulingRound(self._columns, view, self._host, self._decision_history)
         started = self._host.caller.now_if_timed()
@@ -497,7 +504,8 @@ class Scheduler:
             self._host.caller.record_duration("", "round", started)
         if self._on_round is not None:
             self._on_round(now, scheduling_round.deferred, self._queue.last_turn if self._queue else None)
-        effects = self._usage_records(view) if self._host.registry.hooks.usages else []
+        if self._host.registry.hooks.usages:
+            effects += self._usage_records(view)
         if self._host.caller.has_news:
             effects += fault_records(self._host)
         effects += timers

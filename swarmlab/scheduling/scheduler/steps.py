@@ -190,7 +190,7 @@ class StepQueue:
         return ranks | {name: -priority for name, priority in self._view.inherit_priorities(groups).items()}
 
     def _find_gang(self, batch: TaskBatch) -> str:
-        return self._host.gang(self._to_group(batch)) if self._host.hooks.gangs else ""
+        return self._view.gang_of(self._to_group(batch)) if self._host.hooks.gangs else ""
 
     def _return_to_data(
         self, batches: Sequence[TaskBatch], assigned: Mapping[api.TaskId, api.NodeId]

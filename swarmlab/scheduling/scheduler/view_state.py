@@ -2,7 +2,7 @@
 
 import itertools
 import random
-from collections.abc import Callable, Mapping, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from functools import cached_property
 from typing import Generic
 
@@ -87,7 +87,13 @@ class SharedViewState(Generic[View]):
         #: Stored here, since every branch reads them.
         self.has_limits, self.has_affinity = hooks.limits, hooks.affinities
         self.has_usage = bool(hooks.usages or (host.usage_history and host.usage_history.samples))
-        self.has_filters = bool(hooks.filters or host.unloaded_rules)
+        self.has_filters = bool(hooks.filters)
+        #: A strict host ends at a fault instead.
+        self.may_lack_rules = not host.caller.strict
+        #: {group id: (`PluginCaller.blocks`, the refusals of its failed rules then)}
+        self.failed_rules: dict[str, tuple[int, Sequence[Refusals]]] = {}
+        #: {(group id, its tasks): its gang}
+        self.gangs: dict[tuple[str, int], str] = {}
         #: Whether a group without labels is known to have no terms of its own.
         self.terms_need_labels = hooks.terms_need_labels and host.caller.on_call is None
 

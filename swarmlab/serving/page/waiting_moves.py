@@ -10,6 +10,7 @@ from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN
 from swarmlab.scheduling.rebalancer.state import load_state
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.plugin_state import follow_plugin_state
 
 #: Moves of a plan that the page gets.
 MOST_MOVES = 100
@@ -55,6 +56,7 @@ def find_waiting_moves(
     if state.blocking_reason or any(plan.state == UNDER_WAY for plan in state.plans[-1:]):
         return WaitingMoves()
     host.registry.apply_choices(choices_of(cluster.spec.annotations.labels if cluster is not None else {}))
+    follow_plugin_state(host, view)
     try:
         proposers = host.registry.find_proposers()
     except api.PluginError:

@@ -108,7 +108,7 @@ def describe(wanted, own):
     [
         (FLAGS, ""),
         (FLAGS | {"plugins": (*FLAGS["plugins"], "decisions")}, ""),
-        ({}, "was not started with night, and would lead without it"),
+        ({}, "was not started with night"),
         (FLAGS | {"queue": "fcfs"}, "has the queue fcfs, and the cluster easy"),
         (FLAGS | {"plugins": ("./night.py", "zone")}, "has the plugins night, zone, and the cluster zone, night"),
         (FLAGS | {"parameters": FLAGS["parameters"] | {"slack": "1"}}, "has another --set for slack"),

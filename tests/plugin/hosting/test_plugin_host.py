@@ -318,7 +318,7 @@ def test_each_hook_has_a_shipped_plugin(hook: str) -> None:
 # Faults in a live host
 
 
-def test_a_live_host_continues_without_a_faulty_plugin_and_calls_it_again_later() -> None:
+def test_a_live_host_holds_the_service_of_a_faulty_filter_and_calls_it_again_later() -> None:
     calls: list[int] = []
 
     def bad(nodes: NodeTable) -> Refusals:
@@ -330,11 +330,12 @@ def test_a_live_host_continues_without_a_faulty_plugin_and_calls_it_again_later(
     host = a_host(None, strict=False, bad=plugin(filter=bad), good=plugin(filter=lambda: None))
     harness = SchedulerHarness([a_node("n0")], WEB, host=host)
     harness.create(a_task("a", WEB), a_task("b"))
-    assert [harness.task(name).node_id for name in "ab"] == ["n0", ""], "the rule holds for the other group"
-    assert {record.name for record in harness.records} == {"plugin-failed", "placed-without-rule", "placed", "pending"}
+    assert "RuntimeError: not today" in harness.pending()["a"]
+    assert harness.pending()["b"] == "no suitable node (closed on 1 node)", "the rule holds for the other group"
+    assert {record.name for record in harness.records} == {"plugin-failed", "pending"}
     assert "bad: swarmlab_filter: raised RuntimeError: not today" in harness.records[0].fields["error"]
     harness.create(a_task("c", WEB))
-    assert harness.pending() == dict.fromkeys("bc", "no suitable node (closed on 1 node)")
+    assert harness.pending() == dict.fromkeys("abc", "no suitable node (closed on 1 node)")
 
 
 def test_a_live_host_falls_back_when_the_strategy_fails_and_keeps_what_both_agree_on() -> None:

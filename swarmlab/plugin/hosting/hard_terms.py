@@ -1,0 +1,62 @@
+"""Which plugins have given hard affinity terms, and about which services.
+
+A call that fails does not show whether its terms would have been hard, or which other services they would have bound.
+Earlier results do.
+"""
+
+from collections.abc import Container, Iterator, Mapping, Sequence
+
+from swarmlab.plugin.decisions import OWN, Term
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.names import list_service_names
+
+#: {plugin: {service: what its hard terms bind besides itself}}. That is the name of a service, or a label: "KEY=VALUE".
+BoundServices = Mapping[str, Mapping[str, tuple[str, ...]]]
+
+
+class HardTermHistory:
+    """The hard terms so far. A plugin never leaves it: a new version with a bug must not open the refused nodes."""
+
+    def __init__(self) -> None:
+        self._targets: dict[str, dict[str, set[str]]] = {}
+        #: Incremented by each addition of `record`.
+        self.version = 0
+
+    def __contains__(self, plugin: str) -> bool:
+        return plugin in self._targets
+
+    def record(self, plugin: str, group: Group, terms: Sequence[Term]) -> None:
+        """Add the plugin, which has given a hard term, with those of its `terms` for the group that bind others."""
+        own_names = {"", OWN, *list_service_names(group)}
+        binding = (term for term in terms if term.hard and term.symmetric)
+        targets = {"=".join(term.label) if term.label[0] else term.service for term in binding} - own_names
+        if plugin not in self._targets or not targets.issubset(self._targets[plugin].get(group.service_name, ())):
+            self.add({plugin: {group.service_name: (*targets,)} if targets else {}})
+            self.version += 1
+
+    def add(self, bound: BoundServices) -> None:
+        """Add the history of another manager."""
+        for plugin, services in bound.items():
+            known = self._targets.setdefault(plugin, {})
+            for service, targets in services.items():
+                known.setdefault(service, set()).update(targets)
+
+    def keep_services(self, names: Container[str]) -> None:
+        """Remove the terms of all other services."""
+        for plugin, services in self._targets.items():
+            self._targets[plugin] = {name: targets for name, targets in services.items() if name in names}
+
+    def to_bound_services(self) -> BoundServices:
+        """Return the history as it is stored."""
+        return {
+            plugin: {service: tuple(sorted(targets)) for service, targets in services.items()}
+            for plugin, services in self._targets.items()
+        }
+
+    def find_binding(self, group: Group) -> Iterator[tuple[str, str]]:
+        """Yield (plugin, other service) for each service whose hard terms have been about this group."""
+        names = {*list_service_names(group), *map("=".join, group.labels.items())}
+        for plugin, services in self._targets.items():
+            for service, targets in services.items():
+                if not targets.isdisjoint(names):
+                    yield plugin, service

@@ -1,0 +1,75 @@
+"""What a cluster stores about its plugins: which are disabled, and which have given hard terms.
+
+It is a resource with an extension of its own. A leader of 0.12.0 rewrites the policy and the state of the rebalancer
+without the fields that it does not know, but leaves other resources as they are.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+from msgspec import field
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.component import Record
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Host
+
+PLUGIN_STATE: Final = api.ResourceId("swarmlabplugins0000000001")
+_KIND = "swarmlab.plugins"
+_EXTENSION = api.Extension(
+    id=api.ExtensionId("swarmlabplugins0000000000"),
+    annotations=api.Annotations(_KIND),
+    description="the disabled plugins, and those with hard affinity terms, as JSON",
+)
+
+
+class PluginState(api.Value, frozen=True, kw_only=True):
+    """The whole state, as it is stored."""
+
+    #: {plugin: who has disabled it}
+    disabled: Mapping[str, str] = field(default_factory=dict)
+    #: As `HardTermHistory.to_bound_services`.
+    hard_terms: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
+
+
+def to_plugin_state(resource: api.Resource | None) -> PluginState:
+    """Return the state in the resource `PLUGIN_STATE`."""
+    if resource is None or resource.payload is None:
+        return PluginState()
+    try:
+        return msgspec.json.decode(resource.payload.value, type=PluginState)
+    except msgspec.DecodeError:
+        return PluginState()  # A client has overwritten it. All rules apply again, and the leader stores its terms.
+
+
+def load_plugin_state(view: Snapshot) -> PluginState:
+    """Return the stored state."""
+    return to_plugin_state(view.get(api.Resource, PLUGIN_STATE))
+
+
+def save_plugin_state(view: Snapshot, state: PluginState) -> api.Changes:
+    """Return the changes that store the state; none if it is stored."""
+    if state == load_plugin_state(view):
+        return api.Changes()
+    payload = api.AnyValue(type_url=_KIND, value=msgspec.json.encode(state, order="sorted"))
+    if (found := view.get(api.Resource, PLUGIN_STATE)) is not None:
+        return api.Changes.atomic(api.Update(replace(found, payload=payload)))
+    resource = api.Resource(id=PLUGIN_STATE, annotations=api.Annotations("plugins"), kind=_KIND, payload=payload)
+    if view.by_name(api.Extension, _KIND) is None:
+        return api.Changes.atomic(api.Create(_EXTENSION), api.Create(resource))
+    return api.Changes.atomic(api.Create(resource))
+
+
+def follow_plugin_state(host: Host, view: Snapshot) -> list[Record]:
+    """Let the host decide by the stored state. Return a record for each plugin that it disables or enables."""
+    state, before = load_plugin_state(view), host.registry.disabled
+    host.hard_terms.add(state.hard_terms)
+    host.registry.disable(state.disabled)
+    host.caller.reset_breakers(state.disabled)  # No call would ever close them.
+    enabled, disabled = sorted(before.difference(state.disabled)), sorted(state.disabled.keys() - before)
+    return [
+        *(Record("plugin-enabled", {"plugin": name}) for name in enabled),
+        *(Record("plugin-disabled", {"plugin": name, "by": state.disabled[name]}) for name in disabled),
+    ]

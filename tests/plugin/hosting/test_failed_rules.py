@@ -1,0 +1,356 @@
+"""A hard rule that cannot be computed places nothing for its service, and stops no other one."""
+
+import numpy as np
+import pytest
+from plugin.hosting.test_plugin_faults import CallRunner, Plain, call_for, plugin
+
+from swarmlab import api
+from swarmlab.plugin import (
+    DeadlineExceeded,
+    FaultPolicy,
+    Host,
+    Limit,
+    Placement,
+    Plan,
+    Refusals,
+    Strategy,
+    Term,
+    apart,
+    hookimpl,
+)
+from swarmlab.plugin.hosting.caller import PluginCaller
+from swarmlab.scheduling.facts.task_states import UNCHECKED, is_excluded
+from swarmlab.scheduling.scheduler.plugin_state import PluginState, save_plugin_state
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
+
+PAY, SHOP = a_service("pay", 2), a_service("shop", 2)
+NODES = [a_node(name) for name in ("n0", "n1", "n2")]
+RESULTS = {
+    "swarmlab_filter": lambda nodes: Refusals(np.arange(nodes) == 0, "not trusted"),
+    "swarmlab_limit": lambda nodes: Limit(np.arange(nodes), np.arange(nodes) * 9, "not trusted"),
+    "swarmlab_affinity": lambda _: Term(node="node.id!=n0", avoid=False),
+    "swarmlab_gang": lambda _: "",
+}
+
+
+class Rule:
+    """One hook that keeps tasks from n0, and raises for the services in `broken`."""
+
+    def __init__(self, hook, *broken):
+        self.hook, self.broken = hook, set(broken)
+        self.plugin = plugin(hook, lambda group: self.call(group))
+
+    def call(self, group):
+        if group.service_name in self.broken:
+            raise KeyError("tier")
+        return RESULTS[self.hook](len(NODES))
+
+
+def start(plugins, *services, strategy="spread", nodes=NODES, **more):
+    """Return the scheduler of a live cluster, whose circuit breakers follow its time."""
+    runner = CallRunner()
+    chosen = Host.load(strategy).strategy if isinstance(strategy, str) else strategy
+    host = Host(chosen, plugins, fallback=Plain(), watch=runner)
+    harness = SchedulerHarness(nodes, services, host=host, hurried=True, **more)
+    runner.now = lambda: harness.now
+    return harness
+
+
+def count_events(harness, name):
+    return sum(record.name == name for record in harness.records)
+
+
+def store(harness, **state):
+    [actions] = save_plugin_state(harness.view, PluginState(**state)).groups
+    harness.propose(*actions)
+
+
+@pytest.mark.parametrize("strategy", ["spread", "binpack", "optimal"])
+@pytest.mark.parametrize("hook", RESULTS)
+def test_only_its_service_waits_and_starts_soon_after_a_long_outage(hook, strategy):
+    rule = Rule(hook, "pay")
+    harness = start({"rule": rule.plugin}, SHOP, PAY, strategy=strategy)
+    harness.host.real_time = strategy != "optimal"  # It would search in the background.
+    harness.create(*tasks_of(SHOP, 2), *tasks_of(PAY, 2))
+    assert (sum(harness.on("shop").values()), sum(harness.on("pay").values())) == (2, 0)
+    [reason] = set(harness.pending().values())
+    assert reason.startswith(f"no suitable node (plugin rule: {hook}: raised KeyError: 'tier'")
+    assert reason.endswith("for pay; fix that, or run 'swarmlab plugin disable rule' to place tasks without its rules)")
+    assert {record.fields["plugin"] for record in harness.records if record.name == "plugin-failed"} == {"rule"}
+    if not harness.host.real_time:
+        assert not harness.timers, "a forecast would never end"
+        return
+    harness.pass_time(30 * api.MINUTE)
+    assert set(harness.pending().values()) == {reason}
+    rule.broken.clear()
+    harness.pass_time(12 * api.SECOND)
+    assert (harness.pending(), count_events(harness, "placed-without-rule")) == ({}, 0)
+    assert harness.on("pay")["n0"] == 0 or hook == "swarmlab_gang"
+    assert not harness.timers
+
+
+@pytest.mark.parametrize("hook", RESULTS)
+def test_each_answer_of_the_view_has_the_failure(hook):
+    harness = start({"rule": Rule(hook, "pay").plugin}, SHOP, PAY)
+    view = harness.seen()
+    group = view.group_of(PAY.id)
+    assert not view.are_independent([group])
+    assert not view.capacity(group).any()
+    assert not view.node_capacity(group).any()
+    assert [each.plugin for each in view.refusals(group) if each.kind == "failed"] == ["rule"]
+    assert view.node_capacity(view.group_of(SHOP.id)).any()
+
+
+def test_a_failure_in_an_explanation_does_not_delay_the_next_round():
+    rule = Rule("swarmlab_filter", "pay")
+    harness = start({"rule": rule.plugin}, PAY)
+    view = harness.seen()
+    assert not view.capacity(view.group_of(PAY.id)).any()
+    rule.broken.clear()
+    harness.create(*tasks_of(PAY, 2))
+    assert (harness.pending(), count_events(harness, "plugin-failed")) == ({}, 1)
+
+
+def test_a_rule_that_fails_within_a_plan_is_no_fault_of_the_strategy():
+    class Batch(Strategy):
+        name = "batch"
+
+        def place(self, groups, view):
+            fitting = [group for group in groups if view.capacity(group).any()]
+            return Plan(tuple(Placement.of(group.id, np.array([0, group.count, 0])) for group in fitting[::-1]))
+
+    def fails_beside_others(group, nodes):
+        if group.service_name == "pay" and nodes.tasks.any():
+            raise KeyError("tier")
+
+    harness = start({"rule": plugin("swarmlab_limit", fails_beside_others)}, PAY, SHOP, strategy=Batch())
+    harness.create(*tasks_of(PAY, 2), *tasks_of(SHOP, 2))
+    assert [record.fields["strategy"] for record in harness.records if record.name == "placed"] == ["batch"]
+    assert (harness.on("shop")["n1"], harness.on("pay")["n1"]) == (2, 0)
+    assert {record.fields["plugin"] for record in harness.records if record.name == "plugin-failed"} == {"rule"}
+
+
+def test_a_preference_that_fails_stops_no_service():
+    def prefer(group):
+        return apart(group.service_name, group.service_name, by=group.labels["by"], hard=False)
+
+    zoned = a_service("shop", labels={"by": "zone"})
+    harness = start({"rule": plugin("swarmlab_affinity", prefer)}, zoned, PAY)
+    harness.create(*tasks_of(zoned, 1), *tasks_of(PAY, 2))
+    assert harness.pending() == {}
+    assert not harness.host.has_hard_rules("rule")
+
+
+@pytest.mark.parametrize(
+    ("term", "waiting"),
+    [
+        (Term(service="shop", avoid=True), {"shop"}),
+        (Term(label=("tier", "front"), avoid=True), {"shop"}),
+        (Term(service="shop", avoid=True, symmetric=False), set()),
+        (Term(service="shop", avoid=True, hard=False), set()),
+        (Term(service="self", avoid=True), set()),
+    ],
+)
+def test_a_service_waits_for_the_unknown_terms_of_another_one_that_have_bound_it(term, waiting):
+    broken = []
+
+    def terms(group):
+        if group.service_name != "pay":
+            return None
+        if broken:
+            raise KeyError("tier")
+        return [term, Term(node="node.id!=n0", avoid=False)]
+
+    shop, other = a_service("shop", labels={"tier": "front"}), a_service("other")
+    harness = start({"rule": plugin("swarmlab_affinity", terms)}, PAY, shop, other)
+    harness.create(*tasks_of(PAY, 2))
+    broken.append(True)
+    harness.lead()
+    harness.create(*tasks_of(shop, 1), *tasks_of(other, 1))
+    assert {harness.task(name).service_id for name in harness.pending()} == waiting
+    broken.clear()
+    harness.pass_time(3 * api.SECOND)
+    assert harness.pending() == {}
+    assert not waiting or harness.on("shop")["n0"] == 1
+
+
+def test_a_new_leader_knows_from_the_store_that_terms_are_hard():
+    harness = start({"rule": Rule("swarmlab_affinity", "pay").plugin}, PAY, lead=False)
+    store(harness, hard_terms={"rule": {}})
+    harness.create(*tasks_of(PAY, 2))
+    assert len(harness.lead().pending()) == 2
+
+
+@pytest.mark.parametrize(("gang", "missing", "starts"), [("team", 2, False), ("shop", 2, True), ("team", 0, True)])
+def test_a_gang_waits_while_a_service_with_missing_tasks_may_belong_to_it(gang, missing, starts):
+    broken = {"pay"}
+
+    def find_gang(group):
+        if group.service_name in broken:
+            raise KeyError("tier")
+        return gang if group.service_name == "shop" else ""
+
+    harness = start({"rule": plugin("swarmlab_gang", find_gang)}, SHOP, a_service("pay", missing))
+    harness.create(*tasks_of(SHOP, 2))
+    assert (harness.pending() == {}) == starts
+    assert all("gang team: its members are unknown: plugin rule" in each for each in harness.pending().values())
+    broken.clear()
+    harness.pass_time(3 * api.SECOND)
+    assert harness.pending() == {}
+
+
+def test_a_global_service_keeps_its_excluded_nodes_and_gets_no_further_ones():
+    agent, rule = a_service("agent", mode="global"), Rule("swarmlab_filter")
+    harness = start({"rule": rule.plugin}, agent)
+    harness.create(*(a_task(f"on-{name}", agent, node=name, state=api.TaskState.PENDING) for name in ("n0", "n1")))
+    rule.broken.add("agent")
+    harness.create(a_task("on-n2", agent, node="n2", state=api.TaskState.PENDING))
+    assert [is_excluded(harness.task(name)) for name in ("on-n0", "on-n2")] == [True, False]
+    assert "swarmlab plugin disable rule" in harness.pending()["on-n2"]
+
+
+@pytest.mark.parametrize("hook", RESULTS)
+def test_a_disabled_plugin_lets_the_tasks_start_and_stops_moves_until_it_is_enabled(hook):
+    rule = Rule(hook, "pay")
+    harness = start({"rule": rule.plugin, "taste": plugin("swarmlab_score", lambda: None)}, SHOP, PAY)
+    host = harness.host
+    harness.create(*tasks_of(PAY, 2))
+    harness.pass_time(api.MINUTE)
+    store(harness, disabled={"rule": "ann@m1", "taste": "ann@m1"})
+    assert harness.pending() == {}
+    assert {task.annotations.labels[UNCHECKED] for task in harness.view.tasks()} == {"rule"}
+    group = harness.seen().group_of(PAY.id)
+    assert (host.explain_distrust(group), host.caller.has_faults) == ("the rule of rule is disabled", False)
+    assert host.clone().hooks.by_hook[hook] == ()
+
+    store(harness, disabled={"taste": "ann@m1"})
+    harness.create(a_task("later", PAY))
+    assert [*harness.pending()] == ["later"]
+    switches = [(each.name, each.fields) for each in harness.records if each.name.endswith("abled")]
+    assert switches == [
+        ("plugin-disabled", {"plugin": "rule", "by": "ann@m1"}),
+        ("plugin-disabled", {"plugin": "taste", "by": "ann@m1"}),
+        ("plugin-enabled", {"plugin": "rule"}),
+    ]
+
+
+def test_a_rule_that_the_leader_lacks_holds_all_tasks_until_it_is_disabled_also_in_a_replay():
+    harness = start({}, PAY)
+    harness.host.lacking_rules = harness.host.absent_rules = ("night",)
+    harness.create(*tasks_of(PAY, 2))
+    assert "plugin night: most managers have it, but not the leader; fix" in min(harness.pending().values())
+    replaying = Host.load("spread")
+    replaying.block_hooks(harness.host.missing_hooks)
+    assert (replaying.lacking_rules, replaying.absent_rules, replaying.caller.has_blocks) == (
+        ("night",),
+        ("night",),
+        False,
+    )
+    store(harness, disabled={"night": "ann@m1"})
+    assert harness.pending() == {}
+
+
+def test_the_reason_names_the_flag_for_a_timeout_but_not_for_a_crash():
+    runner = CallRunner()
+    crashing = CallRunner()
+    crashing.run = lambda work, due: (due(), crash())
+
+    def crash():
+        raise DeadlineExceeded("ended its process")
+
+    for each, hook, has_flag in (runner, "filter", True), (crashing, "filter", False), (runner, "score", False):
+        caller = PluginCaller(strict=False, deadlines=each, limits=FaultPolicy())
+        call_for(caller, "pay", runner.hang, hook=f"swarmlab_{hook}")
+        assert ["--hook-timeout" in breaker.error for breaker in caller.breakers] == [has_flag]
+
+
+class HangingServices:
+    """Calls a filter for some services every two seconds, as the scheduler does while their tasks are pending."""
+
+    def __init__(self, names, hanging, **limits):
+        self.runner = CallRunner()
+        self.caller = PluginCaller(strict=False, deadlines=self.runner, limits=FaultPolicy(**limits))
+        self.pending, self.hanging, self.calls = list(names), set(hanging), []
+
+    def call(self, name):
+        self.calls.append(name)
+        return self.runner.hang() if name in self.hanging else "called"
+
+    def run_for(self, seconds):
+        end = self.runner.now() + seconds * api.SECOND
+        while self.runner.now() < end:
+            for name in [*self.pending]:
+                if call_for(self.caller, name, lambda name=name: self.call(name)) == "called":
+                    self.pending.remove(name)
+            self.runner.clock.go_on(2 * api.SECOND)
+
+
+@pytest.mark.quick
+def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has_gone():
+    names = [f"cad{number}" for number in range(12)]
+    services = HangingServices(names, names)
+    services.run_for(200)
+    services.calls.clear()
+    services.run_for(280)
+    assert len(services.calls) <= 28, "the manager waits for a tenth of the time"
+    assert {*services.calls} == {*names}
+    services.hanging.clear()
+    services.run_for(15)
+    assert services.pending == []
+
+
+@pytest.mark.quick
+def test_hanging_services_delay_neither_a_healthy_one_nor_one_that_has_hung_once():
+    names = [f"cad{number}" for number in range(5)]
+    services = HangingServices([*names, "shop"], names)
+    services.run_for(20)
+    assert "shop" not in services.pending
+    services.run_for(100)
+    services.pending.append("mail")
+    services.hanging.add("mail")
+    services.run_for(1)
+    services.hanging.remove("mail")
+    services.run_for(15)
+    assert services.pending == names
+
+
+@pytest.mark.quick
+def test_a_hanging_service_without_pending_tasks_loses_its_turn():
+    services = HangingServices(["gone", "pay"], ["gone", "pay"])
+    services.run_for(16)
+    services.pending.remove("gone")
+    services.hanging.clear()
+    services.run_for(15)
+    assert services.pending == []
+
+
+@pytest.mark.quick
+def test_a_raised_timeout_stops_the_manager_for_one_call_at_a_time():
+    services = HangingServices("abc", "abc", hook=api.seconds(5))
+    services.run_for(1)
+    assert services.calls == ["a"]
+
+
+@pytest.mark.parametrize(("team", "starts"), [("", True), ("web", True), ("other", True), ("research", False)])
+def test_a_typo_in_a_quota_stops_only_its_team(team, starts):
+    service = a_service("pay", labels={"team": team})
+    host = Host.load("spread", ["quota"], {"quota.limits": "research cpu=16, web tasks=1, * tasks=5,"})
+    harness = SchedulerHarness(NODES, service, host=host, hurried=True)
+    harness.create(*tasks_of(service, 6))
+    assert 6 - len(harness.pending()) == {"": 6, "web": 1, "other": 5, "research": 0}[team]
+    assert starts or "'cpu=16' for research" in min(harness.pending().values())
+
+
+def test_a_plugin_with_several_hooks_is_held_by_its_filter_only():
+    class House:
+        @hookimpl
+        def swarmlab_filter(self, node):
+            return node != "n0"
+
+        @hookimpl
+        def swarmlab_score(self, node):
+            return node.labels["price"]
+
+    harness = start({"house": House()}, PAY)
+    harness.create(*tasks_of(PAY, 2))
+    assert harness.on() == {"n0": 0, "n1": 1, "n2": 1}

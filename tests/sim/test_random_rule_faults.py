@@ -1,0 +1,199 @@
+"""Hooks of two plugins raise, hang and crash at random, while leaders change. The oracle is the rules themselves."""
+
+import random
+from collections import Counter
+
+import numpy as np
+import pytest
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.control_plane.manager.controlapi import create_service, update_service
+from swarmlab.plugin import CallCancelled, DeadlineExceeded, Host, Limit, Refusals, Term, apart, hookimpl
+from swarmlab.sim import SimCluster, SimClusterConfig
+from swarmlab.testing import a_node, a_service
+
+NODES = [f"w{number}" for number in range(10)]
+HOOKS = ("filter", "limit", "affinity", "gang", "score")
+#: The most tasks of `capped` on one node.
+CAP = 2
+GANG = ("chief", "crew")
+#: {service: (the service that it must not meet)}. Only the first one names the rule.
+APART = {"db": "cache"}
+#: The promise of the manual.
+RECOVERY = api.seconds(20)
+
+
+class FaultyCalls:
+    """The `DeadlineRunner` of one manager. A call that hangs lets the time pass for its circuit breakers."""
+
+    def __init__(self, clock):
+        self._clock, self._busy_until = clock, 0
+
+    def now(self):
+        return max(self._clock(), self._busy_until)
+
+    def run(self, work, due):
+        self._due = due
+        try:
+            return work()
+        except CallCancelled as ended:
+            raise DeadlineExceeded(*ended.args) from None
+
+    def fail(self, kind):
+        if kind == "raise":
+            raise ConnectionError("no inventory")
+        if kind == "crash":
+            raise CallCancelled("ended its process")
+        self._busy_until = self._due()
+        raise CallCancelled
+
+
+class FaultyCluster(SimCluster):
+    """Three managers. Each start of one loads the plugins again, so that only the store survives an election."""
+
+    def __init__(self, seed):
+        self.chance = rng = random.Random(seed)
+        self.strategy = rng.choice(("spread", "binpack", "rebalance", "random", "least-allocated"))
+        #: {service: the nodes that the filter refuses}
+        self.refused = {
+            name: rng.sample(NODES[1:], 3) for name in ("db", "cache", "web", "capped", "agent", "pinned", *GANG)
+        }
+        #: {(hook, service or "" for all): (probability, kinds)}
+        self.faults = {}
+        self.failures = 0
+        self.had_gang = False
+        super().__init__(SimClusterConfig(seed=seed, managers=3), Host.load("spread"))
+        for name in NODES:
+            self.add_worker(name, a_node(name, cpus=16, hostname=name).description)
+        self.subscribe(self.check_rules)
+
+    def new_manager(self, *arguments):
+        calls = FaultyCalls(self.events.clock)
+        strategy, fallback = Host.load(self.strategy).strategy, Host.load("spread").strategy
+        self.host = Host(strategy, self.create_plugins(calls), fallback=fallback, watch=calls)
+        manager = super().new_manager(*arguments)
+        self.host.real_time = True
+        return manager
+
+    def create_plugins(self, calls):
+        cluster = self
+
+        def may_fail(hook, service):
+            for key in (hook, service), (hook, ""):
+                probability, kinds = self.faults.get(key, (0, ()))
+                if self.chance.random() < probability:
+                    self.failures += 1
+                    calls.fail(self.chance.choice(kinds))
+
+        class Trust:
+            @hookimpl
+            def swarmlab_filter(self, group, nodes):
+                may_fail("filter", group.service_name)
+                refused = cluster.refused[group.service_name]
+                return Refusals(np.array([node.hostname in refused for node in nodes]), "not trusted")
+
+            @hookimpl
+            def swarmlab_limit(self, group, nodes):
+                may_fail("limit", group.service_name)
+                if group.service_name != "capped":
+                    return None
+                return Limit(np.arange(len(nodes)), CAP - nodes.tasks_of(group.service).astype(np.int64), "cap")
+
+        class Teams:
+            @hookimpl
+            def swarmlab_affinity(self, group):
+                name = group.service_name
+                may_fail("affinity", name)
+                if name == "pinned":
+                    return Term(node="node.hostname==w0", avoid=False)
+                return apart(name, APART[name]) if name in APART else None
+
+            @hookimpl
+            def swarmlab_gang(self, group):
+                may_fail("gang", group.service_name)
+                return "team" if group.service_name in GANG else ""
+
+            @hookimpl
+            def swarmlab_score(self, group):
+                may_fail("score", group.service_name)
+
+        return {"trust": Trust(), "teams": Teams()}
+
+    def list_places(self, view):
+        """Return {service: {node: tasks}}."""
+        places = {name: Counter() for name in self.refused}
+        for task in view.tasks():
+            if task.status.state >= api.TaskState.ASSIGNED and task.desired_state <= api.TaskState.RUNNING:
+                places[task.service_annotations.name][api.node_name(view.node(task.node_id))] += 1
+        return places
+
+    def check_rules(self, event):
+        places = self.list_places(event.view)
+        for name, nodes in places.items():
+            assert not nodes.keys() & set(self.refused[name]), f"{name} is on a refused node"
+        assert max(places["capped"].values(), default=0) <= CAP
+        assert places["pinned"].keys() <= {"w0"}
+        assert not places["db"].keys() & places["cache"].keys()
+        if not self.had_gang:  # Later, a move adds a task for a moment.
+            counts = [places[name].total() for name in GANG]
+            assert counts in ([0, 0], [1, 3]), "the gang has started in part"
+            self.had_gang = counts == [1, 3]
+
+    def deploy(self, replicas):
+        """Create or scale these services in one commit. 0 replicas: a global service."""
+
+        def request(view, ids, now):
+            groups = []
+            for name, count in replicas.items():
+                if service := view.by_name(api.Service, name):
+                    spec = replace(service.spec, replicated=api.ReplicatedService(count))
+                    version = service.meta.version.index
+                    changes, _ = update_service(view, service.id, version, spec, api.Rollback.NONE, now)
+                else:
+                    spec = a_service(name, count, cpus=0.1, mode="replicated" if count else "global").spec
+                    changes, _ = create_service(view, spec, ids, now)
+                groups += changes.groups
+            return api.Changes(tuple(groups)), None
+
+        self.request_with_retry(request)
+
+    def draw_faults(self):
+        rng = self.chance
+        self.faults = {}
+        for _ in range(rng.randint(1, 5)):
+            key = rng.choice(HOOKS), rng.choice(("", "", "db", *self.refused))
+            self.faults[key] = rng.choice((0.1, 0.5, 1, 1)), rng.sample(("raise", "hang", "crash"), rng.randint(1, 3))
+
+
+@pytest.mark.search(20, quick=1)
+def test_no_task_breaks_a_rule_and_all_run_after_the_faults(seed):
+    cluster = FaultyCluster(seed)
+    rng = cluster.chance
+    cluster.deploy({"db": 2, "web": 2})
+    cluster.run_for(api.seconds(10))
+    assert cluster.list_places(cluster.view)["db"].total() == 2, "the faults begin after the first hard term"
+
+    steps = [{"cache": 3}, {"web": 9}, {"capped": 11}, {"pinned": 2}, {"agent": 0}, {"chief": 1, "crew": 3}]
+    steps += [None] * rng.randint(1, 2)
+    rng.shuffle(steps)
+    for replicas in steps:
+        cluster.draw_faults()
+        if replicas is None:
+            cluster.managers.crash_leader()
+            cluster.run_for(api.seconds(3))
+            cluster.managers.start_all()
+        else:
+            cluster.deploy(replicas)
+        cluster.run_for(api.seconds(rng.choice((1, 5, 40))))
+
+    cluster.faults = {}
+    cluster.run_for(RECOVERY)
+    placed = {name: nodes.total() for name, nodes in cluster.list_places(cluster.view).items()}
+    wanted = {"db": 2, "cache": 3, "web": 9, "capped": 11, "pinned": 2, "agent": 7, "chief": 1, "crew": 3}
+    assert all(placed[name] >= count for name, count in wanted.items()), placed
+    cluster.run_for(api.MINUTE)
+    running = Counter(
+        task.service_annotations.name for task in cluster.view.tasks() if task.status.state is api.TaskState.RUNNING
+    )
+    assert all(running[name] >= count for name, count in wanted.items()), running
