@@ -108,7 +108,7 @@ def _plugins() -> list[_Row]:
         (
             "[plugin call in a live cluster](plugin-api.md#exceptions-and-timeouts)",
             f"{duration(live.hook)}, or {duration(live.decision)} for a plan",
-            "for a plan, raise the strategy's `deadline_seconds`",
+            "raise `--hook-timeout`, or the strategy's `deadline_seconds`",
         ),
         ("plugin memory, on Linux", memory, "in a simulation, set `--memory-limit`"),
         ("result of a plugin call", _size(process_connection.LARGEST_MESSAGE), ""),

@@ -198,6 +198,8 @@ COMMANDS: tuple[Command, ...] = (
     Command("plugin test", "Run the unit tests of a plugin with pytest"),
     Command("plugin ls", "List strategies and plugins, with their errors"),
     Command("plugin reload", "Reload strategies and plugins from their files"),
+    Command("plugin disable", "Stop calling a plugin, in the whole cluster"),
+    Command("plugin enable", "Call a disabled plugin again"),
     Command("plugin trace", "Trace the hook calls of a strategy or plugin"),
     Command("ab", "A/B test a strategy or plugin against a baseline"),
     Command("evaluate", "Score a strategy, for parameter tuning or automated search", module="evaluate"),

@@ -122,9 +122,17 @@ class AttachedLab(LabService):
     complete_status: Callable[[api.LabStatus], api.LabStatus]
     #: Address of the metrics; empty if there are none.
     metrics = ""
+    shared: SharedState
 
     def status(self) -> api.LabStatus:
         return self.complete_status(replace(super().status(), metrics=self.metrics))
+
+    def _list_other_plugins(self) -> list[str]:
+        return [name for report in self.shared.list_running() for name in report.plugins or ()]
+
+    def _list_ignoring(self) -> list[str]:
+        hosts = [report.host for report in self.shared.list_running() if report.plugins is None]
+        return [f"the attach process on {host}" for host in hosts]
 
 
 class AttachedCluster(StackedContext):
@@ -187,7 +195,7 @@ class AttachedCluster(StackedContext):
         """
         config, core = self.config, self.core
         lab_service = AttachedLab(core, host, self.event_log, self._group, str(config.state_dir or ""))
-        lab_service.complete_status = self._complete_status
+        lab_service.complete_status, lab_service.shared = self._complete_status, self.shared
         lab_service.rebalance_status = lambda: self.shared.complete_status(core.rebalance_status())
         lab_service.set_shadows(config.shadow)
         stack.callback(lab_service.close)

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from msgspec import field
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import DeadlineRunner, Host, with_default_plugins
@@ -40,6 +41,8 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
     #: Name or file of the queue of jobs, and how many it may preempt in ten minutes.
     queue: str = ""
     preemption_budget: int = PREEMPTION_BUDGET
+    #: Timeout of each call of a hook.
+    hook_timeout: api.Duration = LIMITS.hook
     #: Shadow strategies: their decisions are compared, never applied.
     shadow: tuple[str, ...] = ()
     #: How long the scheduler waits for further commits after each one.
@@ -58,7 +61,7 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
             plugins=with_default_plugins(self.plugins),
             parameters=dict(self.parameters),
             watch=deadlines,
-            limits=limits,
+            limits=replace(limits, hook=self.hook_timeout),
             mover=self.rebalance,
             yardstick="optimal" if self.regret_sample else "",
             sample=self.regret_sample,

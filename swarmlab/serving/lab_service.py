@@ -13,6 +13,7 @@ from swarmlab.api.proto import lab_pb2
 from swarmlab.api.wire import decode
 from swarmlab.control_plane.forecast import compute_forecasts
 from swarmlab.control_plane.manager.controlapi import choose_strategy, service_warnings
+from swarmlab.control_plane.manager.disabled_plugins import list_ignoring_managers, list_policy_plugins, mark_disabled
 from swarmlab.control_plane.node import DecisionCore
 from swarmlab.control_plane.virtual.virtual_cluster import DecisionState
 from swarmlab.edges.grpc.control_plane import ControlPlane
@@ -20,6 +21,7 @@ from swarmlab.edges.grpc.handlers import Methods, service_handler
 from swarmlab.framework.store import ByIdPrefix, Snapshot
 from swarmlab.plugin import Host
 from swarmlab.scheduling import rebalancer
+from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
 from swarmlab.serving.decision_feed import DecisionFeed
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.shadow_runner import ShadowRunner
@@ -65,7 +67,6 @@ class LabService:
         self.clocks = core.clocks
         self.usage = core.usage
         self.strategies = host.strategies
-        self.plugins = host.list_plugins
         self.events = event_log.since
         self.follow_events = event_log.stream
 
@@ -81,6 +82,25 @@ class LabService:
 
     def chosen_strategies(self, service: api.ServiceId | None = None) -> tuple[api.ChosenStrategy, ...]:
         return self._core.plugin_admin.strategies_in_use(self._core.view, service)
+
+    def plugins(self) -> tuple[api.PluginInfo, ...]:
+        """Return all strategies and plugins, with the faults of those in use, and who has disabled them."""
+        disabled = load_plugin_state(self._core.view).disabled
+        return mark_disabled(self._host.list_plugins(), disabled, self._list_ignoring())
+
+    def disable_plugin(self, view: Snapshot, name: str, by: str) -> tuple[api.Changes, None]:
+        return self._core.plugin_admin.disable(view, name, by, self._list_other_plugins()), None
+
+    def enable_plugin(self, view: Snapshot, name: str) -> tuple[api.Changes, None]:
+        return self._core.plugin_admin.enable(view, name, self._list_other_plugins()), None
+
+    def _list_other_plugins(self) -> list[str]:
+        """Return the plugins of the other processes that may decide."""
+        return list_policy_plugins(self._core.view.cluster(), self._core.view.nodes())
+
+    def _list_ignoring(self) -> list[str]:
+        """Return the processes that would call a disabled plugin."""
+        return list_ignoring_managers(self._core.view.nodes())
 
     def reload(self, name: str, by: str) -> tuple[str, ...]:
         return self._core.plugin_admin.reload(self._core.view, name, by)
@@ -220,8 +240,8 @@ def lab_handler(control: ControlPlane, lab: LabService) -> grpc.GenericRpcHandle
         lab.set_shadows(tuple(r.strategies))
         return lab.shadows()
 
-    async def change_rebalancer(change: Callable[[Snapshot], tuple[api.Changes, None]]) -> None:
-        """Commit a change of the rebalancer's state, again if another write of that one object came first."""
+    async def change_state(change: Callable[[Snapshot], tuple[api.Changes, None]]) -> None:
+        """Commit a change of the state of the rebalancer or the plugins, again if another write of it came first."""
         while True:
             version = control.view.version
             try:
@@ -235,7 +255,7 @@ def lab_handler(control: ControlPlane, lab: LabService) -> grpc.GenericRpcHandle
         conflict = lab.rebalance_status().conflict
         if given.get("mode") == "auto" and conflict:
             raise api.Precondition(f"mode: 'auto': {conflict}")
-        await change_rebalancer(lambda view: rebalancer.configure(view, given))
+        await change_state(lambda view: rebalancer.configure(view, given))
 
     async def record(request: Any) -> AsyncIterator[Any]:
         async with aclosing(lab.record(request.environment)) as frames:
@@ -253,16 +273,18 @@ def lab_handler(control: ControlPlane, lab: LabService) -> grpc.GenericRpcHandle
         "ShowStrategy": lambda r: lab.chosen_strategies(api.ServiceId(r.service_id) if r.service_id else None),
         "SetStrategy": set_strategy,
         "ListPlugins": lambda _: lab.plugins(),
+        "DisablePlugin": lambda r: change_state(lambda view: lab.disable_plugin(view, r.name, r.by)),
+        "EnablePlugin": lambda r: change_state(lambda view: lab.enable_plugin(view, r.name)),
         "CheckService": lambda r: lab_pb2.CheckServiceResponse(
             warnings=service_warnings(control.view, decode(api.ServiceSpec, r.spec), r.docker_socket)
         ),
         "PlanRebalance": lambda r: lab.rebalance_plan(decode(api.RebalanceOrder, r.order)),
         "ApplyRebalance": lambda r: lab.rebalance_apply(decode(api.RebalanceOrder, r.order)),
         "GetRebalanceStatus": lambda _: lab.rebalance_status(),
-        "PauseRebalance": lambda r: change_rebalancer(lambda view: rebalancer.pause(view, r.reason)),
-        "ResumeRebalance": lambda _: change_rebalancer(rebalancer.resume),
-        "HoldPause": lambda r: change_rebalancer(lambda view: rebalancer.hold_pause(view, r.holder, r.reason)),
-        "ReleasePause": lambda r: change_rebalancer(lambda view: rebalancer.release_pause(view, r.holder)),
+        "PauseRebalance": lambda r: change_state(lambda view: rebalancer.pause(view, r.reason)),
+        "ResumeRebalance": lambda _: change_state(rebalancer.resume),
+        "HoldPause": lambda r: change_state(lambda view: rebalancer.hold_pause(view, r.holder, r.reason)),
+        "ReleasePause": lambda r: change_state(lambda view: rebalancer.release_pause(view, r.holder)),
         "ConfigureRebalance": configure_rebalance,
         "ListClocks": lambda _: lab.clocks(),
         "ListUsage": lambda _: lab.usage(),

@@ -1,4 +1,4 @@
-"""Synchronizes the settings, pauses and halts of one process with an object in the attached cluster.
+"""Synchronizes the settings, pauses, halts and disabled plugins of one process with an object in the attached cluster.
 
 Each `attach` and each single command merges its changes into that object, with compare-and-swap. Only `attach` creates
 it. Changes that cannot be written stay in force in their process, and are written later.
@@ -18,14 +18,18 @@ from swarmlab import api
 from swarmlab.edges.disk.directory import replace_file
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL, show_settings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, configure_start, load_state, state_changes
+from swarmlab.scheduling.scheduler.plugin_state import PluginState, load_plugin_state, save_plugin_state
 from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.serving.state_entries import (
+    HARD_TERMS,
     Entries,
     ProcessReport,
     merge_entries,
+    read_plugin_state,
     read_reports,
     to_entries,
     with_entries,
+    with_plugin_state,
     without_process,
 )
 
@@ -94,12 +98,13 @@ class SharedState:
         #: What the files had at the start.
         self._from_file: Entries = {}
         #: The entries in the cluster at the last synchronization, and the same with the changes of this process.
-        self._base: Entries = {} if self._is_foreign else base
+        #: No file has the state of the plugins, and its absence at the start must not count as a change.
+        self._base: Entries = {} if self._is_foreign else with_plugin_state(base, PluginState())
         self._local: Entries = self._base
         self._is_new = self._is_foreign or (self._file is not None and not self._file.exists())
         self._is_closed = False
         #: The state in the store when `_local` was last applied to it.
-        self._applied: RebalancerState | None = None
+        self._applied: tuple[RebalancerState, PluginState] | None = None
         #: The last own report, and what it was computed from.
         self._report: tuple[object, ProcessReport] | None = None
         self._lock = asyncio.Lock()
@@ -206,6 +211,7 @@ class SharedState:
             entries = msgspec.json.decode(text or "{}", type=dict[str, str])
             for process in (self._process, *read_reports(entries)):
                 with_entries(RebalancerState(), entries, process)
+            read_plugin_state(entries)
         except (msgspec.DecodeError, api.InvalidSpec) as error:
             remedy = "upgrade swarmlab, or remove it with its settings and pauses"
             raise api.StateError(f"{self._stored.name} cannot be decoded: {error}; {remedy}") from error
@@ -213,7 +219,8 @@ class SharedState:
 
     def _may_create(self, entries: Entries) -> bool:
         """Return whether to create the object. A dry run does so only for a new setting or pause."""
-        is_changed = any(self._from_file.get(key) != entries[key] for key in without_process(entries) if key != _USED)
+        chosen = (key for key in without_process(entries) if key != _USED and not key.startswith(HARD_TERMS))
+        is_changed = any(self._from_file.get(key) != entries[key] for key in chosen)
         return not self._is_command and (is_changed or not self._is_trial)
 
     def _to_stored(self, entries: Entries) -> Entries:
@@ -235,7 +242,8 @@ class SharedState:
             status = core.rebalance_status() if core.is_leader else api.RebalanceStatus(mode=state.settings.mode)
             plans = tuple(replace(plan, results=()) for plan in status.plans)
             status = replace(status, plans=plans, settings={}, failures=(), paused="", holders=(), pending=False)
-            self._report = inputs, ProcessReport(socket.gethostname(), now, is_at_rest, status)
+            report = ProcessReport(socket.gethostname(), now, is_at_rest, status, core.plugin_admin.plugin_names)
+            self._report = inputs, report
         return self._report[1]
 
     def _accept(self, theirs: Entries, ours: Entries, merged: Entries) -> None:
@@ -250,10 +258,10 @@ class SharedState:
         self._base, self._is_new = theirs, self._is_new and not self.exists
 
     def _read_store(self) -> Entries:
-        state = load_state(self._core.view)
-        if state == self._applied:
+        state, plugins = load_state(self._core.view), load_plugin_state(self._core.view)
+        if (state, plugins) == self._applied:
             return self._local
-        entries = to_entries(state, self._local, self._process)
+        entries = with_plugin_state(to_entries(state, self._local, self._process), plugins)
         if self._is_command and "mode" in state.from_flags:  # Its own mode is not that of `attach`.
             key = f"flag.{self._process}.mode"
             entries = merge_entries(
@@ -265,8 +273,11 @@ class SharedState:
         self._local = entries
         if self._is_command:
             entries = {**entries, f"flag.{self._process}.mode": self._own_mode}
-        state = self._applied = with_entries(load_state(self._core.view), entries, self._process)
+        state, plugins = with_entries(load_state(self._core.view), entries, self._process), read_plugin_state(entries)
+        self._applied = state, plugins
         if changes := state_changes(self._core.view, lambda _: state):
+            self._core.store.commit(changes)
+        if changes := save_plugin_state(self._core.view, plugins):
             self._core.store.commit(changes)
 
     def _find_running(self, entries: Entries) -> dict[str, ProcessReport]:
@@ -279,6 +290,10 @@ class SharedState:
     def attached_host(self) -> str:
         """For a single command, the host on which `attach` runs; empty if there is none, or only a dry run."""
         return next((each.host for each in self._find_running(self._base).values() if each.status.mode != TRIAL), "")
+
+    def list_running(self) -> list[ProcessReport]:
+        """Return the reports of all `attach` processes, as of the last synchronization."""
+        return list(self._find_running(self._base).values())
 
     def complete_status(self, own: api.RebalanceStatus) -> api.RebalanceStatus:
         """Return the status with the storage error. A command without plans shows the running `attach` instead."""

@@ -1,10 +1,12 @@
-"""The part of the rebalancer's state that an attached cluster stores, as entries that are merged one by one.
+"""The state of the rebalancer and the plugins that an attached cluster stores, as entries that are merged one by one.
 
 | key | value |
 |---|---|
 | `setting.NAME` | a setting of `rebalance set` |
 | `pause`, `holder.NAME` | the reason of a pause |
 | `state.FIELD` | a field of `RebalancerState`, as JSON |
+| `plugin.disabled.NAME` | who has disabled this plugin |
+| `plugin.terms.NAME` | its entry of `PluginState.hard_terms`, as JSON |
 | `process.ID` | the `ProcessReport` of a running `attach` |
 | `flag.ID.NAME` | a setting from the flags of that process, for which it overrides `setting.NAME` |
 
@@ -20,10 +22,12 @@ from swarmlab import api
 from swarmlab.scheduling.rebalancer.pauses import Pauses
 from swarmlab.scheduling.rebalancer.settings import KEYS, RebalancerSettings, format_settings, with_settings
 from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.scheduler.plugin_state import PluginState
 
 Entries = Mapping[str, str]
 _FIELDS = ("halted", "failures", "retried", "failed_plans", "returned", "returned_at", "turns_end")
 _DEFAULTS = RebalancerState()
+_DISABLED, HARD_TERMS = "plugin.disabled.", "plugin.terms."
 
 
 class ProcessReport(api.Value, frozen=True):
@@ -34,6 +38,8 @@ class ProcessReport(api.Value, frozen=True):
     #: It has applied a pause, and no move is under way.
     is_at_rest: bool
     status: api.RebalanceStatus
+    #: Names of its plugins. None: it runs a release before 0.13.0, which ignores that a plugin is disabled.
+    plugins: tuple[str, ...] | None = None
 
 
 def to_entries(state: RebalancerState, old: Entries, process: str) -> Entries:
@@ -68,6 +74,22 @@ def with_entries(state: RebalancerState, entries: Entries, process: str) -> Reba
         paused=Pauses(entries.get("pause", ""), _select(entries, "holder.")).text,
         **{name: getattr(stored, name) for name in _FIELDS},
     )
+
+
+def with_plugin_state(entries: Entries, state: PluginState) -> Entries:
+    """Return the entries with this state of the plugins, in place of an earlier one."""
+    found = {key: value for key, value in entries.items() if not key.startswith((_DISABLED, HARD_TERMS))}
+    for name, by in state.disabled.items():
+        found[_DISABLED + name] = by
+    for name, bound in state.hard_terms.items():
+        found[HARD_TERMS + name] = msgspec.json.encode(bound, order="sorted").decode()
+    return found
+
+
+def read_plugin_state(entries: Entries) -> PluginState:
+    """Return the state of the plugins in the entries. Raises `msgspec.DecodeError`."""
+    terms = {name: msgspec.json.decode(text) for name, text in _select(entries, HARD_TERMS).items()}
+    return msgspec.convert({"disabled": _select(entries, _DISABLED), "hard_terms": terms}, PluginState)
 
 
 def merge_entries(base: Entries, ours: Entries, theirs: Entries) -> Entries:

@@ -1,4 +1,4 @@
-"""The fault of a rule concerns only its service, and tasks that were placed meanwhile are repaired."""
+"""The fault of a rule concerns only its service, and tasks that were placed while it was disabled are repaired."""
 
 import pytest
 
@@ -32,7 +32,7 @@ def test_other_services_keep_the_rule_and_their_moves(failing):
     cluster.type("node update --availability active w1")
     cluster.pass_time("10m")
     assert cluster.running("vault") == {"w1": 2, "w2": 2}
-    assert "w1" not in cluster.running("tools"), "no task moves while its rule is unknown"
+    assert cluster.running("tools") == {}
 
 
 def test_a_manual_plan_has_the_moves_of_other_services(failing):
@@ -42,15 +42,44 @@ def test_a_manual_plan_has_the_moves_of_other_services(failing):
     assert "vault." in cluster.run("rebalance plan").out
 
 
-def test_misplaced_tasks_are_reported_and_moved_once_the_rule_works(failing):
+def test_the_tasks_start_after_a_reload_of_the_corrected_rule(failing):
     cluster, write = failing
-    assert cluster.running("tools") == {"w1": 1, "w2": 1, "w3": 1}
     write("team")
-    cluster.type("rebalance pause", "plugin reload")
-    assert "w3" in cluster.run("violations").out
-    cluster.type("rebalance resume")
+    cluster.type("plugin reload")
+    assert set(cluster.running("tools")) == {"w1", "w2"}
+
+
+def test_tasks_that_were_placed_while_it_was_disabled_are_reported_and_moved_once_it_is_enabled(failing):
+    cluster, write = failing
+    assert "run 'swarmlab plugin disable mine'" in " ".join(cluster.type("explain tools.1").split())
+    assert cluster.type("plugin disable mine", "plugin disable mine") == "mine\n"
+    assert cluster.running("tools") == {"w1": 1, "w2": 1, "w3": 1}
+    [row] = (line.split() for line in cluster.type("plugin ls").splitlines() if line.startswith("mine"))
+    assert row[:4] == ["mine", "plugin", "yes", "disabled"]
+    write("team")
+    cluster.type("plugin reload")
+    cluster.pass_time("10m")
+    assert cluster.running("vault") == {"w1": 2, "w2": 2}, "no task moves to a node that the rule would refuse"
+    assert "the rule of mine is disabled" in " ".join(cluster.run("rebalance plan").out.split())
+    cluster.type("plugin enable mine")
     cluster.pass_time("10m")
     assert (set(cluster.running("tools")), cluster.run("violations").code) == ({"w1", "w2"}, 0)
+
+
+def test_violations_lists_what_was_placed_against_a_disabled_rule(failing):
+    cluster, write = failing
+    write("team")
+    cluster.type("rebalance pause", "plugin disable mine", "plugin reload", "plugin enable mine")
+    assert "w3" in cluster.run("violations").out
+
+
+@pytest.mark.parametrize("command", ["disable", "enable"])
+@pytest.mark.parametrize(
+    ("name", "words"), [("qota", "Its plugins: affinity, quota"), ("binpack", "it is a strategy, wanted: a plugin")]
+)
+def test_only_a_plugin_of_the_cluster_can_be_disabled(swarm, command, name, words):
+    result = swarm("--strategy binpack --plugin quota").run(f"plugin {command} {name}")
+    assert (result.code, words in " ".join(result.err.split())) == (4, True), result.err
 
 
 def test_a_leader_that_differs_from_the_policy_moves_nothing(swarm):

@@ -8,8 +8,10 @@ from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import quote
 
 KUBE = "--kube"
-#: A quoted command that takes the flag: its words, and the rest.
-_COMMAND = re.compile(r"'(swarmlab (?:attach|status|explain|top|doctor|rebalance \w+))((?: [^']*)?)'")
+#: The commands that take the flag.
+_WORDS = r"attach|status|explain|top|doctor|plugin (?:ls|disable|enable)|rebalance \w+"
+#: One of them in quotes: its words, and the rest.
+_COMMAND = re.compile(rf"'(swarmlab (?:{_WORDS}))((?: [^']*)?)'")
 
 
 def with_kube_flag(text: str, context: str | None) -> str:

@@ -20,7 +20,14 @@ from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.notation.errors import CommandError
 
 _POLL_SECONDS = 0.2
-_WRITING = ("rebalance apply", "rebalance pause", "rebalance resume", "rebalance set")
+_WRITING = (
+    "rebalance apply",
+    "rebalance pause",
+    "rebalance resume",
+    "rebalance set",
+    "plugin disable",
+    "plugin enable",
+)
 
 
 @asynccontextmanager

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import UsageError
-from swarmlab.formats.notation.numbers import count, ratio, whole_number
+from swarmlab.formats.notation.numbers import count, ratio, span, whole_number
 
 #: Default port of Docker's API over TLS.
 DOCKER_API_PORT = 2376
@@ -66,6 +66,9 @@ def add_strategies(parser: Parser, when: str = "", default: str = "spread") -> N
     parser.value("--strategy", "NAME|FILE:CLASS", f"strategy that places tasks{when} (default {default})")
     parser.many("--set", "KEY=VALUE", "strategy parameter, or PLUGIN.KEY=VALUE of a plugin; may be repeated")
     parser.many("--plugin", "NAME|FILE", "plugin to load; may be repeated")
+    parser.value(
+        "--hook-timeout", "DURATION", "time limit of each call of a plugin's hook, up to 5s (default 1s)", _hook_timeout
+    )
     parser.value("--rebalance", "NAME", "rebalancing strategy (default: the placement strategy, if it plans moves)")
     parser.many("--shadow", "NAME,NAME", "strategies to run in shadow mode; 'swarmlab shadow ls' compares them")
     parser.value(
@@ -74,6 +77,14 @@ def add_strategies(parser: Parser, when: str = "", default: str = "spread") -> N
         "fraction of plans, 0 to 1, to compare with the optimum in a separate process (default 0; try 0.01)",
         ratio,
     )
+
+
+def _hook_timeout(text: str) -> int:
+    """Parse --hook-timeout. A manager sends no heartbeats during a call, and loses the lead after 10 s."""
+    found = span(text)
+    if not 0 < found <= span("5s"):
+        raise ValueError(f"{text!r}, wanted: above 0 and up to 5s; let a thread of the plugin do slower work")
+    return found
 
 
 def add_queue(parser: Parser, when: str = "") -> None:

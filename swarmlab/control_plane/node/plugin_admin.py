@@ -1,7 +1,10 @@
-"""Administration of the strategies and plugins of a running manager: checks, lists, reloads."""
+"""Administration of the strategies and plugins of a running manager: checks, lists, reloads, disables."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
+from difflib import get_close_matches
 from typing import Any
+
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.logins import hide_logins
@@ -11,6 +14,7 @@ from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of
 from swarmlab.plugin.hosting.registry import upgrade_choice
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state, save_plugin_state
 from swarmlab.scheduling.scheduler.scheduler import warning_records
 
 #: Records an event: (component, name, fields).
@@ -94,6 +98,36 @@ class PluginAdmin:
     def proposer_names(self) -> tuple[str, ...]:
         """Names of the strategy and the plugins that move running tasks."""
         return self._host.registry.proposer_names
+
+    @property
+    def plugin_names(self) -> tuple[str, ...]:
+        """Names of the plugins that this manager has loaded."""
+        return tuple(self._host.hooks.plugins)
+
+    def disable(self, view: Snapshot, name: str, by: str, elsewhere: Collection[str]) -> api.Changes:
+        """Return the changes that disable a plugin in the whole cluster. `elsewhere`: those of other processes.
+
+        Raises:
+            UnknownPlugin: The cluster has no plugin of that name.
+        """
+        state = load_plugin_state(view)
+        self._check_name(name, {*self.plugin_names, *elsewhere, *state.disabled})
+        return save_plugin_state(view, replace(state, disabled={name: by or "somebody", **state.disabled}))
+
+    def enable(self, view: Snapshot, name: str, elsewhere: Collection[str]) -> api.Changes:
+        """Return the changes that undo `disable`. Raises the same errors."""
+        state = load_plugin_state(view)
+        self._check_name(name, {*self.plugin_names, *elsewhere, *state.disabled})
+        others = {each: by for each, by in state.disabled.items() if each != name}
+        return save_plugin_state(view, replace(state, disabled=others))
+
+    def _check_name(self, name: str, known: Collection[str]) -> None:
+        if name in known:
+            return
+        why = f"the cluster has no plugin of that name. Its plugins: {', '.join(sorted(known))}"
+        if any(strategy.name == name for strategy in self._host.registry.strategies_in_use()):
+            why = "it is a strategy, wanted: a plugin. A strategy that fails is replaced by `spread`"
+        raise api.UnknownPlugin(name, why, get_close_matches(name, sorted(known), n=3, cutoff=0.6))
 
     def reload(self, view: Snapshot, name: str, by: str) -> tuple[str, ...]:
         """Reload that plugin or strategy from its file, or all if `name` is empty. Return their names.

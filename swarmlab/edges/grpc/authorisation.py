@@ -105,7 +105,7 @@ def _rows() -> Iterable[tuple[str, str, Rule]]:
         f"{_LAB}.Lab",
         "Explain ExplainService ListViolations Forecast Events PlanRebalance ApplyRebalance GetRebalanceStatus "
         "PauseRebalance ResumeRebalance ConfigureRebalance ShowStrategy SetStrategy Record ListShadows SetShadows "
-        "ListClocks ListUsage ListStrategies ListPlugins HoldPause ReleasePause",
+        "ListClocks ListUsage ListStrategies ListPlugins DisablePlugin EnablePlugin HoldPause ReleasePause",
         Rule(_MANAGERS, True, local),
     )
     yield (

@@ -326,6 +326,14 @@ class Client:
     async def plugins(self) -> tuple[api.PluginInfo, ...]:
         return await self._list(api.PluginInfo, "ListPlugins")
 
+    async def disable_plugin(self, name: str, *, by: str = "") -> None:
+        """Stop calling a plugin, in the whole cluster."""
+        await self._call("DisablePlugin", name=name, by=by)
+
+    async def enable_plugin(self, name: str) -> None:
+        """Call a disabled plugin again."""
+        await self._call("EnablePlugin", name=name)
+
     async def reload_plugin(self, name: str = "", *, by: str = "") -> tuple[str, ...]:
         """Reload one plugin from its files, or all."""
         return tuple((await self._call("ReloadPlugin", name=name, by=by)).names)

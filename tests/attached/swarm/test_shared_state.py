@@ -21,6 +21,7 @@ from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state, state_changes
+from swarmlab.scheduling.scheduler.plugin_state import PluginState, load_plugin_state, save_plugin_state
 from swarmlab.serving import shared_state
 
 
@@ -251,3 +252,39 @@ async def test_behind_a_proxy_without_configs_the_file_keeps_the_state(tmp_path)
                 status = await client.rebalance_status()
                 assert (status.paused, "allow GET /configs" in status.storage_error) == (wanted, True)
                 await client.rebalance_pause("holidays")
+
+
+async def test_a_command_disables_a_plugin_of_attach_on_all_managers(start):
+    async with start("m1", plugins=("zone",)) as (service, _), start() as (_, client):
+        with pytest.raises(api.PluginError, match="Its plugins: affinity, zone"):
+            await client.disable_plugin("zones")
+        await client.disable_plugin("zone", by="ann@m2")
+        assert [(row.name, row.ignored_by) for row in await client.plugins() if row.disabled_by] == [("zone", ())]
+        await service.shared.synchronize()
+        assert service.registry.hooks.limits == ()
+    for manager in ("m1", "m2"):
+        async with start(manager, plugins=("zone",)) as (process, _):
+            assert process.registry.hooks.limits == ()
+    async with start("m2") as (_, client):
+        await client.enable_plugin("zone")
+    async with start("m1", plugins=("zone",)) as (process, _):
+        assert len(process.registry.hooks.limits) == 1
+
+
+async def test_an_attach_process_of_an_earlier_release_is_named_beside_a_disabled_plugin(start, swarm):
+    async with start("m1", plugins=("zone",)) as (_, client):
+        entries = json.loads(labels_of(swarm)[LABEL])
+        [report] = (json.loads(text) for key, text in entries.items() if key.startswith("process."))
+        del report["plugins"]
+        labels_of(swarm)[LABEL] = json.dumps(entries | {"process.old": json.dumps(report | {"host": "m3"})})
+        await client.disable_plugin("zone")
+        assert [row.ignored_by for row in await client.plugins() if row.disabled_by] == [("the attach process on m3",)]
+
+
+@pytest.mark.parametrize("is_trial", [False, True])
+async def test_the_next_process_has_the_hard_terms_unless_a_dry_run_has_found_them(start, is_trial):
+    state = PluginState(hard_terms={"pairs": {"db": ("cache",)}})
+    async with start("m1", trial=is_trial) as (process, _):
+        process.core.store.commit(save_plugin_state(process.core.view, state))
+    async with start("m2") as (process, _):
+        assert load_plugin_state(process.core.view) == (PluginState() if is_trial else state)

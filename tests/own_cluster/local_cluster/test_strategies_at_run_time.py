@@ -4,11 +4,13 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from command_line import run_command
 from msgspec.structs import replace
 from own_cluster.local_cluster.test_embedded_cluster import deploy, runs, spec, until
 from waiting import wait_until
 
 from swarmlab.api import Annotations, InvalidSpec
+from swarmlab.cli.main import build_call
 from swarmlab.control_plane.manager.controlapi import choose_strategy
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.plugin import STRATEGY_LABEL
@@ -59,7 +61,7 @@ async def test_a_reload_starts_regular_calls_in_a_quiet_cluster(tmp_path: Path) 
 
 
 async def test_a_filter_that_sleeps_for_ever_holds_up_one_decision(tmp_path: Path) -> None:
-    """The tasks run, the filter's circuit breaker opens, and the cluster stops as usual."""
+    """The filter's circuit breaker opens, the tasks run after its reload, and the cluster stops as usual."""
     file = tmp_path / "sleepy.py"
     sleepers = tmp_path / "sleepers"
     file.write_text(
@@ -69,7 +71,7 @@ async def test_a_filter_that_sleeps_for_ever_holds_up_one_decision(tmp_path: Pat
     )
     async with EmbeddedCluster(config(tmp_path, plugins=(str(file),))) as cluster:
         await deploy(cluster, spec(3))
-        await until(cluster, runs(3))
+        await until(cluster, lambda it: any("took longer than 1 s" in task.status.err for task in it.view.tasks()))
         (row,) = [row for row in cluster.lab.plugins() if row.name == "sleepy"]
         assert [(fault.hook, fault.state) for fault in row.faults] == [("swarmlab_filter", "open")]
         names = [event.name for event in cluster.lab.events() if event.name.startswith("plugin-")]
@@ -79,4 +81,37 @@ async def test_a_filter_that_sleeps_for_ever_holds_up_one_decision(tmp_path: Pat
         assert cluster.lab.reload("", "me") == ("sleepy",)
         (row,) = [row for row in cluster.lab.plugins() if row.name == "sleepy"]
         assert row.faults == ()
+        await until(cluster, runs(3))
     wait_until(lambda: not Path("/proc", sleeper).exists(), lambda: "the filter still sleeps")
+
+
+async def test_a_slow_filter_works_with_a_raised_timeout(tmp_path: Path) -> None:
+    file = tmp_path / "slow.py"
+    file.write_text("import time\nfrom swarmlab.plugin import *\n@hookimpl\ndef swarmlab_filter(): time.sleep(1.2)")
+    options = build_call(["--hook-timeout", "5s"]).options
+    async with EmbeddedCluster(config(tmp_path, plugins=(str(file),), hook_timeout=options.hook_timeout)) as cluster:
+        await deploy(cluster, spec(1))
+        await until(cluster, runs(1))
+        assert not any(row.faults for row in cluster.lab.plugins())
+
+
+@pytest.mark.parametrize("value", ["0", "5001ms"])
+def test_the_timeout_of_hooks_has_limits(value: str) -> None:
+    result = run_command(["--hook-timeout", value])
+    assert (result.code, "wanted: above 0 and up to 5s" in " ".join(result.err.split())) == (2, True)
+
+
+async def test_a_filter_with_a_slow_import_holds_after_another_plugin_has_crashed(tmp_path: Path) -> None:
+    head = "import os, time\nfrom swarmlab.plugin import *\n"
+    heavy, fragile = tmp_path / "heavy.py", tmp_path / "fragile.py"
+    heavy.write_text(f"{head}time.sleep(1.5)\n@hookimpl\ndef swarmlab_filter(node): return node.name == 'w2'")
+    fragile.write_text(
+        f"{head}@hookimpl\ndef swarmlab_score(task, node): return task.service == 'once' and os._exit(3)"
+    )
+    async with EmbeddedCluster(config(tmp_path, plugins=(str(heavy), str(fragile)))) as cluster:
+        await deploy(cluster, spec(1, "once"))
+        await until(cluster, runs(1))
+        await deploy(cluster, spec(3))
+        await until(cluster, runs(4))
+        assert running_by_node(cluster.view)["web"] == {"w2": 3}
+        assert [row.name for row in cluster.lab.plugins() if row.faults] == ["fragile"]

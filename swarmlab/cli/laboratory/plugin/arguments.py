@@ -2,6 +2,7 @@
 
 import argparse
 
+from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_connection, add_limits, add_output, add_query
 from swarmlab.formats.notation.errors import UsageError
@@ -87,6 +88,7 @@ def ls_arguments(parser: Parser) -> None:
     called. Otherwise, lists what is installed on this machine.
     """
     add_query(parser)
+    add_kube(parser)
     parser.switch("-q, --quiet", "print only names, one per line")
 
 
@@ -96,6 +98,24 @@ def reload_arguments(parser: Parser) -> None:
     """
     add_connection(parser)
     parser.argument("name", "NAME", "strategy or plugin to reload (default: all from files)", "?")
+
+
+def disable_arguments(parser: Parser) -> None:
+    """Tasks are then placed without the plugin's rules, also those that were pending because it fails. This lasts
+    through elections and restarts, until 'swarmlab plugin enable'. No task is moved while a hard rule is disabled.
+    """
+    _plugin_of_cluster(parser)
+
+
+def enable_arguments(parser: Parser) -> None:
+    """'swarmlab violations' then lists the tasks that were placed against the plugin's rules meanwhile."""
+    _plugin_of_cluster(parser)
+
+
+def _plugin_of_cluster(parser: Parser) -> None:
+    add_connection(parser)
+    add_kube(parser, beside_arguments=True)
+    parser.argument("name", "NAME", "plugin, as 'swarmlab plugin ls' names it")
 
 
 def _subject(parser: Parser) -> None:

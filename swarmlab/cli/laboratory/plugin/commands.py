@@ -5,7 +5,7 @@ import importlib.util
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.connection.client import connect
+from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import print_line, show, show_data, show_names
@@ -39,11 +39,13 @@ COLUMNS: tuple[Column[api.PluginInfo], ...] = (
     Column("ORIGIN", lambda row: row.origin),
     Column("ERROR", lambda row: row.error or "; ".join(one.error for one in row.faults), fold=True),
 )
-_WORDS = {"closed": "fails", "open": "disabled", "half-open": "retried"}
+_WORDS = {"closed": "fails", "open": "paused", "half-open": "retried"}
 
 
 def state_of(row: api.PluginInfo) -> str:
     """Return the hooks that fail, with their number of errors; "ok" for none; empty if the plugin is not in use."""
+    if row.disabled_by:
+        return "disabled"
     if row.in_use and row.error:
         return "not loaded"
     if row.faults:
@@ -61,12 +63,49 @@ async def ls(options: argparse.Namespace) -> None:
         for row in rows if options.output in ("table", "wide") else ():
             for note in row.notes:
                 print_line(f"Note: {row.name}: {note}", error=True)
+            _warn_of_ignoring(row)
 
 
 async def reload(options: argparse.Namespace) -> None:
     """Reload plugins from their files."""
     async with connect(options) as client:
         show_names(await client.reload_plugin(options.name, by=user_at_host()))
+
+
+async def disable(options: argparse.Namespace) -> None:
+    """Stop calling a plugin, in the whole cluster."""
+    async with connect(options) as client:
+        await _change_plugin(client, options.name, client.disable_plugin(options.name, by=user_at_host()))
+        for row in await client.plugins():
+            if row.name == options.name:
+                _warn_of_ignoring(row)
+
+
+async def enable(options: argparse.Namespace) -> None:
+    """Call a disabled plugin again."""
+    async with connect(options) as client:
+        await _change_plugin(client, options.name, client.enable_plugin(options.name))
+
+
+async def _change_plugin(client: Client, name: str, request: Awaitable[None]) -> None:
+    """Make the request, and print the name of its plugin. Raises Unsupported if the cluster runs an earlier release."""
+    from swarmlab.control_plane.manager.disabled_plugins import describe_ignoring, list_ignoring_managers
+
+    try:
+        await request
+    except api.Unsupported as error:
+        ignoring = list_ignoring_managers(await client.list_nodes()) or ["the process at this socket"]
+        raise api.Unsupported(f"nothing was changed: {'; '.join(describe_ignoring(ignoring))}") from error
+    show_names([name])
+    if error_text := (await client.rebalance_status()).storage_error:
+        print_line(f"Warning: this holds only for this 'swarmlab attach', until it ends: {error_text}", error=True)
+
+
+def _warn_of_ignoring(row: api.PluginInfo) -> None:
+    if row.ignored_by:
+        from swarmlab.control_plane.manager.disabled_plugins import describe_ignoring
+
+        print_line(f"Warning: {row.name}: {'; '.join(describe_ignoring(row.ignored_by))}", error=True)
 
 
 def new(options: argparse.Namespace) -> None:
@@ -275,7 +314,7 @@ def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tupl
 
 
 async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
-    named = options.socket or os.environ.get("SWARMLAB_SOCKET")
+    named = options.socket or os.environ.get("SWARMLAB_SOCKET") or is_kube(options)
     if named or socket_path().exists():
         try:
             async with connect(options) as client:

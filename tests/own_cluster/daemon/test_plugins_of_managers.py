@@ -1,0 +1,124 @@
+"""Three daemons with a plugin's hard rule: it fails, is disabled, and is added and removed one manager at a time."""
+
+import asyncio
+import os
+from subprocess import PIPE, STDOUT
+
+import pytest
+from command_line import SWARMLAB
+from msgspec.structs import replace
+from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
+
+from swarmlab import api
+from swarmlab.control_plane.manager.policy import read_policy
+from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
+
+pytestmark = pytest.mark.slow
+
+MANAGERS = ("m1", "m2", "m3")
+RULE = """
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_affinity(service):
+    return "node.hostname==" + service.labels["host"]
+"""
+
+
+class PluginSwarm(SwarmHarness):
+    """The managers in `holders` start with the plugin `pin`."""
+
+    holders = frozenset()
+
+    async def start(self, name, **config):
+        file = self.folder / "pin.py"
+        file.write_text(RULE)
+        # A busy machine must not cause an election.
+        return await super().start(name, plugins=(str(file),) if name in self.holders else (), tick_ms=300, **config)
+
+    async def restart(self, name):
+        address = self.addr(name)
+        await self.stop(name)
+        await self.start(name, listen_addr=address)
+        await self.until(lambda: self.leader and self.voters(self.leader) == 3, f"{name} is back")
+
+    async def deploy(self, name, **labels):
+        """Create a service with a task for each node, and return its tasks once the scheduler has decided."""
+        await self.until(lambda: self.leader, "a manager leads")
+        spec = replace(a_service(4, name), annotations=api.Annotations(name, labels))
+        async with self.client(self.leader) as client:
+            await client.create_service(spec)
+        await self.until(
+            lambda: any(each.node_id or each.status.err for each in self.tasks(name)), f"{name} is decided"
+        )
+
+    def tasks(self, name):
+        return [task for task in self.view("m2").tasks() if task.service_annotations.name == name]
+
+    async def find_hosts(self, name):
+        await self.until(lambda: sum(bool(task.node_id) for task in self.tasks(name)) >= 4, f"{name} has nodes")
+        return {api.node_name(self.view("m2").node(task.node_id)) for task in self.tasks(name) if task.node_id}
+
+    async def type(self, line, at):
+        environment = {**os.environ, "SWARMLAB_SOCKET": str(self.processes[at].socket)}
+        command = await asyncio.create_subprocess_exec(
+            *SWARMLAB, *line.split(), env=environment, stdout=PIPE, stderr=STDOUT
+        )
+        output = (await command.communicate())[0].decode()
+        assert command.returncode == 0, output
+        return output
+
+    async def elect(self):
+        old = self.leader
+        self.manager(old).replica.transfer()
+        await self.until(
+            lambda: self.leader not in ("", old) and self.manager(self.leader).manager.is_leader, "a leader"
+        )
+
+
+async def test_a_hard_term_and_a_disabled_plugin_survive_an_election(tmp_path):
+    async with PluginSwarm(tmp_path) as swarm:
+        swarm.holders = MANAGERS
+        await swarm.three()
+        await swarm.deploy("db", host="w1")
+        await swarm.until(lambda: load_plugin_state(swarm.view("m2")).hard_terms, "the term is stored")
+        await swarm.type("service rm db", "m2")
+        await swarm.elect()
+        await swarm.deploy("cache")
+        assert all("run 'swarmlab plugin disable pin'" in task.status.err for task in swarm.tasks("cache"))
+
+        assert await swarm.type("plugin disable pin", "m1") == "pin\n"
+        assert await swarm.find_hosts("cache")
+        await swarm.elect()
+        await swarm.deploy("web", host="nowhere")
+        assert await swarm.find_hosts("web")
+        assert "disabled" in await swarm.type("plugin ls", "m3")
+
+        await swarm.type("plugin enable pin", "m3")
+        await swarm.deploy("mail", host="w1")
+        assert await swarm.find_hosts("mail") == {"w1"}
+
+
+async def test_placement_goes_on_while_a_plugin_is_added_and_removed_one_manager_at_a_time(tmp_path):
+    async with PluginSwarm(tmp_path) as swarm:
+        await swarm.three()
+        # The leader comes last, so it lacks the file that the others have.
+        for name in ("m2", "m3"):
+            swarm.holders |= {name}
+            await swarm.restart(name)
+        await swarm.until(lambda: swarm.leader in ("m2", "m3"), "m1 has transferred the lead")
+        assert "leader-lacks-plugin" in swarm.events("m1")
+        await swarm.deploy("db", host="w1")
+        assert await swarm.find_hosts("db") == {"w1"}
+
+        # m1 is now as the first manager of a removal. It may win any election.
+        swarm.manager(swarm.leader).replica.transfer([swarm.node("m1").id])
+        await swarm.until(lambda: swarm.events("m1").count("leader-lacks-plugin") == 2, "m1 leads")
+        await swarm.until(lambda: swarm.leader in ("m2", "m3"), "m1 has transferred the lead again")
+        for name in ("m2", "m3"):
+            swarm.holders -= {name}
+            await swarm.restart(name)
+            await swarm.deploy(f"after-{name}", host="w1")
+            assert await swarm.find_hosts(f"after-{name}")
+        assert read_policy(swarm.view("m2").cluster()).policy.rules == ("pin",), "no manager has other flags"
+        await swarm.type("plugin disable pin", "m2")
