@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from swarmlab.api import SwarmlabError
+from swarmlab.api import StateError, SwarmlabError
 from swarmlab.laboratory.experiment.execution import versions
 from swarmlab.laboratory.experiment.runs import FailedRun, Run
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -62,3 +62,36 @@ def test_a_failed_installation_names_its_cause(tmp_path):
     project = _project(tmp_path, "def build_wheel(*_, **__): raise ValueError('invalid license')")
     with pytest.raises(SwarmlabError, match=r"(?s)HEAD cannot be installed:.*ValueError: invalid license"):
         versions._install(project, tmp_path / "venv", "HEAD")
+
+
+@pytest.fixture
+def install(tmp_path, monkeypatch):
+    """Return a function that checks out a commit whose environment has that version of swarmlab."""
+    project, venv = tmp_path / "project", tmp_path / "venv"
+    project.mkdir()
+    monkeypatch.chdir(project)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    (project / "pyproject.toml").write_text('[project]\nname = "mine"\nentry-points.swarmlab.mine = "mine"\n')
+    for words in "init -q", "add .", "-c user.name=a -c user.email=a@example.com commit -qm first":
+        subprocess.run(["git", *words.split()], check=True)
+    monkeypatch.setattr(versions, "_find_environment", lambda *_: venv)
+
+    def install(version):
+        record = venv / f"lib/python3/site-packages/swarmlab-{version}.dist-info"
+        record.mkdir(parents=True)
+        (record / "METADATA").write_text(f"Name: swarmlab\nVersion: {version}\n")
+        (record.parent / "swarmlab").mkdir()
+        return versions.check_out("HEAD", print)
+
+    return install
+
+
+@pytest.mark.parametrize("version", ["0.9.0", "0.11.0"])
+def test_a_commit_with_a_swarmlab_before_0_12_is_refused(install, version):
+    with pytest.raises(StateError, match=f"HEAD needs swarmlab {version}, wanted: a commit with 0.12 or later"):
+        install(version)
+
+
+@pytest.mark.parametrize("version", ["0.12.0", "0.100.0", "1.0.0"])
+def test_a_commit_with_a_later_swarmlab_is_an_arm(install, version):
+    assert install(version).has_swarmlab
