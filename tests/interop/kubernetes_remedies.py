@@ -233,7 +233,7 @@ def the_remedies_for_held_pods_start_them(plane: KubernetesPlane) -> None:
         plane.create(deployment("records", 4, cpu=1, gated=True))
         wait_for_places(home1=1, region=3)
         shown = type_first_command(plane, alone, wait_for_remedies(attach.environment, "held"))
-        assert "the plugin region refuses nodes: data stays at home" in " ".join(shown.split()), shown
+        assert re.search("held by the plugin region; .*data stays at home", shown), shown
         plane.create(node("home2", cpu=1))
         wait_for_places(home1=1, home2=1, region=2)
         attach.kill()

@@ -32,9 +32,6 @@ class RefusingRule(NamedTuple):
     plugin: str
     reason: str
 
-    def __str__(self) -> str:
-        return f"held, since the plugin {self.plugin} refuses nodes: {self.reason}"
-
 
 def to_decision_request(write: PodWrite, pod: Pod, node: str) -> KubernetesRequest:
     """Return the request of a binding, a hint or an open gate."""
@@ -63,7 +60,11 @@ def to_hold_request(
 
 def _to_text(note: PendingNote | None, rule: RefusingRule | None) -> str:
     """The rule comes first, since `kubectl describe` cuts a long annotation."""
-    return "; ".join(str(part) for part in (rule, note and note.text) if part)
+    text = note.text if note else ""
+    if rule is None:
+        return text
+    reason = "" if rule.reason in text else rule.reason
+    return "; ".join(filter(None, (f"held by the plugin {rule.plugin}", reason, text)))
 
 
 def to_note_request(

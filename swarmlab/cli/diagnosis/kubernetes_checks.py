@@ -152,7 +152,7 @@ def _held(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     namespace, name = pods[0].split("/")
     remedy = (
         f"'kubectl describe pod {name} --namespace {namespace}' shows why; add capacity that the plugin allows, or run "
-        f"'swarmlab plugin disable {plugin}' beside attach; once attach has stopped, {release}"
+        f"'swarmlab plugin disable {plugin}'; once attach has stopped, {release}"
     )
     return [problem(text, remedy)]
 

@@ -97,7 +97,8 @@ def test_a_pod_without_room_is_held_until_an_allowed_node_has_some(start, abroad
     cluster.settle()
     assert marks(cluster) == {"db": "region"}
     why = annotations(cluster)[HELD]
-    assert why.startswith("held, since the plugin region refuses nodes: data stays at home; no suitable node (")
+    assert why.startswith("held by the plugin region; ")
+    assert (why.count("data stays at home"), why.count("no suitable node (")) == (1, 1)
     assert cluster.events == [("db", "FailedScheduling", why)]
     writes = len(cluster.answered)
     cluster.settle(100)
