@@ -208,14 +208,9 @@ def count_of(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'s' if number != 1 else ''}"
 
 
-def natural_sort_key(text: str) -> list[tuple[int, str]]:
-    """Return a sort key that puts w2 before w10."""
-    parts: list[tuple[int, str]] = []
-    for character in text:
-        if not character.isdecimal():
-            parts.append((-1, character))
-        elif parts and parts[-1][1] == "":
-            parts[-1] = (parts[-1][0] * 10 + int(character), "")
-        else:
-            parts.append((int(character), ""))
-    return parts
+def natural_sort_key(text: str) -> str:
+    """Return a sort key that puts w2 before w10, as Slurm orders its nodes.
+
+    Since plugin API 1.7.
+    """
+    return re.sub("[0-9]+", lambda digits: digits[0].zfill(20), text)

@@ -21,6 +21,7 @@ from swarmlab.api import (
     parse_duration,
     parse_generic_resources,
 )
+from swarmlab.api.quantities import natural_sort_key
 
 
 @pytest.mark.parametrize(
@@ -206,3 +207,8 @@ def test_invalid_generic_resources(text, wanted):
 def test_generic_resources_survive_a_round_trip():
     text = "fpga=4,gpu=u1,gpu=u2"
     assert format_generic_resources(parse_generic_resources(text)) == text
+
+
+def test_numbers_in_names_are_sorted_by_value() -> None:
+    names = ["c9", "c10", "node-2", "node1", "node1a", "node02", "node10", "nodeb"]
+    assert sorted(reversed(names), key=natural_sort_key) == names

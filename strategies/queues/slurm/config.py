@@ -7,9 +7,9 @@ from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin import Ints, InvalidSpec, NodeTable
+from swarmlab.plugin import Ints, InvalidSpec, NodeTable, natural_sort_key
 
-from .values import MODELLED_TRES, parse_count, parse_list, parse_time, parse_tres, to_natural_key
+from .values import MODELLED_TRES, parse_count, parse_list, parse_time, parse_tres
 
 #: Value of an option that overrides nothing.
 OF_SITE = "site"
@@ -137,7 +137,7 @@ class SlurmConfig:
         weights, names = table.label("node.labels.slurm.weight"), table.hostnames
         self.node_weights = np.array([int(weight or 1) for weight in weights])
         #: The place of each node in the order of the names.
-        self.node_places = np.argsort(np.argsort(list(map(to_natural_key, names)), kind="stable"))
+        self.node_places = np.argsort(np.argsort(list(map(natural_sort_key, names)), kind="stable"))
         order = np.lexsort((self.node_places, self.node_weights)).tolist()
         members: dict[str, list[int]] = {name: [] for name in site["partitions"]}
         for node, listed in zip(order, table.label("node.labels.slurm.partitions")[order], strict=True):

@@ -2,11 +2,11 @@
 
 import numpy as np
 
-from swarmlab.plugin import Ints, QueuedJob
+from swarmlab.plugin import Ints, QueuedJob, natural_sort_key
 
 from .accounting import SlurmAccounting
 from .config import SlurmConfig, SlurmPartition
-from .values import Tres, to_natural_key
+from .values import Tres
 
 
 class SlurmJob:
@@ -39,7 +39,7 @@ class SlurmJob:
         #: The part of its priority that does not change, and the whole.
         self.fixed_priority, self.priority = 0.0, 0
         #: The queue is sorted by this key: tier, priority, submission and job id.
-        self.rank: tuple[int, int, int, str] = 0, 0, queued.arrived, to_natural_key(queued.name)
+        self.rank: tuple[int, int, int, str] = 0, 0, queued.arrived, natural_sort_key(queued.name)
 
     def can_ever_fit(self) -> bool:
         """Return whether its partition has enough nodes of its size, and its kind of GPU."""

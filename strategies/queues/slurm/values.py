@@ -54,8 +54,3 @@ def parse_tres(what: str, text: str, *, is_weight: bool = False) -> Tres:
         power = " kmgtp".index(match[2]) - 2 * (name == "mem") if match[2] else 0
         amounts[name] = float(match[1]) * 1024.0 ** (-power if is_weight else power)
     return amounts
-
-
-def to_natural_key(name: str) -> str:
-    """Return a key by which c9 comes before c10."""
-    return re.sub("[0-9]+", lambda digits: digits[0].zfill(20), name)
