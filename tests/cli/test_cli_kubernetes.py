@@ -1,6 +1,7 @@
 """Commands with --kube beside a real control plane. tests/interop/kubernetes_views.py has the page and the boards."""
 
 import json
+import re
 from collections import Counter
 from pathlib import Path
 
@@ -114,3 +115,17 @@ def test_commands_use_a_running_attach_and_else_apply_makes_the_moves(kubernetes
     applied = swarmlab(f"rebalance apply --kube --service deploy/web --check-index {plan['check_index']}")
     assert (applied.code, applied.lines[-1]) == (0, "plan 1 of strategy rebalance: 1 of 1 move made"), applied
     assert Counter(pod["spec"]["nodeName"] for pod in kubernetes.wait_for_pods(2)) == {"n1": 1, "n2": 1}
+
+
+def test_the_remedy_of_doctor_releases_the_pods_of_a_failing_filter(kubernetes, swarmlab, tmp_path) -> None:
+    (rule := tmp_path / "region.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_filter(node): return node.labels['region'] > ''"
+    )
+    kubernetes.create(node("n1"))
+    with AttachProcess(kubernetes, f"--plugin={rule}").with_faulty_plugin() as attach:
+        kubernetes.create(deployment("web", 2, gated=True))
+        kubernetes.wait_for_pods(2, lambda each: HELD_BY in each["metadata"].get("annotations", ()))
+        # As on another machine: the commands do not use the socket of `attach`.
+        [command] = re.findall("'swarmlab (plugin disable .*?)'", swarmlab("doctor --kube -q -o json").out)
+        assert swarmlab(command).code == 0, attach.log
+        assert not any(each["metadata"].get("annotations") for each in kubernetes.wait_for_pods(2))

@@ -164,6 +164,17 @@ def test_a_mark_that_is_removed_beside_attach_comes_back(start):
     assert marks(cluster) == {"db": "region"}
 
 
+@pytest.mark.parametrize("cpu", [8, 0], ids=["room", "all full"])
+def test_a_filter_that_fails_holds_its_pods_until_it_works(tmp_path, cpu):
+    cluster = PlacerHarness(node("n1", cpu), gated(), plugins=[write_filter(tmp_path, "node.labels['region'] > ''")])
+    cluster.settle(70)
+    assert (cluster.gated(), marks(cluster)) == (["db"], {"db": "mine"})
+    assert annotations(cluster)[HELD].count("KeyError") == 1
+    set_region(cluster, "n1", "home")
+    cluster.settle(20)
+    assert (cluster.gated(), annotations(cluster), cluster.status.followed_hints) == ([], {}, bool(cpu))
+
+
 def test_a_needless_mark_is_removed():
     cluster = PlacerHarness(node("home"), gated(), strategy=SkipsAll)
     cluster.settle(2)
