@@ -51,7 +51,9 @@ def test_the_tasks_start_after_a_reload_of_the_corrected_rule(failing):
 
 def test_tasks_that_were_placed_while_it_was_disabled_are_reported_and_moved_once_it_is_enabled(failing):
     cluster, write = failing
-    assert "run 'swarmlab plugin disable mine'" in " ".join(cluster.type("explain tools.1").split())
+    explanation = " ".join(cluster.type("explain tools.1").split())
+    assert "run 'swarmlab plugin disable mine'" in explanation
+    assert "w1 no: mine: its rule has failed" in explanation
     assert cluster.type("plugin disable mine", "plugin disable mine") == "mine\n"
     assert cluster.running("tools") == {"w1": 1, "w2": 1, "w3": 1}
     [row] = (line.split() for line in cluster.type("plugin ls").splitlines() if line.startswith("mine"))

@@ -320,7 +320,7 @@ def _network_text(group: Group, table: BranchNodeTable, node: api.Node) -> str:
         return "is on another machine than a network of the task, which is within one ('swarmlab doctor' says why)"
     if lacks := api.node_network(node).lacks:
         return f"carries no overlays: {lacks}"
-    kind = "is a stock Docker Engine" if f"Network {OVERLAY}" in has else "runs no containers, or an earlier version"
+    kind = "is a stock Docker Engine" if f"Network {OVERLAY}" in has else "runs no containers"
     return f"{kind}, and a network of the task belongs to swarmlab's own workers"
 
 
@@ -407,6 +407,8 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
     """Return the text of one refusal for one node."""
     node, by = table.base.view.node(table.ids[place]), refusal.plugin
     assert node is not None, "every place of the table is a node of the view"
+    if refusal.kind == "failed":  # The reason is long, and the same for each node.
+        return "its rule has failed"
     if by == READY:
         if node.status.state != api.NodeState.READY:
             return f"is {node.status.state.name}"
