@@ -211,4 +211,4 @@ def test_generic_resources_survive_a_round_trip():
 
 def test_numbers_in_names_are_sorted_by_value() -> None:
     names = ["c9", "c10", "node-2", "node1", "node1a", "node02", "node10", "nodeb"]
-    assert sorted(names[::-1], key=natural_sort_key) == names
+    assert sorted(set(names), key=natural_sort_key) == names
