@@ -15,6 +15,7 @@ from swarmlab.testing import a_node, a_service
 
 NODES = [f"w{number}" for number in range(10)]
 HOOKS = ("filter", "limit", "affinity", "gang", "score")
+KINDS = ("raise", "hang", "crash")
 #: The most tasks of `capped` on one node.
 CAP = 2
 GANG = ("chief", "crew")
@@ -43,9 +44,10 @@ class FaultyCalls:
     def fail(self, kind):
         if kind == "raise":
             raise ConnectionError("no inventory")
+        deadline = self._due()  # As a real call does while it waits. That tells the host which call has ended.
         if kind == "crash":
             raise CallCancelled("ended its process")
-        self._busy_until = self._due()
+        self._busy_until = deadline
         raise CallCancelled
 
 
@@ -61,7 +63,6 @@ class FaultyCluster(SimCluster):
         }
         #: {(hook, service or "" for all): (probability, kinds)}
         self.faults = {}
-        self.failures = 0
         self.had_gang = False
         super().__init__(SimClusterConfig(seed=seed, managers=3), Host.load("spread"))
         for name in NODES:
@@ -83,7 +84,6 @@ class FaultyCluster(SimCluster):
             for key in (hook, service), (hook, ""):
                 probability, kinds = self.faults.get(key, (0, ()))
                 if self.chance.random() < probability:
-                    self.failures += 1
                     calls.fail(self.chance.choice(kinds))
 
         class Trust:
@@ -163,7 +163,7 @@ class FaultyCluster(SimCluster):
         self.faults = {}
         for _ in range(rng.randint(1, 5)):
             key = rng.choice(HOOKS), rng.choice(("", "", "db", *self.refused))
-            self.faults[key] = rng.choice((0.1, 0.5, 1, 1)), rng.sample(("raise", "hang", "crash"), rng.randint(1, 3))
+            self.faults[key] = rng.choice((0.1, 0.5, 1, 1)), rng.sample(KINDS, rng.randint(1, 3))
 
 
 @pytest.mark.search(20, quick=1)
@@ -174,23 +174,25 @@ def test_no_task_breaks_a_rule_and_all_run_after_the_faults(seed):
     cluster.run_for(api.seconds(10))
     assert cluster.list_places(cluster.view)["db"].total() == 2, "the faults begin after the first hard term"
 
-    steps = [{"cache": 3}, {"web": 9}, {"capped": 11}, {"pinned": 2}, {"agent": 0}, {"chief": 1, "crew": 3}]
-    steps += [None] * rng.randint(1, 2)
+    # Without its rule, `cache` would reach each node.
+    steps = [{"cache": 14}, {"web": 9}, {"capped": 11}, {"pinned": 2}, {"agent": 0}, {"chief": 1, "crew": 3}]
     rng.shuffle(steps)
+    elections = rng.sample(steps, 3)
     for replicas in steps:
         cluster.draw_faults()
-        if replicas is None:
+        if replicas in elections:
+            # The new leader has to do without terms that it has never seen.
+            cluster.faults["affinity", rng.choice(("", "db"))] = 1, [rng.choice(KINDS)]
             cluster.managers.crash_leader()
             cluster.run_for(api.seconds(3))
             cluster.managers.start_all()
-        else:
-            cluster.deploy(replicas)
+        cluster.deploy(replicas)
         cluster.run_for(api.seconds(rng.choice((1, 5, 40))))
 
     cluster.faults = {}
     cluster.run_for(RECOVERY)
     placed = {name: nodes.total() for name, nodes in cluster.list_places(cluster.view).items()}
-    wanted = {"db": 2, "cache": 3, "web": 9, "capped": 11, "pinned": 2, "agent": 7, "chief": 1, "crew": 3}
+    wanted = {"db": 2, "cache": 14, "web": 9, "capped": 11, "pinned": 2, "agent": 7, "chief": 1, "crew": 3}
     assert all(placed[name] >= count for name, count in wanted.items()), placed
     cluster.run_for(api.MINUTE)
     running = Counter(
