@@ -54,6 +54,7 @@ from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_caus
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.gangs import GANG
+from swarmlab.scheduling.scheduler.scheduler import fault_records
 
 WAITING, OFFERED, DECIDED, OPENING, WRITTEN, CLAIMED, REFUSED, PAUSED = PlacingStep
 _TIMER = "due"
@@ -159,6 +160,8 @@ class PodPlacer:
             self._admit(now)
         self._rules.clear()
         effects, self._records = self._records, []
+        # A rule that has failed stays blocked until its fault is reported, and a held pod may get no round that does.
+        effects += fault_records(self._host)
         effects += self._writes.pop_requests(now, lambda write: self._to_request(write, now))
         if self._new_roles:
             effects.append(RefreshPods(tuple(self._new_roles)))

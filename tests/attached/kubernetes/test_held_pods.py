@@ -486,3 +486,16 @@ def test_in_any_order_no_pod_runs_on_a_refused_node_and_all_run_in_the_end(start
     cluster.create(node("second", 100))
     cluster.settle(15)
     assert (cluster.per_node().keys() - {"home", "second"}, marks(cluster)) == (set(), {})
+
+
+def test_a_pod_without_room_gets_its_preemption_once_the_filter_works_again(tmp_path):
+    """Nothing in the cluster changes, so no scheduling round follows the error."""
+    outage = tmp_path / "outage"
+    outage.touch()
+    rule = write_filter(tmp_path, f"1 / (not __import__('os').path.exists({str(outage)!r})) > 0")
+    cluster = PlacerHarness(node("n1", 0), gated(), plugins=[rule])
+    cluster.settle(3)
+    assert len(cluster.gated()) == 1
+    outage.unlink()
+    cluster.settle(20)
+    assert cluster.gated() == []
