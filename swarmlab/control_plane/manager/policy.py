@@ -108,14 +108,15 @@ def choose_policy(stored: StoredPolicy | None, flags: Mapping[str, SchedulingPol
     return replace(stored, authors=tuple(sorted(authors))) if authors else stored
 
 
-def list_holders(plugin: str, managers: Iterable[api.Node]) -> list[api.NodeId]:
-    """Return the managers that report a file or an installed package with this plugin, in any version."""
+def list_holders(plugin: str, policy: SchedulingPolicy, managers: Iterable[api.Node]) -> list[api.NodeId]:
+    """Return the managers that report that they have this plugin of the policy, in any version."""
     holders = []
     for node in managers:
         report = read_report(node)
         if report is None:
             continue
-        if plugin in report.packages or (report.policy is not None and plugin in report.policy.files):
+        files = report.policy.files if report.policy is not None else {}
+        if plugin in (files if plugin in policy.files else report.packages):
             holders.append(node.id)
     return holders
 

@@ -120,7 +120,7 @@ class PolicyKeeper:
         others = [node for node in managers if node.id != self._manager]
         absent, successors = [], {node.id for node in others}
         for name in policy.rules:
-            holders = list_holders(name, others)
+            holders = list_holders(name, policy, others)
             if name not in host.hooks.plugins and name not in disabled and 2 * len(holders) > len(managers):
                 absent.append(name)
                 successors.intersection_update(holders)

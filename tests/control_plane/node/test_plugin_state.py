@@ -60,6 +60,13 @@ def test_a_leader_without_a_rule_places_nothing_only_if_most_managers_have_it(po
     assert (host.absent_rules, transfers) == ((("night",), [successors]) if successors else ((), []))
 
 
+def test_an_installed_plugin_that_needs_flags_counts_only_for_the_managers_with_them():
+    """Otherwise the two others would pass the lead to each other."""
+    managers = a_manager("m1"), a_manager("m2", NIGHT, packages=("night",)), a_manager("m3", packages=("night",))
+    _, host, transfers = lead(a_store(a_cluster(StoredPolicy(NIGHT, ("m2",))), *managers))
+    assert (host.absent_rules, transfers) == ((), [])
+
+
 def test_a_leader_with_another_version_of_the_file_keeps_the_lead(tmp_path):
     (tmp_path / "night.py").write_text("from swarmlab.plugin import *\n@hookimpl\ndef swarmlab_gang(): return ''")
     managers = a_manager("m1"), a_manager("m2", NIGHT), a_manager("m3", NIGHT), a_manager("m4", version="")
