@@ -31,7 +31,7 @@ _GROUPS = {
     "rebalance .*": {"plan": "check|strategy|plugin|set|service|node|empty|allow|shared"},
     "run|daemon|attach|swarm .*": {
         "cluster": "workers|managers|executor|sim|seed|stack|state|socket|hostname|token|availability|task-history",
-        "scheduling": "strategy|set|plugin|rebalance|shadow|regret|queue|preemption",
+        "scheduling": "strategy|set|plugin|hook|rebalance|shadow|regret|queue|preemption",
         "rebalancing": "auto$|trial|only|return|allow|shared",
         "Docker Swarm": "docker$|rollback",
         "Kubernetes": "kube|read-only|deadline|no-default|lease",

@@ -38,6 +38,7 @@ REPORTS = [f"--{kind}=report.{kind}" for kind in ("markdown", "html", "junit", "
         ("ssh://ann:plum@h", "ssh://***@h"),
         ("ssh://ann@h", None),
         ("http://h:80/@team", None),
+        ("http://[::1]:9090/api?q=x@1", None),
         ("unix:///run/user@1000/docker.sock", None),
         ("docker://nginx@sha256:ab", None),
         ('{"url":"http://h:80","by":"ann@h"}', None),
