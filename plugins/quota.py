@@ -5,6 +5,7 @@ values without limits of their own. Active tasks on nodes count, with the curren
 Services without the label have no limit.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -36,7 +37,7 @@ def swarmlab_limit(
     label, text = options["quota.label"], options["quota.limits"]
     team = group.labels.get(label, "")
     # An error keeps the service pending. So in a live cluster, a typo stops only the teams that it is about.
-    limits = parse_limits(_select_entries(text, team) if view.real_time else text)
+    limits = _parse_for_team(text, team) if view.real_time else parse_limits(text)
     quota = limits.get(team, limits.get("*")) if team else None
     if not quota:
         return None
@@ -57,16 +58,23 @@ def swarmlab_limit(
     return found
 
 
-def _select_entries(text: str, team: str) -> str:
-    """Return the part of the option that applies to this value of the label."""
-    entries = {entry.split()[0]: entry for entry in text.split(",") if entry.strip()}
-    return entries.get(team, entries.get("*", "")) if team else ""
+def _parse_for_team(text: str, team: str) -> dict[str, dict[str, int]]:
+    """Return `parse_limits` of the entries that mention the team; if it has none of its own, of those with `*`."""
+    for name in (team, "*") if team else ():
+        # After a missing comma, the name is in the middle of another entry.
+        mention = re.compile(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])")
+        limits = parse_limits(",".join(filter(mention.search, text.split(","))))
+        if name in limits:
+            return limits
+    return {}
 
 
 def parse_limits(text: str) -> dict[str, dict[str, int]]:
     """Return {value of the label: {resource: limit in tasks, nano-CPUs or bytes}}. Raises InvalidSpec."""
     found: dict[str, dict[str, int]] = {}
     for entry in filter(None, map(str.split, text.split(","))):
+        if "=" in entry[0]:
+            raise InvalidSpec(f"quota.limits: {entry[0]!r}, wanted a value of the label, a space, and then its limits")
         limits = found[entry[0]] = {}
         for word in entry[1:]:
             kind, _, amount = word.partition("=")

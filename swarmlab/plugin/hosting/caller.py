@@ -19,6 +19,7 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     FaultPolicy,
     InvalidResult,
     PluginTimeout,
+    ProcessRestarting,
 )
 from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations, with_traceback
 from swarmlab.plugin.hosting.trial_turns import TrialTurns
@@ -81,8 +82,6 @@ class PluginCaller:
         self._changes: list[BreakerChange] = []
         #: {(plugin, hook, scope): when it last timed out}, within the window of faults.
         self._timeouts: dict[tuple[str, str, str], api.Instant] = {}
-        #: {(plugin, hook): the scope of its last call}
-        self._scopes: dict[tuple[str, str], str] = {}
         #: (plugin, locations) of the results of `take_traceback`.
         self._tracebacks: set[tuple[str, tuple[str, ...]]] = set()
 
@@ -112,18 +111,17 @@ class PluginCaller:
         if (self._blocked or self._breakers) and not self._allows_call(plugin, hook, scope):
             return otherwise
         self.calls += 1
-        if scope:
-            self._scopes[plugin, hook] = scope
         deadlines = self.deadlines
         began = None if deadlines is None else self.now_if_timed()
         try:
-            result = (
-                work() if deadlines is None else self.call_with_timeout(work, plugin, hook, timeout or self.limits.hook)
-            )
+            if deadlines is None:
+                result = work()
+            else:
+                result = self.call_with_timeout(work, plugin, hook, timeout or self.limits.hook, scope)
         except (CallCancelled, KeyboardInterrupt):
             raise
         except BaseException as error:  # A plugin that calls sys.exit() must not end the manager.
-            self._fault(error, plugin, hook)
+            self._fault(error, plugin, hook, scope or hook)
             return otherwise
         finally:
             if began is not None:
@@ -178,7 +176,9 @@ class PluginCaller:
         if began is not None and self.on_duration is not None and self.deadlines is not None:
             self.on_duration(plugin, hook, api.between(began, self.deadlines.now()))
 
-    def call_with_timeout(self, call: Callable[[], _T], plugin: str, hook: str, span: api.Duration) -> _T:
+    def call_with_timeout(
+        self, call: Callable[[], _T], plugin: str, hook: str, span: api.Duration, scope: str = ""
+    ) -> _T:
         """Return the result of `call`, or raise its exception, within the timeout `span`.
 
         The time of a nested call of another plugin does not count. If a nested call times out, its hook is blocked, and
@@ -189,14 +189,14 @@ class PluginCaller:
             return call()
         stack = self._calls
         if stack is not None:
-            stack.push(plugin, hook, span)
+            stack.push(plugin, hook, span, scope)
             try:
                 return call()
             finally:
                 stack.pop()
         while True:
             stack = self._calls = CallStack(deadlines.now)
-            stack.push(plugin, hook, span)
+            stack.push(plugin, hook, span, scope)
             try:
                 return deadlines.run(call, stack.deadline)
             except DeadlineExceeded as error:
@@ -205,9 +205,9 @@ class PluginCaller:
                     self._interrupted.add(timeout.plugin)
             finally:
                 self._calls = None
-            if (timeout.plugin, timeout.hook) == (plugin, hook):
+            if (timeout.plugin, timeout.hook, timeout.scope) == (plugin, hook, scope):
                 raise timeout
-            self._fault(timeout, timeout.plugin, timeout.hook)
+            self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook)
 
     def run_untimed(self, work: Callable[[], _T]) -> _T:
         """Return the result of `work`, the host's own work during a call. It does not count against the timeout."""
@@ -336,7 +336,7 @@ class PluginCaller:
         changes, self._changes = tuple(self._changes), []
         return changes
 
-    def _fault(self, error: BaseException, plugin: str, hook: str) -> None:
+    def _fault(self, error: BaseException, plugin: str, hook: str, scope: str) -> None:
         if isinstance(error, api.PluginError):
             fault = error
         elif isinstance(error, InvalidResult):
@@ -346,14 +346,19 @@ class PluginCaller:
         if self.strict:
             raise fault from (error.__cause__ if isinstance(error, api.PluginError | InvalidResult) else error)
         self._faults.append(with_traceback(fault, format_traceback(error)))
-        scope = self._scopes.get((plugin, hook), hook)
         text = f"{fault}{scope.removeprefix(hook)}"
         if isinstance(fault, PluginTimeout) and hook in RULE_HOOKS and not fault.is_crash:
             text += " (--hook-timeout raises the limit)"
         self._block(plugin, scope, text)
-        if self.deadlines is None:
-            return
-        now, is_timeout = self.deadlines.now(), isinstance(fault, PluginTimeout)
+        if isinstance(fault, ProcessRestarting):
+            self._block(plugin, hook, str(fault))
+        elif self.deadlines is not None:
+            self._record_failure(fault, plugin, hook, scope, text, self.deadlines.now())
+
+    def _record_failure(
+        self, fault: api.PluginError, plugin: str, hook: str, scope: str, text: str, now: api.Instant
+    ) -> None:
+        is_timeout = isinstance(fault, PluginTimeout)
         breaker = self._get_breaker(plugin, hook, scope)
         is_trial = breaker.state == "half-open"
         breaker.record_failure(text, now, at_once=is_timeout)
@@ -373,9 +378,7 @@ class PluginCaller:
         recent = {key: at for key, at in self._timeouts.items() if now - at < self.limits.window}
         self._timeouts = {**recent, (plugin, hook, scope): now}
         whole = self._breakers.get((plugin, hook))
-        count = sum(key[:2] == (plugin, hook) for key in self._timeouts)
-        # With a raised timeout, fewer calls stop the manager for as long.
-        is_frequent = count * max(self.limits.hook, api.SECOND) >= self.limits.faults * api.SECOND
+        is_frequent = sum(key[:2] == (plugin, hook) for key in self._timeouts) >= self.limits.faults
         if is_frequent or (whole is not None and whole.state != "closed"):
             self._get_breaker(plugin, hook, hook).record_failure(error, now, at_once=True)
             self._block(plugin, hook, error)  # A restart of the process may take longer than the back-off.

@@ -19,6 +19,8 @@ class HardTermHistory:
 
     def __init__(self) -> None:
         self._targets: dict[str, dict[str, set[str]]] = {}
+        #: The same by target: {target: {(plugin, service)}}, as an ordered set.
+        self._owners: dict[str, dict[tuple[str, str], None]] = {}
         #: Incremented by each addition of `record`.
         self.version = 0
 
@@ -31,7 +33,7 @@ class HardTermHistory:
         binding = (term for term in terms if term.hard and term.symmetric)
         targets = {"=".join(term.label) if term.label[0] else term.service for term in binding} - own_names
         if plugin not in self._targets or not targets.issubset(self._targets[plugin].get(group.service_name, ())):
-            self.add({plugin: {group.service_name: (*targets,)} if targets else {}})
+            self.add({plugin: {group.service_name: tuple(sorted(targets))} if targets else {}})
             self.version += 1
 
     def add(self, bound: BoundServices) -> None:
@@ -40,11 +42,15 @@ class HardTermHistory:
             known = self._targets.setdefault(plugin, {})
             for service, targets in services.items():
                 known.setdefault(service, set()).update(targets)
+                for target in targets:
+                    self._owners.setdefault(target, {})[plugin, service] = None
 
     def keep_services(self, names: Container[str]) -> None:
         """Remove the terms of all other services."""
-        for plugin, services in self._targets.items():
-            self._targets[plugin] = {name: targets for name, targets in services.items() if name in names}
+        before = self.to_bound_services()
+        self._targets, self._owners = {}, {}
+        for plugin, services in before.items():
+            self.add({plugin: {name: targets for name, targets in services.items() if name in names}})
 
     def to_bound_services(self) -> BoundServices:
         """Return the history as it is stored."""
@@ -55,8 +61,5 @@ class HardTermHistory:
 
     def find_binding(self, group: Group) -> Iterator[tuple[str, str]]:
         """Yield (plugin, other service) for each service whose hard terms have been about this group."""
-        names = {*list_service_names(group), *map("=".join, group.labels.items())}
-        for plugin, services in self._targets.items():
-            for service, targets in services.items():
-                if not targets.isdisjoint(names):
-                    yield plugin, service
+        for target in (*list_service_names(group), *map("=".join, group.labels.items())):
+            yield from self._owners.get(target, ())

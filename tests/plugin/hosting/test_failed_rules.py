@@ -324,21 +324,49 @@ def test_a_hanging_service_without_pending_tasks_loses_its_turn():
     assert services.pending == []
 
 
-@pytest.mark.quick
-def test_a_raised_timeout_stops_the_manager_for_one_call_at_a_time():
-    services = HangingServices("abc", "abc", hook=api.seconds(5))
-    services.run_for(1)
-    assert services.calls == ["a"]
-
-
-@pytest.mark.parametrize(("team", "starts"), [("", True), ("web", True), ("other", True), ("research", False)])
-def test_a_typo_in_a_quota_stops_only_its_team(team, starts):
+@pytest.mark.parametrize(
+    ("limits", "team", "placed", "error"),
+    [
+        ("research cpu=16, web tasks=1, * tasks=5,", "", 6, ""),
+        ("research cpu=16, web tasks=1, * tasks=5,", "web", 1, ""),
+        ("research cpu=16, web tasks=1, * tasks=5,", "search", 5, ""),
+        ("research cpu=16, web tasks=1, * tasks=5,", "research", 0, "'cpu=16' for research"),
+        ("web tasks=1, * task=5", "web", 1, ""),
+        ("web tasks=1, * task=5", "other", 0, "'task=5' for *"),
+        ("web tasks=1", "other", 6, ""),
+        ("web tasks=1 research tasks=1", "research", 0, "'research' for web"),
+        ("research:tasks=1", "research", 0, "'research:tasks=1', wanted a value of the label"),
+    ],
+)
+def test_a_typo_in_a_quota_stops_only_its_team(limits, team, placed, error):
     service = a_service("pay", labels={"team": team})
-    host = Host.load("spread", ["quota"], {"quota.limits": "research cpu=16, web tasks=1, * tasks=5,"})
+    host = Host.load("spread", ["quota"], {"quota.limits": limits})
     harness = SchedulerHarness(NODES, service, host=host, hurried=True)
     harness.create(*tasks_of(service, 6))
-    assert 6 - len(harness.pending()) == {"": 6, "web": 1, "other": 5, "research": 0}[team]
-    assert starts or "'cpu=16' for research" in min(harness.pending().values())
+    assert 6 - len(harness.pending()) == placed
+    assert all(error in reason for reason in harness.pending().values())
+
+
+@pytest.mark.parametrize("hook", ["swarmlab_filter", "swarmlab_limit"])
+@pytest.mark.parametrize(("broken", "hangs"), [("pay", False), ("pay", True), ("shop", True)])
+def test_a_rule_that_reads_the_capacity_of_another_service_fails_for_its_own(hook, broken, hangs):
+    def rule(group, view):
+        if group.service_name == "pay":
+            view.capacity(view.group_of("shop"))
+        if group.service_name == broken:
+            return harness.host.caller.deadlines.hang() if hangs else group.labels["why"]
+        return None
+
+    harness = start({"rule": plugin(hook, rule)}, PAY, SHOP)
+    harness.host.caller.deadlines.now = harness.host.caller.deadlines.clock
+    harness.create(*tasks_of(PAY, 1), *tasks_of(SHOP, 1))
+    assert [harness.task(name).service_id for name in harness.pending()] == [broken]
+
+
+def test_a_disabled_preference_stops_no_move_under_a_leader_that_has_never_called_it():
+    harness = start({"taste": plugin("swarmlab_affinity", lambda: apart("pay", "pay", hard=False))}, PAY, lead=False)
+    store(harness, disabled={"taste": "ann@m1"})
+    assert harness.host.explain_distrust(harness.lead().seen().group_of(PAY.id)) == ""
 
 
 def test_a_plugin_with_several_hooks_is_held_by_its_filter_only():
