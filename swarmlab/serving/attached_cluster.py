@@ -127,6 +127,13 @@ class AttachedLab(LabService):
     def status(self) -> api.LabStatus:
         return self.complete_status(replace(super().status(), metrics=self.metrics))
 
+    def disable_plugin(self, view: Snapshot, name: str, by: str) -> tuple[api.Changes, None]:
+        """Return the changes of `plugin disable`. Raises `Precondition` in a single command without `attach`."""
+        if not (self._state_dir or self.shared.list_running()):
+            remedy = "start it again, with or without the plugin; 'swarmlab doctor' shows what it has left"
+            raise api.Precondition(f"no 'swarmlab attach' runs for this cluster, so nothing calls {name}; {remedy}")
+        return super().disable_plugin(view, name, by)
+
     def _list_other_plugins(self) -> list[str]:
         return [name for report in self.shared.list_running() for name in report.plugins or ()]
 

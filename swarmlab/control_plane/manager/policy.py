@@ -138,7 +138,7 @@ def find_mixed_versions(cluster: api.Cluster | None, nodes: Iterable[api.Node]) 
         if report := read_report(node):
             versions[report.version].append(node)
         elif node.description and not is_local:
-            versions["a version before 0.6.0"].append(node)
+            versions["0.5.0 or earlier"].append(node)
     return dict(versions) if len(versions) > 1 else {}
 
 

@@ -11,6 +11,7 @@ from swarmlab.api.errors import RAISED
 from swarmlab.plugin.hosting.circuit_breaker import (
     BreakerChange,
     CallCancelled,
+    CallSkipped,
     CallStack,
     CircuitBreaker,
     CodeInterrupted,
@@ -19,7 +20,6 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     FaultPolicy,
     InvalidResult,
     PluginTimeout,
-    ProcessRestarting,
 )
 from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations, with_traceback
 from swarmlab.plugin.hosting.trial_turns import TrialTurns
@@ -36,6 +36,8 @@ RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity", "swarmla
 GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_score", "swarmlab_scale_down")
 #: Hooks on which no placement and no move depends.
 _SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "score_removals")
+#: A rule that fails after this time holds up the manager as a timeout does, and is treated like one.
+_SLOW_FAILURE = 100 * api.MILLISECOND
 
 
 def to_scope(hook: str, service: str) -> str:
@@ -112,7 +114,7 @@ class PluginCaller:
             return otherwise
         self.calls += 1
         deadlines = self.deadlines
-        began = None if deadlines is None else self.now_if_timed()
+        began = None if deadlines is None else deadlines.now()
         try:
             if deadlines is None:
                 result = work()
@@ -121,7 +123,8 @@ class PluginCaller:
         except (CallCancelled, KeyboardInterrupt):
             raise
         except BaseException as error:  # A plugin that calls sys.exit() must not end the manager.
-            self._fault(error, plugin, hook, scope or hook)
+            is_slow = deadlines is not None and began is not None and deadlines.now() - began >= _SLOW_FAILURE
+            self._fault(error, plugin, hook, scope or hook, is_slow=is_slow and hook in RULE_HOOKS)
             return otherwise
         finally:
             if began is not None:
@@ -146,8 +149,7 @@ class PluginCaller:
         return False
 
     def _awaits_turn(self, plugin: str, hook: str, scope: str) -> bool:
-        turns = self._turns.get((plugin, hook))
-        return turns is not None and self.deadlines is not None and not turns.allows_call(scope, self.deadlines.now())
+        return self.deadlines is not None and not self._get_turns(plugin, hook).allows_call(scope, self.deadlines.now())
 
     def _block(self, plugin: str, scope: str, error: str) -> None:
         errors = self._blocked.setdefault(scope, {})
@@ -159,8 +161,7 @@ class PluginCaller:
         for key in (plugin, hook), (plugin, scope):
             if key in self._breakers:
                 self._breakers[key].record_success()
-        if (plugin, hook) in self._turns:
-            self._turns[plugin, hook].record_return(scope)
+        self._get_turns(plugin, hook).record_return(scope)
 
     def timeout_of(self, strategy: Strategy) -> api.Duration:
         """Return the timeout of a strategy's decisions."""
@@ -207,7 +208,7 @@ class PluginCaller:
                 self._calls = None
             if (timeout.plugin, timeout.hook, timeout.scope) == (plugin, hook, scope):
                 raise timeout
-            self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook)
+            self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook, is_slow=True)
 
     def run_untimed(self, work: Callable[[], _T]) -> _T:
         """Return the result of `work`, the host's own work during a call. It does not count against the timeout."""
@@ -255,6 +256,11 @@ class PluginCaller:
         """Return {plugin: error} of the calls of a rule for this service that have had no result since `pop_faults`."""
         return self._blocked.get(to_scope(hook, service), {})
 
+    def list_failed_rules(self) -> list[tuple[str, str]]:
+        """Return (plugin, hook or scope) of all calls of rules that have had no result since `pop_faults`."""
+        rules = [scope for scope in self._blocked if scope.startswith(RULE_HOOKS)]
+        return [(plugin, scope) for scope in rules for plugin in self._blocked[scope]]
+
     def reset_service(self, service: str) -> None:
         """Remove the circuit breakers of a service that was changed or removed."""
         self._remove_breakers([key for key, each in self._breakers.items() if key[1] == to_scope(each.hook, service)])
@@ -262,8 +268,7 @@ class PluginCaller:
     def _remove_breakers(self, keys: Iterable[tuple[str, str]]) -> None:
         for plugin, scope in keys:
             breaker = self._breakers.pop((plugin, scope))
-            if (plugin, breaker.hook) in self._turns:
-                self._turns[plugin, breaker.hook].remove(scope)
+            self._get_turns(plugin, breaker.hook).remove(scope)
             if breaker.state != "closed":
                 self._on_change(
                     BreakerChange(
@@ -336,7 +341,7 @@ class PluginCaller:
         changes, self._changes = tuple(self._changes), []
         return changes
 
-    def _fault(self, error: BaseException, plugin: str, hook: str, scope: str) -> None:
+    def _fault(self, error: BaseException, plugin: str, hook: str, scope: str, *, is_slow: bool) -> None:
         if isinstance(error, api.PluginError):
             fault = error
         elif isinstance(error, InvalidResult):
@@ -346,32 +351,35 @@ class PluginCaller:
         if self.strict:
             raise fault from (error.__cause__ if isinstance(error, api.PluginError | InvalidResult) else error)
         self._faults.append(with_traceback(fault, format_traceback(error)))
-        text = f"{fault}{scope.removeprefix(hook)}"
-        if isinstance(fault, PluginTimeout) and hook in RULE_HOOKS and not fault.is_crash:
-            text += " (--hook-timeout raises the limit)"
+        has_timed_out = isinstance(fault, PluginTimeout) and not fault.is_crash
+        hint = " (--hook-timeout raises the limit)" if has_timed_out and hook in RULE_HOOKS else ""
+        text = f"{fault}{scope.removeprefix(hook)}{hint}"
         self._block(plugin, scope, text)
-        if isinstance(fault, ProcessRestarting):
+        if isinstance(fault, CallSkipped):
             self._block(plugin, hook, str(fault))
+        elif self.deadlines is not None and (is_slow or isinstance(fault, PluginTimeout)):
+            self._record_slow_failure(plugin, hook, scope, text, f"{fault}{hint}", self.deadlines.now())
         elif self.deadlines is not None:
-            self._record_failure(fault, plugin, hook, scope, text, self.deadlines.now())
+            self._get_breaker(plugin, hook, scope).record_failure(text, self.deadlines.now(), at_once=False)
+            self._get_turns(plugin, hook).record_return(scope)
 
-    def _record_failure(
-        self, fault: api.PluginError, plugin: str, hook: str, scope: str, text: str, now: api.Instant
+    def _record_slow_failure(
+        self, plugin: str, hook: str, scope: str, error: str, error_of_hook: str, now: api.Instant
     ) -> None:
-        is_timeout = isinstance(fault, PluginTimeout)
-        breaker = self._get_breaker(plugin, hook, scope)
+        breaker, turns = self._get_breaker(plugin, hook, scope), self._get_turns(plugin, hook)
         is_trial = breaker.state == "half-open"
-        breaker.record_failure(text, now, at_once=is_timeout)
-        turns = self._turns.setdefault((plugin, hook), TrialTurns(self.limits.back_off))
-        if not is_timeout:
-            turns.record_return(scope)
-            return
+        breaker.record_failure(error, now, at_once=True)
         # A service that is known to hang says nothing about the others.
         if scope != hook and scope not in turns:
-            self._count_timeout(plugin, hook, scope, text, now)
+            self._count_timeout(plugin, hook, scope, error_of_hook, now)
         # A single timeout may be chance, so its service gets a trial call without waiting for a turn.
         if hook in RULE_HOOKS and (is_trial or self.was_blocked(plugin, hook)):
             turns.record_timeout(scope, now)
+
+    def _get_turns(self, plugin: str, hook: str) -> TrialTurns:
+        if (plugin, hook) not in self._turns:
+            self._turns[plugin, hook] = TrialTurns(self.limits.back_off)
+        return self._turns[plugin, hook]
 
     def _count_timeout(self, plugin: str, hook: str, scope: str, error: str, now: api.Instant) -> None:
         """Open the breaker of the whole hook after timeouts for several services, or in its trial call."""

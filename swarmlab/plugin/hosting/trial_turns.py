@@ -1,4 +1,4 @@
-"""Takes turns among the services for which a hard rule keeps hanging.
+"""Takes turns among the services for which a hard rule keeps hanging, or failing slowly.
 
 Their tasks are pending, so the rule has to be tried often. But each call that hangs also stops the manager. So only one
 of these services gets a trial call per pause, however many there are. Once a call returns, all of them get one.
@@ -38,7 +38,7 @@ class TrialTurns:
         self._next_turn = api.after(now, self._pause)
 
     def record_return(self, scope: str) -> None:
-        """Record that a call has ended in time, with a result or an exception."""
+        """Record that a call has ended quickly, with a result or an exception."""
         if scope in self._requests:
             self.remove(scope)
             self._next_turn = None

@@ -192,7 +192,7 @@ def _incomplete(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host:
         there = sum(group.count for group in groups)
         if unknown and name != groups[0].service_name:  # A gang with the name of its service is that service alone.
             found[name] = f"its members are unknown: {unknown}"
-            host.retry_rules(view.now)
+            host.awaits_rule = True
         elif there + bound[name] < missing[name]:
             found[name] = f"{there + bound[name]} of {missing[name]} tasks have come"
         elif there < missing[name] and not active[name]:

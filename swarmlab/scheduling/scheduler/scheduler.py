@@ -527,12 +527,13 @@ class Scheduler:
     def _decide(self, scheduling_round: SchedulingRound) -> Sequence[Effect]:
         """Decide about all pending tasks: jobs last, if there is a queue. Return the change of `QUEUE_TICK`."""
         queue, had_timer = self._queue, self.next_turn is not None
-        self._host.retry_at = None
+        self._host.retry_at, self._host.awaits_rule = None, False
         if queue is None:
             scheduling_round.decide(self._pending_tasks, backlog=self._backlog)
         else:
             queue.decide(scheduling_round, self._pending_tasks)
             self._dirty |= queue.is_due
+        self._host.retry_failed_rules(scheduling_round.changes.view.now)
         self._awaits_placement = scheduling_round.awaits_placement or bool(queue and queue.awaits_placement)
         if not (queue or had_timer or self._host.retry_at or scheduling_round.retry_at):
             return ()

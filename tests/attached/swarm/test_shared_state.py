@@ -288,3 +288,11 @@ async def test_the_next_process_has_the_hard_terms_unless_a_dry_run_has_found_th
         process.core.store.commit(save_plugin_state(process.core.view, state))
     async with start("m2") as (process, _):
         assert load_plugin_state(process.core.view) == (PluginState() if is_trial else state)
+
+
+async def test_a_command_disables_no_plugin_while_attach_is_down(start):
+    async with start("m1", plugins=("zone",)):
+        pass
+    async with start() as (_, client):
+        with pytest.raises(api.Precondition, match="no 'swarmlab attach' runs for this cluster"):
+            await client.disable_plugin("zone")

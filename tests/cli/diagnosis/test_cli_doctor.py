@@ -271,3 +271,17 @@ def test_versions_are_listed_in_numeric_order() -> None:
     )
     (found,) = [one for one in run_checks(ClusterFacts(now=NOW, nodes=nodes)) if one.check == "versions"]
     assert found.text.endswith("28.9.0 on w2; 28.10.0 on w1")
+
+
+@pytest.mark.parametrize(("state", "level"), [("open", Level.ERROR), ("closed", Level.WARNING)])
+def test_a_hook_that_fails_for_several_services_is_one_finding(state: str, level: Level) -> None:
+    faults = (
+        HookFaults(hook="swarmlab_filter", state="closed", faults=2, error="for pay", at=NOW),
+        HookFaults(hook="swarmlab_filter", state=state, faults=3, error="for shop", at=Instant(NOW - 1)),
+        HookFaults(hook="swarmlab_score", state="closed", faults=1, error="for pay"),
+    )
+    plugins = (PluginInfo(name="mine", kind="plugin", in_use=True, faults=faults),)
+    first, second = [each for each in run_checks(ClusterFacts(now=NOW, plugins=plugins)) if each.check == "plugins"]
+    assert first.text.startswith("mine: swarmlab_filter failed 5 times, last error: for pay")
+    assert (first.level, "'swarmlab plugin disable mine'" in first.remedy) == (level, True)
+    assert second.text == "mine: swarmlab_score failed once, last error: for pay"

@@ -141,7 +141,7 @@ def test_the_plugins_of_a_cluster_with_their_faults(ground: CliHarness) -> None:
     )
     lines = [line.split() for line in ground.cli("plugin", "ls").lines]
     assert lines[1:] == [
-        ["mine", "strategy", "yes", "score", "disabled", "(3)", "1.0", "mine.py", "raised", "X"],
+        ["mine", "strategy", "yes", "score", "paused", "(3)", "1.0", "mine.py", "raised", "X"],
         ["other", "plugin", "yes", "ok", "1.0"],
         ["idle", "plugin", "1.0"],
     ]

@@ -109,8 +109,8 @@ def test_the_managers_that_differ(stored, managers, words):
     ("stored", "versions", "wanted"),
     [
         (None, ["0.10.0", "0.9.0", "0.10.0"], "0.9.0 on host-m1; 0.10.0 on host-m0, host-m2"),
-        (None, ["0.6.0", ""], "a version before 0.6.0 on host-m1; 0.6.0 on host-m0"),
-        (StoredPolicy(A, ("m0",)), ["0.6.0", ""], "a version before 0.6.0 on host-m1; 0.6.0 on host-m0"),
+        (None, ["0.6.0", ""], "0.5.0 or earlier on host-m1; 0.6.0 on host-m0"),
+        (StoredPolicy(A, ("m0",)), ["0.6.0", ""], "0.5.0 or earlier on host-m1; 0.6.0 on host-m0"),
         (StoredPolicy(A), ["0.6.0", ""], None),  # The own nodes of a local cluster report nothing.
         (None, ["0.6.0", "0.6.0"], None),
         (None, ["", ""], None),

@@ -267,9 +267,9 @@ def test_the_reason_names_the_flag_for_a_timeout_but_not_for_a_crash():
 class HangingServices:
     """Calls a filter for some services every two seconds, as the scheduler does while their tasks are pending."""
 
-    def __init__(self, names, hanging, **limits):
+    def __init__(self, names, hanging):
         self.runner = CallRunner()
-        self.caller = PluginCaller(strict=False, deadlines=self.runner, limits=FaultPolicy(**limits))
+        self.caller = PluginCaller(strict=False, deadlines=self.runner, limits=FaultPolicy())
         self.pending, self.hanging, self.calls = list(names), set(hanging), []
 
     def call(self, name):
@@ -285,10 +285,57 @@ class HangingServices:
             self.runner.clock.go_on(2 * api.SECOND)
 
 
+class SlowlyFailingServices(HangingServices):
+    def call(self, name):
+        self.calls.append(name)
+        if name in self.hanging:
+            self.runner.clock.go_on(900 * api.MILLISECOND)
+            raise TimeoutError("the inventory does not answer")
+        return "called"
+
+
+@pytest.mark.parametrize(
+    ("hook", "pause", "state"), [("filter", 99, "closed"), ("filter", 100, "open"), ("score", 100, "closed")]
+)
+def test_only_a_rule_that_fails_slowly_is_paused_at_once(hook, pause, state):
+    runner = CallRunner()
+    caller = PluginCaller(strict=False, deadlines=runner, limits=FaultPolicy())
+    call_for(caller, "pay", lambda: runner.clock.go_on(pause * api.MILLISECOND) + 1, hook=f"swarmlab_{hook}")
+    assert [breaker.state for breaker in caller.breakers] == [state]
+
+
+def test_the_manager_rests_as_long_as_a_slow_round_has_taken():
+    def slow_or_broken(group, nodes):
+        if group.service_name == "pay":
+            raise KeyError("tier")
+        runner.clock.go_on(4 * api.SECOND)
+        return Refusals(np.ones(len(nodes), np.bool_), "closed")
+
+    runner = CallRunner()
+    limits = FaultPolicy(hook=api.seconds(5))
+    host = Host(Plain(), {"rule": plugin("swarmlab_filter", slow_or_broken)}, watch=runner, limits=limits)
+    harness = SchedulerHarness(NODES, PAY, SHOP, host=host, hurried=True)
+    runner.clock.time = harness.now
+    harness.create(a_task("a", PAY), a_task("b", SHOP))
+    taken = runner.now() - harness.now
+    assert taken >= 4 * api.SECOND
+    assert harness.timers == {"queue": harness.now + 2 * taken}
+
+
+def test_a_replay_lacks_the_rules_that_have_failed_in_the_recorded_round():
+    plugins = {"rule": Rule("swarmlab_filter", "pay").plugin, "taste": plugin("swarmlab_score", lambda: 1 / 0)}
+    harness = start(plugins, PAY, SHOP)
+    view = harness.seen()
+    view.capacity(view.group_of(PAY.id))
+    view.scores(view.group_of(SHOP.id))
+    assert harness.host.missing_hooks == (("rule", "swarmlab_filter for pay"),)
+
+
 @pytest.mark.quick
-def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has_gone():
+@pytest.mark.parametrize("kind", [HangingServices, SlowlyFailingServices])
+def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has_gone(kind):
     names = [f"cad{number}" for number in range(12)]
-    services = HangingServices(names, names)
+    services = kind(names, names)
     services.run_for(200)
     services.calls.clear()
     services.run_for(280)
