@@ -3,6 +3,7 @@
 import random
 import subprocess
 import sys
+from codecs import BOM_UTF8
 
 import pytest
 
@@ -11,6 +12,9 @@ from swarmlab.plugin import InvalidSpec, decode_text
 UNICODE = ["utf-8", "utf-8-sig", "utf-16", "utf-32"]
 WESTERN = ["café", "Müller", "ß", "€", "ÉTÉ", "œuf", "µs", "±", "“x”", "àéîõü", "½", "§"]
 OTHERS = ["東京", "Москва", "Łódź", "😀", "→", "─┼─", "\u200b", "\x1b[0m"]
+MIXED = "PW=grüße\n".encode() + b"# caf\xe9\n"
+#: In Windows-1252, its last two bytes are valid UTF-8.
+CHANCE = "„Gruß“"
 
 
 @pytest.mark.parametrize("encoding", [*UNICODE, "cp1252"])
@@ -29,7 +33,7 @@ def test_text_that_is_not_prose(encoding):
     words = [*"!#$%&*+<>?@[]^{|}~aZ09,\n", *WESTERN, *(OTHERS if encoding in UNICODE else ())]
     for _ in range(200):
         text = "Köln " + "".join(rng.choices(words, k=rng.choice([1, 10, 1000])))
-        assert decode_text(text.encode(encoding), "f") == text
+        assert decode_text(text.encode(encoding), "f", note=lambda _: None) == text
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
@@ -40,7 +44,10 @@ def test_one_accent_at_the_end_of_a_large_file(encoding):
     assert is_same
 
 
-@pytest.mark.parametrize(("encoding", "notes"), [("utf-8", []), ("cp1252", ["f: not UTF-8; read as Windows-1252"])])
+@pytest.mark.parametrize(
+    ("encoding", "notes"),
+    [("utf-8", []), ("cp1252", ["f: byte 0xe9 in line 1 is invalid in utf-8; read as Windows-1252"])],
+)
 def test_only_a_guess_gets_a_note(encoding, notes):
     seen = []
     decode_text("café".encode(encoding), "f", note=seen.append)
@@ -50,15 +57,42 @@ def test_only_a_guess_gets_a_note(encoding, notes):
 @pytest.mark.parametrize(
     ("data", "what"),
     [
-        (b"caf\x81", "not text in UTF-8, UTF-16 or Windows-1252"),
+        (b"caf\x81", "byte 0x81 in line 1 is invalid in utf-8"),
+        (MIXED, "byte 0xe9 in line 2 is invalid in utf-8"),
+        (BOM_UTF8 + MIXED, "byte 0xe9 in line 2 is invalid in utf-8"),
+        (BOM_UTF8 + b"\n\n\xe9", "byte 0xe9 in line 3 is invalid in utf-8"),
+        (CHANCE.encode("cp1252"), "byte 0x84 in line 1 is invalid in utf-8"),
         (b"\x7fELF\0\0", "binary data, or UTF-16 without a byte order mark"),
         ("café".encode("utf-16-le"), "binary data, or UTF-16 without a byte order mark"),
-        ("café".encode("utf-16")[:-1], "binary data, or UTF-16 without a byte order mark"),
+        ("上\ncafé".encode("utf-16")[:-1], "byte 0xe9 in line 2 is invalid in utf-16-le"),
+        ("\ufeff東".encode("utf-16-be")[:-1], "byte 0x67 in line 1 is invalid in utf-16-be"),
     ],
 )
 def test_other_data_is_refused(data, what):
     with pytest.raises(InvalidSpec, match=f"^f: {what}, wanted: a file saved as UTF-8$"):
         decode_text(data, "f")
+
+
+def test_with_a_note_windows_1252_may_look_like_utf_8_in_places():
+    seen = []
+    assert decode_text(CHANCE.encode("cp1252"), "f", note=seen.append) == CHANCE
+    assert seen == ["f: byte 0x84 in line 1 is invalid in utf-8; read as Windows-1252"]
+
+
+def test_with_a_note_a_byte_order_mark_still_means_utf_8():
+    seen = []
+    assert decode_text(BOM_UTF8 + MIXED, "f", note=seen.append) == "PW=grüße\n# café\n"
+    assert seen == ["f: byte 0xe9 in line 2 is invalid in utf-8; such bytes are read as Windows-1252"]
+
+
+def test_with_a_note_another_encoding_is_still_refused():
+    with pytest.raises(InvalidSpec, match="byte 0x81 in line 1"):
+        decode_text("、".encode("shift_jis"), "f", note=print)
+
+
+@pytest.mark.parametrize("mark", [b"", BOM_UTF8])
+def test_a_lenient_reader_keeps_the_valid_text(mark):
+    assert decode_text(mark + MIXED + b"\x81", "f", strict=False) == "PW=grüße\n# café\n\ufffd"
 
 
 def test_the_library_is_imported_on_first_use():

@@ -88,6 +88,7 @@ INPUTS = {
     "qos.txt": ("Name|Priority\nZürich|10\n", lambda name: read_export(name, "sacctmgr", "Name")),
     "nodes.conf": ("NodeName=c1 CPUs=4 Features=Zürich\n", read_include),
 }
+TABLES, SLURM = ("tasks.csv", "nodes.csv"), ("qos.txt", "nodes.conf")
 
 
 @pytest.fixture(autouse=True)
@@ -113,8 +114,10 @@ def test_standard_input_is_decoded_like_a_file(form, monkeypatch):
         assert WORD in repr(read("-"))
 
 
-@pytest.mark.parametrize("damage", [b"\x81", b"\0"])
-@pytest.mark.parametrize("name", INPUTS)
+@pytest.mark.parametrize(
+    ("name", "damage"),
+    [*((name, b"\0") for name in INPUTS), *((name, b"\x81") for name in INPUTS if name not in SLURM)],
+)
 def test_a_file_that_cannot_be_read_is_named(name, damage):
     text, read = INPUTS[name]
     Path(name).write_bytes(text.encode() + damage)
@@ -130,3 +133,35 @@ def test_a_thinned_table_is_streamed_in_each_form(form):
     wanted = read_tasks("tasks.csv?thin=0.5")
     Path("tasks.csv").write_bytes(FORMS[form](text))
     assert read_tasks("tasks.csv?thin=0.5") == wanted
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+@pytest.mark.parametrize("name", [name for name in INPUTS if name not in (*TABLES, *SLURM)])
+def test_a_stray_byte_does_not_garble_the_rest_of_a_file(name, encoding):
+    text, read = INPUTS[name]
+    Path(name).write_bytes(text.encode(encoding) + b"# caf\xe9\n")
+    message = f"{re.escape(name)}: byte 0xe9 in line {len(text.splitlines()) + 1} is invalid"
+    with pytest.raises((api.InvalidSpec, InvalidInput, KubernetesError), match=message):
+        read(name)
+
+
+@pytest.mark.parametrize(("name", "line"), [("qos.txt", b"caf\xe9\x81|1\n"), ("nodes.conf", b"# caf\xe9\x81\n")])
+def test_a_file_of_slurm_may_have_stray_bytes(name, line):
+    text, read = INPUTS[name]
+    Path(name).write_bytes(text.encode() + line)
+    assert WORD in repr(read(name))
+
+
+def test_a_comment_in_slurm_conf_may_have_a_stray_byte():
+    Path("slurm.conf").write_bytes("# Zürich\n".encode() + b"# caf\xe9\nNodeName=c1 CPUs=4\n")
+    assert len(read_records(Path("slurm.conf"))) == 1
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_a_table_with_a_stray_byte_is_read_with_a_note_unless_it_is_streamed(encoding):
+    Path("tasks.csv").write_bytes(INPUTS["tasks.csv"][0].encode(encoding) + b"9,30,2,caf\xe9\n")
+    trace = open_trace("tasks.csv")
+    assert trace.kinds[-1].name == "café"
+    assert "read as Windows-1252" in str(trace.about["notes"])
+    with pytest.raises(api.InvalidSpec, match="byte 0xe9 in line 4"):
+        open_trace("tasks.csv?thin=0.5")

@@ -31,7 +31,7 @@ def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
     if not file:
         return []
     try:
-        text = decode_text(Path(file).expanduser().read_bytes(), file)
+        text = decode_text(Path(file).expanduser().read_bytes(), file, strict=False)
     except OSError as error:
         raise InvalidSpec(f"{file}: {error.strerror}, wanted: the output of `{command}`") from error
     lines = [(number, line) for number, line in enumerate(text.splitlines(), 1) if line.strip()]

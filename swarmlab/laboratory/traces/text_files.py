@@ -88,7 +88,8 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
     for magic, what in _OTHER.items():
         if data.startswith(magic):
             raise api.InvalidSpec(f"{path}: {what}")
-    return decode_text(data, path, note=note)
+    # A start only shows the format. The reader of the whole file decides about invalid bytes.
+    return decode_text(data, path, note=note, strict=most < 0)
 
 
 def open_lines(path: Path) -> Iterator[str]:
@@ -100,9 +101,10 @@ def open_lines(path: Path) -> Iterator[str]:
     report_read(path)
     try:
         with open_content(path) as file:
-            encoding = find_encoding(_read_start(file, _ENCODING_BYTES), path)
+            start = _read_start(file, _ENCODING_BYTES)
+            decode_text(start, path)  # Its error names the line.
             file.seek(0)
-            lines = io.TextIOWrapper(file, encoding, newline="")
+            lines = io.TextIOWrapper(file, find_encoding(start), newline="")
             yield from lines
     except UnicodeDecodeError as error:
         raise api.InvalidSpec(f"{path}: invalid {error.encoding}, wanted: a file saved as UTF-8") from error

@@ -556,7 +556,7 @@ def test_a_file_that_cannot_be_read(tmp_path: Path) -> None:
     with pytest.raises(InvalidInput, match=r"none.yml: No such file or directory$"):
         read_stack(str(tmp_path / "none.yml"), "s")
     (tmp_path / "bad.yml").write_bytes(b"services: \x81")
-    with pytest.raises(InvalidInput, match=r"bad.yml: not text in UTF-8, UTF-16 or Windows-1252"):
+    with pytest.raises(InvalidInput, match=r"bad.yml: byte 0x81 in line 1 is invalid in utf-8"):
         read_stack(str(tmp_path / "bad.yml"), "s")
 
 

@@ -57,7 +57,8 @@ def read_records(path: Path) -> list[ConfRecord]:
     def read(file: Path, parents: tuple[Path, ...]) -> None:
         # An included file may be empty.
         report_read(file)
-        text = decode_text(file.read_bytes(), file) if parents else read_text(file)
+        # Comments may have any bytes, and Slurm ignores them.
+        text = decode_text(file.read_bytes(), file, strict=False) if parents else read_text(file, note=lambda _: None)
         is_shown = _SHOWN.search(re.sub("#.*", "", text)) is not None
         for number, line in _join_lines(text, is_shown=is_shown):
             where = f"{file}:{number}"

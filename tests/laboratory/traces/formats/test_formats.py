@@ -336,7 +336,7 @@ def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
             b"arrival,cpus\n9999999999,1\n",
             "arrival is '9999999999', wanted: seconds or a duration .*, at most 100 years",
         ),
-        (b"arrival,cpus\n0,caf\x81\n", "not text in UTF-8, UTF-16 or Windows-1252, wanted: a file saved as UTF-8"),
+        (b"arrival,cpus\n0,caf\x81\n", "byte 0x81 in line 2 is invalid in utf-8, wanted: a file saved as UTF-8"),
         (b'arrival,cpus\n0,"1\n', "invalid CSV"),
         (b'{"format": "swarmlab-trace", "version": 6, "name": "x"}', "version is 6, wanted: 1 to 5"),
         (b'{"format": "swarmlab-trace", "version": 1}', "missing required field `name`"),

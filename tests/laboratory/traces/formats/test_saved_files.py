@@ -148,7 +148,7 @@ def test_a_code_page_of_windows_is_read_with_a_note(tmp_path: Path) -> None:
     (tmp_path / "table.csv").write_bytes("arrival,cpus,name\n0,1,café\n".encode("cp1252"))
     trace = open_trace(str(tmp_path / "table.csv"))
     assert trace.kinds[0].name == "café"
-    assert trace.about["notes"][0].endswith("table.csv: not UTF-8; read as Windows-1252")
+    assert trace.about["notes"][0].endswith("table.csv: byte 0xe9 in line 2 is invalid in utf-8; read as Windows-1252")
 
 
 @pytest.mark.parametrize(
