@@ -14,6 +14,7 @@ from own_cluster.executors.docker.mock_engine import MockEngine
 
 from swarmlab.api import (
     Duration,
+    Endpoint,
     EngineDescription,
     HookFaults,
     Instant,
@@ -26,12 +27,13 @@ from swarmlab.api import (
     NotLeader,
     PluginDescription,
     PluginInfo,
+    PortConfig,
     Reachability,
     RebalanceStatus,
     SwarmInitRequest,
     TaskState,
 )
-from swarmlab.cli.diagnosis.doctor import _engine
+from swarmlab.cli.diagnosis.doctor import _engine, _engine_ports
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, run_checks
 from swarmlab.cli.main import main
 from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
@@ -285,3 +287,18 @@ def test_a_hook_that_fails_for_several_services_is_one_finding(state: str, level
     assert first.text.startswith("mine: swarmlab_filter failed 5 times, last error: for pay")
     assert (first.level, "'swarmlab plugin disable mine'" in first.remedy) == (level, True)
     assert second.text == "mine: swarmlab_score failed once, last error: for pay"
+
+
+@pytest.mark.parametrize(("host", "shown"), [("127.0.0.1", "127.0.0.1"), ("::1", "[::1]")])
+async def test_a_published_port_of_a_stock_engine_answers(host: str, shown: str) -> None:
+    try:
+        server = await asyncio.start_server(lambda _, writer: writer.close(), host, 0)
+    except OSError:
+        pytest.skip(f"this machine has no {host}")
+    async with server:
+        port = server.sockets[0].getsockname()[1]
+        engine = EngineDescription(plugins=(PluginDescription(type="Network", name="overlay"),))
+        status = NodeStatus(NodeState.READY, addr=host)
+        node = replace(a_node("w1"), description=NodeDescription(engine=engine), status=status)
+        web = replace(a_service("web"), endpoint=Endpoint(ports=(PortConfig(target_port=80, published_port=port),)))
+        assert await _engine_ports([web], [a_task(web, 1, node)], [node]) == {f"web at {shown}:{port}": True}
