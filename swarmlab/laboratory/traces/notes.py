@@ -13,6 +13,8 @@ class NoteCode(StrEnum):
     INPUT = auto()
     USUAL_INPUT = auto()
     UNMODELED_INPUT = auto()
+    # A service of a stack that has no active profile.
+    SKIPPED_SERVICE = auto()
     # Remarks that do not hold with the queue of a site, or on its nodes.
     WITHOUT_SITE_QUEUE = auto()
     WITHOUT_SITE_NODES = auto()
@@ -57,6 +59,7 @@ class NoteRank(IntEnum):
 ABOUT_INPUT = (
     *(NoteCode.INPUT, NoteCode.USUAL_INPUT, NoteCode.UNMODELED_INPUT, NoteCode.WITHOUT_SPEEDS),
     *(NoteCode.WITHOUT_SITE_QUEUE, NoteCode.WITHOUT_SITE_NODES, NoteCode.START, NoteCode.DISPLACED),
+    NoteCode.SKIPPED_SERVICE,
 )
 ABOUT_PLACEMENT = (NoteCode.START, NoteCode.DISPLACED, NoteCode.END)
 ABOUT_PLUGINS = (NoteCode.PLUGIN, NoteCode.IDLE_HOOK, NoteCode.UNKNOWN_NAME)

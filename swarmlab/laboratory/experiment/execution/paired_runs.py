@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob, reached_limit
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
+from swarmlab.laboratory.traces.notes import NoteCode
 
 R = TypeVar("R")
 
@@ -42,6 +43,8 @@ class PairedRuns(Generic[R]):
         self.results: dict[str, dict[int, R | FailedRun]] = {arm: {} for arm in arms}
         #: Arms that are too slow or too large, and so have no further runs.
         self.ended = set[str]()
+        #: {seed: whether its first run has skipped services of a stack}
+        self._skips: dict[int, bool] = {}
 
     def run(self, seeds: Iterable[int], backend: Backend[R]) -> Iterator[tuple[RunJob, R | FailedRun]]:
         """Execute the missing runs of these seeds. Store each result and yield it, in the order of completion.
@@ -50,6 +53,7 @@ class PairedRuns(Generic[R]):
 
         Raises:
             InvalidSpec: A part of the input is lost or cannot be true, so that the runs answer another question.
+                Or the arms have simulated different services.
         """
         jobs = [
             _with_common_start(self._create_job(arm, seed))
@@ -58,12 +62,23 @@ class PairedRuns(Generic[R]):
             if arm not in self.ended and seed not in results
         ]
         for job, result in backend.results(jobs):
-            if isinstance(result, RunResult) and result.doubts:
-                raise api.InvalidSpec(f"no comparison on this input: {'. '.join(result.doubts)}")
+            if isinstance(result, RunResult):
+                self._check_input(job.run.seed, result)
             self.results[job.arm][job.run.seed] = result if isinstance(result, FailedRun) else self._trim(result)
             if reached_limit(result):
                 self.ended.add(job.arm)
             yield job, result
+
+    def _check_input(self, seed: int, result: RunResult) -> None:
+        if result.doubts:
+            raise api.InvalidSpec(f"no comparison on this input: {'. '.join(result.doubts)}")
+        # An arm with its own swarmlab reads the workload itself, and 0.12.0 runs the services of all profiles.
+        skips = any(note.code == NoteCode.SKIPPED_SERVICE for note in result.coded_notes)
+        if self._skips.setdefault(seed, skips) != skips:
+            raise api.InvalidSpec(
+                "no comparison on this input: the swarmlab of one arm ignores Compose profiles, and runs services "
+                "that another arm skips; set COMPOSE_PROFILES='*', or remove these services from the file"
+            )
 
     def successes(self, arm: str) -> dict[int, R]:
         """Return {seed: result} for the successful runs of an arm, sorted by seed."""

@@ -31,6 +31,7 @@ from swarmlab.laboratory.traces.formats.stack_directory import (
     suggest_workloads,
 )
 from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.text_files import is_glob
 from swarmlab.laboratory.traces.trace import ENDLESS, STACK_SERVICES, SkippedRows, TaskKind, Trace, build_trace
 from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
@@ -140,8 +141,10 @@ def _read_services(path: Path, name: str, overrides: list[str], report: SkippedR
     for code, key, text in (*document.warnings, *document.dotenv_warnings()):
         if _DECIDING.search(key):
             (report.doubt if code == "unset" else report.note)(text)
-        elif code in ("dotenv", "documents") or key.endswith(".profiles"):
+        elif code in ("dotenv", "documents"):
             report.note(text)
+        elif key.endswith(".profiles"):
+            report.note(text, NoteCode.SKIPPED_SERVICE)
     return stack, names
 
 
