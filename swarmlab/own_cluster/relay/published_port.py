@@ -114,6 +114,9 @@ class PublishedPort:
         relays = {backend.relay for backend in route.backends} if self._refusing else ()
         self._refusing = {relay: at for relay, at in self._refusing.items() if relay in relays}
         self._pauses.clear()
+        if self._timer is not None:  # Without tasks, it waits for the first client's timeout, and would retry none.
+            self._timer.cancel()
+            self._timer = None
         if tasks - before:
             self._refused_at = -REPORT_SECONDS  # The new ones have refused nobody.
         self._assign_waiting()
