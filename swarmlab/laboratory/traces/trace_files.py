@@ -14,7 +14,7 @@ def write_trace_file(trace: Trace, path: Path, data: bytes) -> None:
     if any(machine.labels for machine in trace.machines) or any(map(_has_labels, trace.kinds)):
         path.touch(0o600)
         path.chmod(0o600)  # An existing file has a mode of its own.
-    path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix == ".gz" else data)
+    path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix.lower() == ".gz" else data)
 
 
 def _has_labels(kind: TaskKind) -> bool:

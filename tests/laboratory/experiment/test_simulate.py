@@ -253,6 +253,13 @@ def test_invalid_options_are_reported(
     assert message in capsys.readouterr().err
 
 
+def test_a_log_is_compressed_in_any_case_of_its_suffix(tmp_path: Path) -> None:
+    outcome = simulate(BUSY, log=tmp_path / "log.GZ")
+    save(outcome, tmp_path / "out", tmp_path / "log.GZ")
+    lines = gzip.decompress((tmp_path / "out" / "decisions.jsonl.gz").read_bytes())
+    assert hashlib.sha256(lines).hexdigest() == outcome.log_sha256
+
+
 def test_log_hashes_its_lines() -> None:
     log = DecisionLog()
     log(seconds(1), "scheduler", "placed", {"tasks": 1})

@@ -10,6 +10,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+from command_line import run_command
 
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory.traces.sources import open_trace
@@ -132,3 +133,9 @@ def test_misnamed_usage_beside_a_trace_is_a_doubt():
     Path("trace/tasks.csv").write_bytes(TABLE)
     Path("trace/cpu.csv").write_bytes(gzip.compress("at,service,cpus\n0,café,1\n".encode()))
     assert "cpu.csv: the file is misnamed" in str(open_trace("trace").about["doubts"])
+
+
+@pytest.mark.parametrize("name", ["new.json.GZ", "new.CSV.Gz"])
+def test_a_written_trace_opens_in_any_case_of_its_suffix(name):
+    run_command(["trace", "generate", "poisson:tasks=5", name])
+    assert len(open_trace(name)) == 5

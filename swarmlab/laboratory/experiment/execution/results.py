@@ -249,7 +249,7 @@ def _list_files(text: str) -> list[Path]:
 
 def _move_log(log: Path, directory: Path) -> None:
     """Move the log to the directory, and compress it if it is large."""
-    packed = log.suffix == ".gz"
+    packed = log.suffix.lower() == ".gz"
     target = directory / (f"{DECISIONS}.gz" if packed else DECISIONS)
     if log.absolute() != target.absolute():
         shutil.move(log, target)

@@ -21,7 +21,7 @@ class DecisionLog:
         self._hash = hashlib.sha256()
         self._raw: IO[bytes] | None = None if path is None else path.open("wb")
         self._file = self._raw
-        if self._raw is not None and path is not None and path.suffix == ".gz":
+        if self._raw is not None and path is not None and path.suffix.lower() == ".gz":
             # No name and time in the header, so that equal logs give equal files.
             self._file = gzip.GzipFile("", "wb", 6, self._raw, 0)  # type: ignore[assignment]
         #: The lines since `mark_end`; None before its first call.
