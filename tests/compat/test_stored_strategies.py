@@ -1,5 +1,6 @@
 """The strategy files that earlier releases wrote still run. The commands start a process for each."""
 
+import csv
 import json
 import os
 import re
@@ -59,6 +60,19 @@ def test_a_recording_of_optimal_is_replayed_with_the_same_decisions(release, tmp
         assert found[field] == stored[field]
 
 
+@pytest.mark.slow
+@for_each_release("formulas/priced.py")
+def test_a_pure_filter_and_score_choose_the_same_nodes(release, tmp_path):
+    release.unpack(tmp_path)
+    folder = tmp_path / "formulas"
+    command = ["ab", "--candidate-plugin=./priced.py", "--workload=tasks.csv", "--cluster=4x16cpu/64GiB", "--seeds=2"]
+    command += ["--jobs=1", "--skip-estimates", "--no-cache", "--report-only", "--output=priced"]
+    subprocess.check_output([*SWARMLAB, *command], cwd=folder)
+    *_, run = csv.DictReader((folder / "priced/runs.csv").read_text().splitlines())
+    placements = csv.DictReader((folder / "priced" / run["folder"] / "placements.csv").read_text().splitlines())
+    assert " ".join(row["node"][-1] for row in placements) == release.read_text("formulas/expected.txt").splitlines()[0]
+
+
 def run_stored_test(folder, *flags, seeds=4, program=""):
     """Return the number of reused runs, and the results. `program` is the directory of a release."""
     environment = os.environ | {"XDG_CACHE_HOME": str(folder / "cache"), "PYTHONPATH": str(program)}
@@ -99,6 +113,31 @@ def test_two_versions_with_one_cache_reuse_only_their_own_runs(release, tmp_path
     assert run_stored_test(folder)[0] == 8
 
 
+def play_stored_scenario(folder, scenario, *flags):
+    """Return {service: {node: tasks}} at the end. The files that the flags name are in `folder`."""
+    command = [*SWARMLAB, "sim", "run", "-q", "--json", f"--scenario={scenario}", *flags]
+    return json.loads(subprocess.check_output(command, cwd=folder))["tasks"]
+
+
+@pytest.mark.slow
+@for_each_release("plugins/dearest.py")
+@pytest.mark.parametrize(
+    ("scenario", "flags", "tasks"),
+    [
+        ("shrink.yml", "--plugin=./dearest.py", {"a": 1, "b": 3, "c": 2}),
+        ("shrink.yml", "--plugin=./dearest_arrays.py --strategy=./sorting.py:Largest", {"a": 1, "b": 3, "c": 2}),
+        ("shrink.yml", "--plugin=./forms.py --set=forms.form=tuple", {"a": 3, "c": 3}),
+        ("shrink.yml", "--strategy=./sorting.py:Smallest", {"b": 3, "c": 3}),
+        ("zones.yml", "--plugin=./dearest.py", {"b": 2, "c": 2}),
+        ("odd.yml", "--strategy=./sorting.py:Inherited", {"a": 1, "b": 2, "c": 1}),
+    ],
+)
+def test_a_policy_for_scale_downs_keeps_the_same_replicas(release, tmp_path, scenario, flags, tasks):
+    release.unpack(tmp_path)
+    found = play_stored_scenario(tmp_path / "plugins", scenario, *flags.split())["web"]
+    assert {node: count for node, count in found.items() if count} == tasks
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("scenario", "strategy", "counts"),
@@ -107,8 +146,7 @@ def test_two_versions_with_one_cache_reuse_only_their_own_runs(release, tmp_path
 def test_a_copy_from_the_last_release_still_runs(tmp_path, scenario, strategy, counts):
     RELEASES[-1].unpack(tmp_path)
     RELEASES[-1].unpack(tmp_path / "copies", "copies")
-    command = [*SWARMLAB, "sim", "run", "-q", "--json", f"--scenario={scenario}", f"--strategy={strategy}"]
-    tasks = json.loads(subprocess.check_output(command, cwd=tmp_path / "copies"))["tasks"]
+    tasks = play_stored_scenario(tmp_path / "copies", scenario, f"--strategy={strategy}")
     assert {service: [*filter(None, nodes.values())] for service, nodes in tasks.items()} == counts
 
 
