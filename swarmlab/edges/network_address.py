@@ -16,7 +16,7 @@ class Address(NamedTuple):
     @property
     def text(self) -> str:
         """host:port, IPv6 hosts in brackets."""
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return join_address(self.host, str(self.port))
 
     @property
     def is_wildcard(self) -> bool:
@@ -27,6 +27,11 @@ class Address(NamedTuple):
     def local(self) -> "Address":
         """Where a process of this machine reaches a server that listens on this address."""
         return self._replace(host="::1" if self.host == "::" else LOOPBACK) if self.is_wildcard else self
+
+
+def join_address(host: str, port: str) -> str:
+    """Return HOST:PORT, or [HOST]:PORT for an IPv6 host. Neither is validated."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def split_address(text: str, default_port: str = "") -> tuple[str, str]:

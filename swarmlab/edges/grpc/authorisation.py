@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.control_plane.ca import ConnectionPeer, Identity
-from swarmlab.edges.network_address import split_address
+from swarmlab.edges.network_address import Address, split_address
 from swarmlab.edges.tls.x509 import ROLES, UNITS
 
 _PACKAGE = "docker.swarmkit.v1"
@@ -265,4 +265,4 @@ def with_port(address: str) -> str:
     """Return the address in SwarmKit's form host:port. The port is unknown and set to 0."""
     if not address:
         return ""
-    return f"[{address}]:0" if ":" in address else f"{address}:0"
+    return Address(address, 0).text

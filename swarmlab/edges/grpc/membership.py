@@ -17,7 +17,7 @@ from swarmlab.edges.grpc.authorisation import RAFT, RAFT_ID, SPEAKS
 from swarmlab.edges.grpc.handlers import Methods
 from swarmlab.edges.grpc.interceptor import current_caller, current_node_id
 from swarmlab.edges.grpc.rpc_client import call_server
-from swarmlab.edges.network_address import split_address
+from swarmlab.edges.network_address import join_address, split_address
 
 if TYPE_CHECKING:
     from swarmlab.edges.grpc.control_plane import ReplicatedControlPlane
@@ -104,4 +104,4 @@ def _resolve_unspecified(addr: str, seen: str) -> str:
     host, port = split_address(addr)
     if host not in _UNSPECIFIED or not seen:
         return addr
-    return f"[{seen}]:{port}" if ":" in seen else f"{seen}:{port}"
+    return join_address(seen, port)

@@ -16,6 +16,7 @@ from typing import Self
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import cancel_and_wait
+from swarmlab.edges.network_address import Address
 from swarmlab.serving.http.page_feed import PageFeed
 from swarmlab.serving.http.targets import MetricsSource, ScrapeTarget
 from swarmlab.serving.page import PageSource
@@ -75,8 +76,7 @@ class MetricsServer:
 
     @property
     def url(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{'http' if self._tls is None else 'https'}://{host}:{self.port}"
+        return f"{'http' if self._tls is None else 'https'}://{Address(self.host, self.port).text}"
 
     @property
     def page_url(self) -> str:

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from swarmlab import api
+from swarmlab.edges.network_address import Address
 from swarmlab.framework.metrics.catalogue import short_cluster_id
 from swarmlab.framework.metrics.registry import MetricsSnapshot
 
@@ -88,7 +89,7 @@ def _address(label: str, seen_at: str) -> str:
     host = parts.hostname or seen_at
     if not host or port is None:
         return ""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    return Address(host, port).text
 
 
 def _label_part(key: str) -> str:
