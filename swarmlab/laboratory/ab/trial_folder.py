@@ -60,7 +60,7 @@ class TrialFolder:
 
     def list_outputs(self) -> list[Path]:
         """Return its tables, and the files of earlier runs that it may replace."""
-        files = [self._directory / name for name in (*TRIAL_COLUMNS, f".{RUNS}")]
+        files = [self._directory / name for name in TRIAL_COLUMNS]
         for workload, place in product(range(len(self._workloads)), range(len(self._arms))):
             earlier = (self._directory / self._to_folder(workload, place)).glob("seed-*/*")
             files += sorted(file for file in earlier if file.name in (*RUN_FILES, _PLACEMENTS))
