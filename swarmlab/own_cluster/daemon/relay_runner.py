@@ -1,7 +1,7 @@
 """Runs the relay of a process: the routes of its managers, to the relay and the overlays."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from ipaddress import ip_address
@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.control_plane.agent.exec import TaskRecord
 from swarmlab.edges.disk import make_directory
 from swarmlab.edges.grpc.dispatcher_client import OpenRoutes, SendReport
 from swarmlab.edges.network_address import parse_address, to_address
@@ -71,6 +72,8 @@ class RelayRunner:
         self.has_containers = False
         #: {address of Docker's proxy: that of the container}
         self._addresses: dict[str, str] = {}
+        #: Services that had a started task here when the last daemon ended.
+        self._interrupted: set[api.ServiceId] = set()
         self._turn = asyncio.Lock()
         #: Version of the last message, and of the last one for the relay.
         self._version = self._relay_version = 0
@@ -83,12 +86,19 @@ class RelayRunner:
         await self._process.close()
         await self.overlays.close(remove=not self._lingers)
 
+    def resume(self, records: Iterable[TaskRecord]) -> None:
+        """Use the tasks that the last daemon has stored, to tell whose ports must stay open."""
+        for record in records:
+            if record.task.desired_state is api.TaskState.RUNNING and record.status.state >= api.TaskState.STARTING:
+                self._interrupted.add(record.task.service_id)
+
     async def reserve(self, task: api.Task) -> None:
         """Leave the published ports to the program of a task, if it is the first of its service on this machine."""
         ports = task.endpoint.ports if task.endpoint is not None else ()
         await self._process.reserve(
             task.service_id,
             [(port.protocol, port.published_port) for port in ports if port.publish_mode is api.PublishMode.INGRESS],
+            was_running=task.service_id in self._interrupted,
         )
 
     def set_addresses(self, addresses: Mapping[str, str]) -> None:

@@ -71,7 +71,7 @@ class PortListeners:
         self._ordinary: set[api.ServiceId] = set()
         #: {port that is left to the first process of its service: until when}
         self._reserved: dict[PortKey, float] = {}
-        #: {port of the last daemon's relay: until when it is left to no process}
+        #: {port of the last daemon's relay: until when it stays open for a service that was running}
         self._adopted: dict[PortKey, float] = {}
         #: {port with tasks on this machine of which none was seen to listen: since when}
         self._unseen: dict[PortKey, float] = {}
@@ -112,17 +112,18 @@ class PortListeners:
         self.sockets |= sockets
         self._adopted |= dict.fromkeys(sockets, self._loop.time() + _REPLACE_SECONDS)
 
-    def reserve(self, service_id: api.ServiceId, ports: Iterable[PortKey]) -> set[PortKey]:
+    def reserve(self, service_id: api.ServiceId, ports: Iterable[PortKey], *, was_running: bool) -> set[PortKey]:
         """Leave the published ports to the first process of a service, which starts now.
 
-        Return those that were closed.
+        Return those that were closed. `was_running`: a process of the service ended with the last daemon.
         """
         if service_id in self._ordinary:
             return set()
         now = self._loop.time()
         unserved = [key for key in ports if key not in self._routes or not self._routes[key].backends]
-        # An adopted port has clients, and the processes before this one did not open it themselves.
-        reserved = [key for key in unserved if self._adopted.get(key, now) <= now]
+        # The last relay had the port while such a process ran, so the service does not open it, and has clients there.
+        kept = {key for key, until in self._adopted.items() if was_running and now < until}
+        reserved = [key for key in unserved if key not in kept]
         self._reserved |= dict.fromkeys(reserved, now + _START_SECONDS)
         closed = {key for key in reserved if self._close(key)}
         if closed:

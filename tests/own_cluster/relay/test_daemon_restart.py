@@ -13,6 +13,7 @@ from relay_harness import TaskServer, UdpTask, new_credentials, route
 from waiting import PATIENCE_SECONDS, until
 
 from swarmlab import api
+from swarmlab.control_plane.agent.exec import TaskRecord
 from swarmlab.own_cluster.daemon.relay_runner import RelayRunner
 from swarmlab.own_cluster.relay import listeners
 from swarmlab.own_cluster.relay.port_holder import listening_ports
@@ -78,6 +79,11 @@ def new_task(protocol: api.PortProtocol, port: int) -> api.Task:
     return api.Task(id=api.TaskId("b"), service_id=WEB, endpoint=endpoint)
 
 
+def new_record(state: api.TaskState, desired=api.TaskState.RUNNING, service_id=WEB) -> TaskRecord:
+    task = api.Task(id=api.TaskId("a"), service_id=service_id, desired_state=desired)
+    return TaskRecord(task, api.TaskStatus(state=state))
+
+
 @EACH_PROTOCOL
 @pytest.mark.parametrize("linger", [LINGER, OTHER_LINGER], ids=["restart", "upgrade"])
 async def test_a_client_waits_for_the_process_that_replaces_the_only_one(tmp_path, protocol, linger):
@@ -87,6 +93,7 @@ async def test_a_client_waits_for_the_process_that_replaces_the_only_one(tmp_pat
     async with server("a") as a, run_daemon(tmp_path) as before:
         await before.publish(route(port, a.backend(), protocol=protocol))
     async with server("b") as b, run_daemon(tmp_path, linger) as after:
+        after.runner.resume([new_record(api.TaskState.SHUTDOWN)])
         publishing = asyncio.create_task(after.publish(route(port, protocol=protocol)))
         while not publishing.done():
             await after.runner.reserve(new_task(protocol, port))
@@ -98,6 +105,28 @@ async def test_a_client_waits_for_the_process_that_replaces_the_only_one(tmp_pat
             await loop.sock_sendall(client, b"hello\n")
             await after.publish(route(port, b.backend(), protocol=protocol))
             assert await asyncio.wait_for(loop.sock_recv(client, 99), PATIENCE_SECONDS) == b"b hello\n"
+
+
+@pytest.mark.parametrize(
+    ("record", "stays_open"),
+    [
+        (new_record(api.TaskState.STARTING), True),
+        (new_record(api.TaskState.RUNNING, service_id=api.ServiceId("other")), False),
+        (new_record(api.TaskState.SHUTDOWN, desired=api.TaskState.SHUTDOWN), False),
+        (new_record(api.TaskState.READY), False),
+    ],
+    ids=["started", "no-task", "scaled-down", "not-started"],
+)
+async def test_a_service_that_was_not_running_may_open_its_port_itself(tmp_path, record, stays_open):
+    port = free_port()
+    async with run_daemon(tmp_path) as before:
+        await before.publish(route(port))
+        await until(lambda: (TCP, port) in listening_ports())
+    async with run_daemon(tmp_path) as after:
+        after.runner.resume([record])
+        await after.publish(route(port))
+        await after.runner.reserve(new_task(TCP, port))
+        assert ((TCP, port) in listening_ports()) == stays_open
 
 
 @EACH_PROTOCOL
@@ -152,4 +181,4 @@ async def test_an_adopted_port_is_left_to_a_later_process(monkeypatch, is_remove
     if is_removed:
         ports.apply([api.Route(TCP, port)])
     ports.apply([route(port)])
-    assert ports.reserve(WEB, [(TCP, port)]) == {(TCP, port)}
+    assert ports.reserve(WEB, [(TCP, port)], was_running=True) == {(TCP, port)}
