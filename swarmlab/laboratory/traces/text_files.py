@@ -43,7 +43,7 @@ _PACKINGS = {
     ".tar": _Packing("a tar archive", rb"(?s).{257}ustar *\0", "tar -xOf"),
 }
 _DECOMPRESSORS: dict[str, Callable[[Any], Any]] = {".gz": gzip.open, ".bz2": bz2.open, ".xz": lzma.open}
-_SHORT_SUFFIXES = {".tgz": ".tar.gz", ".tbz2": ".tar.bz2", ".txz": ".tar.xz"}
+_SHORT_SUFFIXES = {".tgz": ".tar.gz", ".tbz": ".tar.bz2", ".tbz2": ".tar.bz2", ".txz": ".tar.xz"}
 #: A file may expand to this many bytes, or by this factor if that is more.
 MAX_UNPACKED_BYTES, MAX_EXPANSION = 500_000_000, 100
 #: {first bytes: what the file is, and what to do with it}
@@ -165,7 +165,8 @@ def open_content(path: Path, *, is_whole: bool = True) -> Iterator[IO[bytes]]:
                 f"unpack it to read it all, or read {advise_first_rows(path)}"
             )
 
-    suffixes = _split_name(path)[1] if size else []  # An empty file is reported as such, whatever its name.
+    named = path if path.suffix else path.resolve()  # A link such as /dev/stdin has the suffix of its file.
+    suffixes = _split_name(named)[1] if size else []  # An empty file is reported as such, whatever its name.
     with ExitStack() as stack:
         stream: IO[bytes] = stack.enter_context(path.open("rb"))
         for depth, suffix in enumerate(suffixes):
@@ -196,15 +197,22 @@ def _check_suffix(path: Path, stream: IO[bytes], suffix: str, outer: Sequence[st
     """Raise MisnamedFile unless the stream is packed as `suffix` says. The `outer` suffixes are unpacked already."""
     start = stream.read(tarfile.BLOCKSIZE)
     stream.seek(0)
-    found = next((each for each, packing in _PACKINGS.items() if re.match(packing.signature, start)), "")
+    found = _find_packing(start)
     if found == suffix:
         return
     if found == ".zip":
         with zipfile.ZipFile(stream) as archive:
             _refuse_workbook(path, archive.namelist())
+    # This also raises the error of a damaged file, which no name would help.
+    inner = _find_packing(_DECOMPRESSORS[found](stream).read(_ENCODING_BYTES)) if found in _DECOMPRESSORS else ""
     content = _PACKINGS[found].description if found else f"not {_PACKINGS[suffix].description}"
-    name = "".join([_split_name(path)[0], found, *reversed(outer)])
+    name = "".join([_split_name(path)[0], inner, found, *reversed(outer)])
     raise MisnamedFile(f"{path}: the file is misnamed, since its content is {content}; rename it to {name}")
+
+
+def _find_packing(start: bytes) -> str:
+    """Return the suffix that belongs to these first bytes; empty for a plain file."""
+    return next((suffix for suffix, packing in _PACKINGS.items() if re.match(packing.signature, start)), "")
 
 
 def advise_first_rows(path: Path) -> str:

@@ -51,6 +51,7 @@ FILES = {
     "t.tar.gz": gzip.compress(TAR),
     "t.tar.xz": lzma.compress(TAR),
     "t.tgz": gzip.compress(TAR),
+    "t.tbz": bz2.compress(TAR),
     "t.tbz2": bz2.compress(TAR),
     "t.txz": lzma.compress(TAR),
 }
@@ -78,6 +79,7 @@ def test_each_suffix_is_unpacked(name, settings):
         ("jobs.csv.gz", "t.csv.bz2", "compressed with bzip2", "jobs.csv.bz2"),
         ("jobs.zip", "t.csv", "not a zip archive", "jobs"),
         ("jobs.gz", "t.tgz", "a tar archive", "jobs.tar.gz"),
+        ("jobs.tar", "t.tgz", "compressed with gzip", "jobs.tar.gz"),
         ("jobs.tgz", "t.tar", "a tar archive", "jobs.tar"),
         ("jobs.tar.gz", "t.csv.gz", "not a tar archive", "jobs.gz"),
     ],
@@ -139,3 +141,16 @@ def test_misnamed_usage_beside_a_trace_is_a_doubt():
 def test_a_written_trace_opens_in_any_case_of_its_suffix(name):
     run_command(["trace", "generate", "poisson:tasks=5", name])
     assert len(open_trace(name)) == 5
+
+
+def test_a_truncated_file_gets_no_advice_to_rename_it():
+    Path("cut.rec").write_bytes(gzip.compress(TABLE * 100)[:-8])
+    with pytest.raises(InvalidSpec, match=r"cut\.rec: the compressed file is truncated or damaged"):
+        open_trace("cut.rec")
+
+
+@pytest.mark.parametrize(("link", "target"), [("stdin", "t.csv.gz"), ("t.csv.gz", "blob")])
+def test_a_link_without_a_suffix_has_that_of_its_file(link, target):
+    Path(target).write_bytes(FILES["t.csv.gz"])
+    Path(link).symlink_to(target)
+    assert len(open_trace(link)) == 1
