@@ -47,9 +47,9 @@ class MessageOrigin(NamedTuple):
     """The other end of the connection on which a message came."""
 
     #: The node in its certificate; None: unknown.
-    node_id: api.NodeId | None = None
-    #: host:port at which it listens; empty: unknown.
-    addr: str = ""
+    node_id: api.NodeId | None
+    #: host:port at which it listens.
+    addr: str
 
 
 class RaftCluster:

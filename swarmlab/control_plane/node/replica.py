@@ -249,9 +249,8 @@ class Replica:
             Precondition: The message is for another member, or this replica has stopped.
         """
         self._group.check_sender(message, origin, self._record)
-        if origin.addr:
-            # Also if the message is for an earlier or later member of this node: the sender may be the only way back.
-            self.addresses.confirm(message.sender, origin.node_id or api.NodeId(""), origin.addr)
+        # Also if the message is for an earlier or later member of this node: the sender may be the only way back.
+        self.addresses.confirm(message.sender, origin.node_id or api.NodeId(""), origin.addr)
         if message.to != self.member.raft_id:
             raise api.Precondition(
                 f"received a message for member {message.to:x}, this is member {self.member.raft_id:x}"

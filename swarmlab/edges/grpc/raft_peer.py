@@ -58,7 +58,7 @@ class RaftPeer:
         channels: Channels,
         replica: Replica,
         failure_signal: FailureSignal,
-        own_addr: str = "",
+        own_addr: str,
     ) -> None:
         self.raft_id = raft_id
         self.addr = addr

@@ -153,7 +153,7 @@ class GrpcTransport:
         )
 
     async def _receive_messages(self, parcels: AsyncIterator[bytes], context: Context) -> None:
-        origin, failure = self._origin(context), None
+        origin, failure = await self._origin(context), None
         received, changed = 0, asyncio.Event()
 
         async def acknowledge() -> None:
@@ -178,7 +178,7 @@ class GrpcTransport:
             await abort(context, failure)
 
     async def _receive_snapshot(self, received: AsyncIterator[bytes], context: Context) -> bytes:
-        origin = self._origin(context)
+        origin = await self._origin(context)
         try:
             message, parts = await _read_snapshot(received)
             # Decoding takes seconds if there are many objects. Heartbeats must be handled meanwhile.
@@ -189,8 +189,11 @@ class GrpcTransport:
         answer: bytes = Installed().SerializeToString()
         return answer
 
-    def _origin(self, context: Context) -> MessageOrigin:
-        return MessageOrigin(self._caller(), dict(context.invocation_metadata() or ()).get(ADDRESS, ""))
+    async def _origin(self, context: Context) -> MessageOrigin:
+        addr = dict(context.invocation_metadata() or ()).get(ADDRESS)
+        if not addr:
+            await abort(context, api.InvalidSpec(f"the call has no {ADDRESS}, wanted: the HOST:PORT of its sender"))
+        return MessageOrigin(self._caller(), addr)
 
     def _deliver(self, message: Message, origin: MessageOrigin, snapshot: RaftSnapshot | None = None) -> None:
         """Pass a message to the replica. Raises the refusals of `Replica.receive`."""

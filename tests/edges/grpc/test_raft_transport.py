@@ -12,11 +12,12 @@ from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId
 from swarmlab.api.proto.raft_pb2 import Parcel, ParcelsReceived
 from swarmlab.control_plane.node import MemberList, RaftSnapshot
 from swarmlab.control_plane.raft import Message, MessageKind, RaftId, SnapshotMeta, encode_message
-from swarmlab.edges.grpc.raft_peer import CARRY, CHUNK_BYTES, QUEUE_MESSAGES, RaftPeer, snapshot_chunks
+from swarmlab.edges.grpc.raft_peer import ADDRESS, CARRY, CHUNK_BYTES, QUEUE_MESSAGES, RaftPeer, snapshot_chunks
 from swarmlab.edges.loop_driver import FailureSignal
 from swarmlab.framework.store import ImmediateProposer, Store
 
 HEARTBEAT = Message(kind=MessageKind.HEARTBEAT, to=RaftId(5), sender=RaftId(6), term=1)
+SENDER = ((ADDRESS, "m9:2377"),)
 
 
 async def test_what_one_commits_all_have(short_path):
@@ -127,6 +128,13 @@ async def test_messages_for_a_member_that_is_not_here_are_refused(short_path):
         )
 
 
+async def test_a_sender_must_name_its_address(short_path):
+    async with RaftNodes(short_path, 1) as group:
+        code, words = await said(group.all[0], HEARTBEAT, metadata=())
+        assert code is grpc.StatusCode.INVALID_ARGUMENT
+        assert words == "the call has no swarmlab-address, wanted: the HOST:PORT of its sender"
+
+
 @pytest.mark.parametrize("data", [b"\xff", Parcel(messages=[b"\xff"]).SerializeToString()])
 async def test_garbage_ends_the_stream_and_nothing_else(short_path, data):
     """INVALID_ARGUMENT, and the replica continues."""
@@ -147,18 +155,20 @@ async def test_a_snapshot_that_is_cut_off_is_refused(short_path, cut):
     async with RaftNodes(short_path, 1) as group:
         live = group.all[0]
         async with live.channel(live.addr) as channel:
-            call = channel.stream_unary("/swarmlab.raft.v1.Raft/Install")(iter(([], sent[:-1], sent[1:])[cut]))
+            call = channel.stream_unary("/swarmlab.raft.v1.Raft/Install")(
+                iter(([], sent[:-1], sent[1:])[cut]), metadata=SENDER
+            )
             with pytest.raises(grpc.aio.AioRpcError) as error:
                 await call
         assert error.value.code() in (grpc.StatusCode.INTERNAL, grpc.StatusCode.INVALID_ARGUMENT)
         assert live.replica.status().term < 9
 
 
-async def said(live, what):
+async def said(live, what, metadata=SENDER):
     """Return the status of the stream after this message, or these bytes."""
     data = what if isinstance(what, bytes) else Parcel(messages=[encode_message(what)]).SerializeToString()
     async with live.channel(live.addr) as channel:
-        call = channel.stream_stream(CARRY)()
+        call = channel.stream_stream(CARRY)(metadata=metadata)
         await call.write(data)
         with pytest.raises(grpc.aio.AioRpcError) as error:
             async for _ in call:
@@ -187,7 +197,7 @@ class Reports:
 async def test_a_full_queue_drops_and_reports_once():
     """A slow member does not block the sender."""
     reports = Reports()
-    peer = RaftPeer(RaftId(5), "unix:/nowhere", lambda addr: None, reports, FailureSignal())
+    peer = RaftPeer(RaftId(5), "unix:/nowhere", lambda addr: None, reports, FailureSignal(), "m1:2377")
     for _ in range(QUEUE_MESSAGES + 100):
         peer.send(HEARTBEAT)
     await asyncio.sleep(0)
@@ -203,7 +213,7 @@ async def peer_of(carry, folder, reports):
     addr = f"unix:{folder}/member.sock"
     server.add_insecure_port(addr)
     await server.start()
-    peer = RaftPeer(RaftId(5), addr, grpc.aio.insecure_channel, reports, FailureSignal())
+    peer = RaftPeer(RaftId(5), addr, grpc.aio.insecure_channel, reports, FailureSignal(), "m1:2377")
     try:
         async with asyncio.TaskGroup() as group:
             running = group.create_task(peer.run())
@@ -270,7 +280,9 @@ async def test_the_old_connection_carries_messages_until_the_new_one_is_ready(sh
 async def test_an_undelivered_snapshot_is_reported(short_path):
     """So that Raft sends it again."""
     reports = Reports()
-    peer = RaftPeer(RaftId(5), f"unix:{short_path}/nobody.sock", grpc.aio.insecure_channel, reports, FailureSignal())
+    peer = RaftPeer(
+        RaftId(5), f"unix:{short_path}/nobody.sock", grpc.aio.insecure_channel, reports, FailureSignal(), "m1:2377"
+    )
     await peer.send_snapshot(HEARTBEAT, RaftSnapshot())
     assert reports.images == [False]
 
