@@ -126,8 +126,8 @@ def output_file(flag: str, file: str | None) -> Path | None:
 def write_file(flag: str, path: Path, text: str) -> None:
     """Write the file that a flag names. Raises StateError."""
     try:
-        # Other lone surrogates become escapes, which are valid in JSON, too.
-        path.write_text(decode_names(text), encoding="utf-8", errors="backslashreplace")
+        # A name that is not UTF-8 keeps its lone surrogates. They become escapes, which are valid in JSON, too.
+        path.write_text(decode_names(text, "surrogateescape"), encoding="utf-8", errors="backslashreplace")
     except OSError as error:
         raise api.StateError(f"{flag}: {path}: {error.strerror}") from error
 

@@ -13,9 +13,9 @@ def is_utf8(stream: TextIO) -> bool:
     return (stream.encoding or "utf8").lower().replace("-", "") == "utf8"
 
 
-def decode_names(text: str) -> str:
-    """Return the text with the undecoded bytes of names read as UTF-8. Those that are invalid become U+FFFD."""
-    return _UNDECODED.sub(lambda found: found[0].encode(errors="surrogateescape").decode(errors="replace"), text)
+def decode_names(text: str, errors: str = "replace") -> str:
+    """Return the text with the undecoded bytes of names read as UTF-8. By default, invalid ones become U+FFFD."""
+    return _UNDECODED.sub(lambda found: found[0].encode(errors="surrogateescape").decode(errors=errors), text)
 
 
 def format_json(value: object, stream: TextIO, **options: Any) -> str:
