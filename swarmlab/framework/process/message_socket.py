@@ -166,7 +166,10 @@ def serve_function(file: str, name: str) -> None:
             data = json.dumps({"result": function(argument)}, separators=(",", ":"))
         except Exception as error:
             data = json.dumps({"error": f"{type(error).__name__}: {error}"})
-        messages.send(data.encode())
+        try:
+            messages.send(data.encode())
+        except ConnectionError:  # The owner has ended, and `read` has not noticed it yet.
+            return
 
 
 if __name__ == "__main__":
