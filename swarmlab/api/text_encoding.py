@@ -9,22 +9,12 @@ from swarmlab.api.errors import InvalidSpec
 #: UTF-16 and UTF-32 need a byte order mark. Without one, a short file in Windows-1252 would pass for Chinese text.
 _ENCODINGS = ["utf_8", "utf_16", "utf_32", "cp1252"]
 _WANTED = "wanted: a file saved as UTF-8"
-#: Error handler that reads invalid bytes as Windows-1252. Unlike with "replace", different names stay different.
-_REPAIR = "swarmlab.repair"
-
-
-def _repair(error: UnicodeError) -> tuple[str, int]:
-    assert isinstance(error, UnicodeDecodeError), "nothing encodes with it"
-    return error.object[error.start : error.end].decode("cp1252", "replace"), error.end
-
-
-codecs.register_error(_REPAIR, _repair)
 
 
 def decode_text(
     data: bytes, name: str | PathLike[str], *, note: Callable[[str], None] | None = None, strict: bool = True
 ) -> str:
-    """Return the text of a file in UTF-8, UTF-16 or Windows-1252, without its byte order mark.
+    r"""Return the text of a file in UTF-8, UTF-16 or Windows-1252, without its byte order mark.
 
     Since plugin API 1.7.
 
@@ -32,25 +22,24 @@ def decode_text(
         data: The content of the file. Its line endings are preserved.
         name: The name of the file, for messages.
         note: Called with a remark if the encoding is a guess. With it, UTF-8 with stray bytes is guessed, too.
-        strict: Whether invalid bytes are an error. Otherwise they alone are read as Windows-1252.
+        strict: Whether invalid bytes are an error. Otherwise they become escapes, such as `\xe9`.
 
     Raises:
         InvalidSpec: The data is not text in one of these encodings.
     """
     encoding = find_encoding(data, may_be_mixed=note is not None)
-    text = data.decode(encoding, _REPAIR)
+    text = data.decode(encoding, "backslashreplace")
     if "\0" in text:
-        raise InvalidSpec(f"{name}: binary data, or UTF-16 without a byte order mark, {_WANTED}")
+        raise InvalidSpec(f"{name}: binary data, or UTF-16 that is truncated or has no byte order mark, {_WANTED}")
     try:
         data.decode("utf_8" if encoding == "cp1252" else encoding)
     except UnicodeDecodeError as error:
-        line = error.object[: error.start].decode(error.encoding).count("\n") + 1
+        line = error.object.count(b"\n", 0, error.start) + 1
         seen = f"{name}: byte 0x{error.object[error.start]:02x} in line {line} is invalid in {error.encoding}"
-        is_guessed = encoding == "cp1252" or (note is not None and data.startswith(codecs.BOM_UTF8))
-        if strict and not is_guessed:
+        if strict and encoding != "cp1252":
             raise InvalidSpec(f"{seen}, {_WANTED}") from error
-        if note is not None:
-            note(f"{seen}; {'read' if encoding == 'cp1252' else 'such bytes are read'} as Windows-1252")
+        if note is not None and encoding == "cp1252":
+            note(f"{seen}; read as Windows-1252")
     return text
 
 
@@ -64,11 +53,8 @@ def find_encoding(data: bytes, *, may_be_mixed: bool = False) -> str:
     # Tables and passwords are not prose. With a sample to rate, the library would reject some as noise, and take
     # some valid UTF-8 for Windows-1252. It would also obey a `charset=...` in the text, which describes something else.
     match = from_bytes(data, steps=1, chunk_size=0, cp_isolation=_ENCODINGS, preemptive_behaviour=False).best()
-    if match is not None and match.encoding != "cp1252":
-        return "utf_8_sig" if match.encoding == "utf_8" else match.encoding
-    # Nearly all bytes are valid in Windows-1252, so the library also takes a damaged file for it.
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "utf_16"
-    if match is None or data.startswith(codecs.BOM_UTF8):
+    if match is None or match.encoding == "utf_8" or data.startswith(codecs.BOM_UTF8):
         return "utf_8_sig"
-    return "cp1252" if may_be_mixed or data.decode("utf_8", "ignore").isascii() else "utf_8_sig"
+    # Nearly all bytes are valid in Windows-1252, so the library also takes UTF-8 with one stray byte for it.
+    has_utf_8 = match.encoding == "cp1252" and not data.decode("utf_8", "ignore").isascii()
+    return "utf_8_sig" if has_utf_8 and not may_be_mixed else match.encoding

@@ -62,10 +62,9 @@ def test_only_a_guess_gets_a_note(encoding, notes):
         (BOM_UTF8 + MIXED, "byte 0xe9 in line 2 is invalid in utf-8"),
         (BOM_UTF8 + b"\n\n\xe9", "byte 0xe9 in line 3 is invalid in utf-8"),
         (CHANCE.encode("cp1252"), "byte 0x84 in line 1 is invalid in utf-8"),
-        (b"\x7fELF\0\0", "binary data, or UTF-16 without a byte order mark"),
-        ("café".encode("utf-16-le"), "binary data, or UTF-16 without a byte order mark"),
-        ("上\ncafé".encode("utf-16")[:-1], "byte 0xe9 in line 2 is invalid in utf-16-le"),
-        ("\ufeff東".encode("utf-16-be")[:-1], "byte 0x67 in line 1 is invalid in utf-16-be"),
+        (b"\x7fELF\0\0", "binary data, or UTF-16 that is truncated or has no byte order mark"),
+        ("café".encode("utf-16-le"), "binary data, or UTF-16 that is truncated or has no byte order mark"),
+        ("上\ncafé".encode("utf-16")[:-1], "binary data, or UTF-16 that is truncated or has no byte order mark"),
     ],
 )
 def test_other_data_is_refused(data, what):
@@ -80,9 +79,8 @@ def test_with_a_note_windows_1252_may_look_like_utf_8_in_places():
 
 
 def test_with_a_note_a_byte_order_mark_still_means_utf_8():
-    seen = []
-    assert decode_text(BOM_UTF8 + MIXED, "f", note=seen.append) == "PW=grüße\n# café\n"
-    assert seen == ["f: byte 0xe9 in line 2 is invalid in utf-8; such bytes are read as Windows-1252"]
+    with pytest.raises(InvalidSpec, match="byte 0xe9 in line 2"):
+        decode_text(BOM_UTF8 + MIXED, "f", note=print)
 
 
 def test_with_a_note_another_encoding_is_still_refused():
@@ -92,7 +90,7 @@ def test_with_a_note_another_encoding_is_still_refused():
 
 @pytest.mark.parametrize("mark", [b"", BOM_UTF8])
 def test_a_lenient_reader_keeps_the_valid_text(mark):
-    assert decode_text(mark + MIXED + b"\x81", "f", strict=False) == "PW=grüße\n# café\n\ufffd"
+    assert decode_text(mark + MIXED + b"\x81", "f", strict=False, note=pytest.fail) == "PW=grüße\n# caf\\xe9\n\\x81"
 
 
 def test_the_library_is_imported_on_first_use():

@@ -157,9 +157,15 @@ def test_a_comment_in_slurm_conf_may_have_a_stray_byte():
     assert len(read_records(Path("slurm.conf"))) == 1
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
-def test_a_table_with_a_stray_byte_is_read_with_a_note_unless_it_is_streamed(encoding):
-    Path("tasks.csv").write_bytes(INPUTS["tasks.csv"][0].encode(encoding) + b"9,30,2,caf\xe9\n")
+@pytest.mark.parametrize(("encoding", "warnings"), [("utf-8", 0), ("cp1251", 1)])
+def test_an_environment_file_in_a_code_page_gets_a_warning(caplog, encoding, warnings):
+    Path("app.env").write_text("PW=пароль", encoding=encoding)
+    environment_file(Path("app.env"))
+    assert caplog.text.count("app.env is not UTF-8, and is read as Windows-1252") == warnings
+
+
+def test_a_table_with_a_stray_byte_is_read_with_a_note_unless_it_is_streamed():
+    Path("tasks.csv").write_bytes(INPUTS["tasks.csv"][0].encode() + b"9,30,2,caf\xe9\n")
     trace = open_trace("tasks.csv")
     assert trace.kinds[-1].name == "café"
     assert "read as Windows-1252" in str(trace.about["notes"])

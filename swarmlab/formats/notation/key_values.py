@@ -1,18 +1,22 @@
 """Parsers for KEY=VALUE texts (environment, labels, options), fields with commas, and text files of users."""
 
 import csv
+import logging
 import os
 import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
+from functools import cache
 from pathlib import Path
 from typing import TypeVar
 
 from swarmlab.api.errors import InvalidSpec
-from swarmlab.api.text_encoding import decode_text
+from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_names
 from swarmlab.formats.notation.file_reads import report_read
+
+_log = logging.getLogger(__name__)
 
 V = TypeVar("V")
 E = TypeVar("E", bound=Enum)
@@ -39,9 +43,18 @@ def read_standard_input() -> str:
 
 def _decode(data: bytes, name: str | Path) -> str:
     try:
-        return decode_text(data, name)
+        text = decode_text(data, name)
     except InvalidSpec as error:
         raise InvalidInput(str(error)) from error
+    if find_encoding(data) == "cp1252":
+        _warn_of_guess(str(name))
+    return text
+
+
+@cache  # An A/B test reads a stack for each run.
+def _warn_of_guess(name: str) -> None:
+    """Warn that the file may be misread: other code pages look the same, and its values may be passwords."""
+    _log.warning("Warning: %s is not UTF-8, and is read as Windows-1252; convert it if it is neither", name)
 
 
 def key_of(text: str) -> str:

@@ -329,7 +329,7 @@ def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
     [
         (b"", "the file is empty"),
         (b"hello world\n", "unknown format, seen: 'hello world', wanted: one of json, csv, azure"),
-        (b"\x7fELF\0\0\0", "binary data, or UTF-16 without a byte order mark"),
+        (b"\x7fELF\0\0\0", "binary data, or UTF-16 that is truncated or has no byte order mark"),
         (b"arrival,cpus\n", "no row below the header"),
         (b"arrival,cpus\n0,-1\n", "no valid row, 1 skipped; the first: .*:2: cpus is '-1'"),
         (
