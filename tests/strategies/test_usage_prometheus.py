@@ -163,6 +163,7 @@ def test_a_server_that_fails_is_named_when_its_samples_are_old_and_it_may_come_b
     ("options", "message"),
     [
         ({"url": "localhost:9090"}, r"url is 'localhost:9090' and interval 0.1, wanted http\(s\)://HOST"),
+        ({"interval": 0}, "and interval 0, wanted .* more than 0"),
         ({"url": "ann:plum@localhost:9090"}, "url is 'localhost:9090' and"),
         ({"url": "http://127.0.0.1:1"}, "ConnectionError: http://127.0.0.1:1: .*refused"),
         ({"node_cpu": "too short", "service_cpu": "too short"}, "'too short' gives no series, although the other"),

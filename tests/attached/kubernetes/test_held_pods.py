@@ -499,3 +499,13 @@ def test_a_pod_without_room_gets_its_preemption_once_the_filter_works_again(tmp_
     outage.unlink()
     cluster.settle(20)
     assert cluster.gated() == []
+
+
+def test_a_move_goes_on_if_the_node_of_its_old_pod_is_deleted_while_the_new_one_has_its_gate(region):
+    harness = uneven()
+    harness.plugins = (region,)
+    harness.start()
+    [move] = harness.apply().moves
+    harness.run(LONG, until=lambda: released(harness.model))
+    harness.model.delete("Node", move.source)
+    assert harness.run(LONG, until=lambda: "n3" in map(node_of, harness.model.all("Pod")))

@@ -33,8 +33,10 @@ from swarmlab.api import (
     SwarmInitRequest,
     TaskState,
 )
+from swarmlab.api.nodes import SIM_ENGINE
 from swarmlab.cli.diagnosis.doctor import _engine, _engine_ports
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, run_checks
+from swarmlab.cli.diagnosis.usage_check import check_usage
 from swarmlab.cli.main import main
 from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
 
@@ -302,3 +304,23 @@ async def test_a_published_port_of_a_stock_engine_answers(host: str, shown: str)
         node = replace(a_node("w1"), description=NodeDescription(engine=engine), status=status)
         web = replace(a_service("web"), endpoint=Endpoint(ports=(PortConfig(target_port=80, published_port=port),)))
         assert await _engine_ports([web], [a_task(web, 1, node)], [node]) == {f"web at {shown}:{port}": True}
+
+
+def a_simulated_node(name: str) -> Node:
+    return replace(
+        a_node(name), description=NodeDescription(hostname=name, engine=EngineDescription(engine_version=SIM_ENGINE))
+    )
+
+
+@pytest.mark.parametrize(("state", "is_named"), [(TaskState.RUNNING, True), (TaskState.SHUTDOWN, False)])
+def test_only_a_live_simulated_task_makes_a_port_deaf(state: TaskState, is_named: bool) -> None:
+    node = a_simulated_node("w1")
+    web = replace(a_service("web"), endpoint=Endpoint(ports=(PortConfig(target_port=80, published_port=8080),)))
+    facts = ClusterFacts(now=NOW, nodes=(node,), services=(web,), tasks=(a_task(web, 1, node, state, state),))
+    assert any("at the ports of web" in each.text for each in run_checks(facts)) == is_named
+
+
+def test_only_a_simulated_node_is_said_to_have_no_samples_for_that_reason() -> None:
+    nodes, web = (a_simulated_node("w1"), a_node("w2")), a_service("web", 2)
+    facts = ClusterFacts(now=NOW, nodes=nodes, tasks=tuple(a_task(web, at, node) for at, node in enumerate(nodes, 1)))
+    assert "no samples from w1 (simulated)" in check_usage(facts)

@@ -220,3 +220,20 @@ def test_members_without_a_quorum_count_each_other() -> None:
             break
     group.run(5)
     assert [seat.replica.count_reached() for seat in group.seats if seat.up] == [(2, 5), (2, 5)]
+
+
+@pytest.mark.parametrize("chosen", [0, 1])
+def test_the_lead_goes_to_one_of_the_named_members(chosen: int) -> None:
+    group = ReplicaGroup()
+    successor = group.followers[chosen]
+    group.leader.replica.transfer([successor.replica.member.node_id, NodeId("gone")])
+    group.run(0.5)
+    assert group.leading == [successor]
+
+
+def test_the_lead_stays_if_no_named_member_exists() -> None:
+    group = ReplicaGroup()
+    leader = group.leader
+    leader.replica.transfer([NodeId("gone")])
+    group.run(0.5)
+    assert (group.leading, leader.events("transfer")) == ([leader], [])

@@ -286,3 +286,10 @@ def test_tabs_in_json_and_dates_as_names_are_read(text, tmp_path, monkeypatch):
 def test_yaml_is_read_as_kubectl_reads_it(text, name, tmp_path, monkeypatch):
     monkeypatch.setenv("KUBECONFIG", str(write(tmp_path / "config", text)))
     assert list_contexts() == (name,)
+
+
+@pytest.mark.parametrize("text", ["", "# nothing yet\n"])
+def test_an_empty_file_adds_nothing(tmp_path, monkeypatch, text):
+    files = write(tmp_path / "empty", text), write(tmp_path / "config", {"contexts": [{"name": "one", "context": {}}]})
+    monkeypatch.setenv("KUBECONFIG", os.pathsep.join(map(str, files)))
+    assert list_contexts() == ("one",)

@@ -129,3 +129,9 @@ def test_a_simulation_has_the_enabled_services(tmp_path, monkeypatch):
     assert "services.reset.profiles: the service is skipped" in str(trace.about)
     with pytest.raises(api.InvalidSpec, match="no service has an active profile; name one in COMPOSE_PROFILES"):
         read_workload(tmp_path / "tools.yml", {})
+
+
+def test_a_simulation_of_only_jobs_does_not_blame_the_profiles(tmp_path):
+    (tmp_path / "jobs.yml").write_text("services: {once: {image: x, deploy: {mode: replicated-job}}}")
+    with pytest.raises(api.InvalidSpec, match="its services have 0 replicas"):
+        read_workload(tmp_path / "jobs.yml", {})

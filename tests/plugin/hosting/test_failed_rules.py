@@ -429,3 +429,24 @@ def test_a_plugin_with_several_hooks_is_held_by_its_filter_only():
     harness = start({"house": House()}, PAY)
     harness.create(*tasks_of(PAY, 2))
     assert harness.on() == {"n0": 0, "n1": 1, "n2": 1}
+
+
+def test_terms_count_as_hard_until_the_plugin_has_given_only_soft_ones():
+    harness = start({"taste": plugin("swarmlab_affinity", lambda: apart("pay", "pay", hard=False))}, lead=False)
+    assert harness.host.has_hard_rules("taste")
+    harness.lead().create(PAY, *tasks_of(PAY, 1))
+    assert not harness.host.has_hard_rules("taste")
+
+
+def test_the_fallback_places_tasks_while_the_score_of_the_strategy_is_paused():
+    class Broken(Strategy):
+        name = "broken"
+
+        def score(self, group, nodes, view):
+            raise KeyError("price")
+
+    harness = start({}, PAY, strategy=Broken())
+    for task in tasks_of(PAY, 8):
+        harness.create(task)
+    assert [(each.hook, each.state) for each in harness.host.caller.breakers] == [("score", "open")]
+    assert [record.fields["strategy"] for record in harness.records if record.name == "placed"] == [Plain.name] * 8
