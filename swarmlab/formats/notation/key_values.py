@@ -11,8 +11,6 @@ from functools import cache
 from pathlib import Path
 from typing import TypeVar
 
-from swarmlab.api.errors import InvalidSpec
-from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_names
 from swarmlab.formats.notation.file_reads import report_read
 
@@ -42,6 +40,10 @@ def read_standard_input() -> str:
 
 
 def _decode(data: bytes, name: str | Path) -> str:
+    # Help and completion import this module, and would be slow with the package `api`.
+    from swarmlab.api.errors import InvalidSpec
+    from swarmlab.api.text_encoding import decode_text, find_encoding
+
     try:
         text = decode_text(data, name)
     except InvalidSpec as error:
