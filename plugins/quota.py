@@ -60,10 +60,12 @@ def swarmlab_limit(
 
 def _parse_for_team(text: str, team: str) -> dict[str, dict[str, int]]:
     """Return `parse_limits` of the entries that mention the team; if it has none of its own, of those with `*`."""
+    # A limit after a stray comma belongs to the entry before it.
+    entries = re.split(r",(?!\s*[^\s,]*=)", text)
     for name in (team, "*") if team else ():
         # After a missing comma, the name is in the middle of another entry.
         mention = re.compile(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])")
-        limits = parse_limits(",".join(filter(mention.search, text.split(","))))
+        limits = parse_limits(",".join(filter(mention.search, entries)))
         if name in limits:
             return limits
     return {}
@@ -75,7 +77,7 @@ def parse_limits(text: str) -> dict[str, dict[str, int]]:
     for entry in filter(None, map(str.split, text.split(","))):
         if "=" in entry[0]:
             raise InvalidSpec(f"quota.limits: {entry[0]!r}, wanted a value of the label, a space, and then its limits")
-        limits = found[entry[0]] = {}
+        limits = found.setdefault(entry[0], {})
         for word in entry[1:]:
             kind, _, amount = word.partition("=")
             scale = BINARY.get(amount[-1:].lower(), 0) if kind == "memory" else 0
