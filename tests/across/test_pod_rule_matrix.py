@@ -143,7 +143,7 @@ def test_all_cells_of_placements(strategy):
 def test_moves_keep_the_same_order(monkeypatch, strategy, rule, before, after):
     """Only a1 has an SSD, and the zone a has the spot nodes. A key of one letter is a whole zone."""
     host = Host.load(strategy, ["./ssd.py"], strict=True)
-    monkeypatch.setattr(move_harness, "_load_host", lambda: host)
+    monkeypatch.setattr(move_harness, "_load_host", lambda _: host)
     machines = [
         Machine(name, name[0], "1", "ssd" if name == "a1" else "hdd", "spot" if name[0] == "a" else "fixed", 8)
         for name in ("a1", "a2", "b1", "b2")

@@ -1,7 +1,5 @@
 """Random operations on managers: every node heals, or says what to type."""
 
-from collections.abc import Callable
-
 import pytest
 
 from swarmlab.control_plane.node import MemberLifecycle
@@ -41,8 +39,8 @@ def _nothing(*_: object) -> None:
     return None
 
 
-def _without_raft_id(join: Callable[..., None]) -> Callable[..., None]:
-    return lambda queue, node_id, addr, _, *rest: join(queue, node_id, addr, None, *rest)
+def _keep_raft_id(queue, known, addr, *rest):
+    queue.join(known.node_id, addr, known.raft_id, *rest)
 
 
 @pytest.mark.parametrize(
@@ -51,7 +49,7 @@ def _without_raft_id(join: Callable[..., None]) -> Callable[..., None]:
         (AddressBook, "confirm", _nothing, "no write commits"),
         (RaftCluster, "check_not_removed", _nothing, "another history"),
         (Raft, "has_lost_log", False, "lacks the state of the leader"),
-        (MembershipChangeQueue, "join", _without_raft_id(MembershipChangeQueue.join), "has lost its log"),
+        (MembershipChangeQueue, "_replace", _keep_raft_id, "has lost its log"),
         (MemberLifecycle, "on_manager_stopped", _nothing, "no member of the Raft group"),
         (MemberLifecycle, "_delete_manager", _nothing, "is a worker, and has a manager"),
         (SimStateDirectory, "stage_key", _nothing, "does not run"),

@@ -201,12 +201,12 @@ def test_a_blocked_plugin_is_called_again_after_its_reload(reloader: ReloadFixtu
     )
     harness = SchedulerHarness([a_node("n0"), a_node("n1")], reloader.web, host=reloader.host)
     harness.create(*tasks_of(reloader.web, 2))
-    assert harness.on() == {"n0": 1, "n1": 1}
+    assert harness.on() == {"n0": 0, "n1": 0}
     reloader.write("rules", CLOSED)
     steering = PluginAdmin(reloader.host, harness.scheduler, lambda *_: None, lambda: harness.now)
     steering.reload(harness.view, "", "me")
     harness.create(a_task("z", reloader.web), a_task("zz", reloader.web))
-    assert harness.on() == {"n0": 1, "n1": 3}
+    assert harness.on() == {"n0": 0, "n1": 4}
 
 
 def test_terms_of_services_are_requested_again(tmp_path: Path) -> None:

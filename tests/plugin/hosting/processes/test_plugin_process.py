@@ -210,14 +210,15 @@ def test_whatever_it_does_the_manager_goes_on(how: str, message: str, folder: Pa
 
 
 def test_a_strategy_is_not_blamed_for_a_plugin(folder: Path, process: PluginProcess) -> None:
-    """The filter hangs while the strategy reads its view. It is blocked, and the strategy decides without it."""
+    """The filter hangs while the strategy reads its view. The tasks wait, and the strategy stays in use."""
     plugins = [f"{folder}/faulty.py"]
     # The strategy has time, also on a busy machine.
     limits = FaultPolicy(hook=LIMITS.hook, decision=Duration(60 * SECOND))
     host = Host.load(f"{folder}/honest.py:Careful", plugins, watch=process, limits=limits)
     harness = a_harness(host)
     assert {record.fields["plugin"] for record in harness.records if record.name == "plugin-failed"} == {"faulty"}
-    assert {record.fields["strategy"] for record in harness.records if record.name == "placed"} == {"careful"}
+    assert {breaker.plugin for breaker in host.caller.breakers} == {"faulty"}
+    assert ["plugin faulty: swarmlab_filter" in reason for reason in harness.pending().values()] == [True] * 7
 
 
 def test_a_new_process_uses_the_file_as_it_was_loaded(folder: Path, process: PluginProcess) -> None:
