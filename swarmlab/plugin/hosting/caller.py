@@ -11,7 +11,6 @@ from swarmlab.api.errors import RAISED
 from swarmlab.plugin.hosting.circuit_breaker import (
     BreakerChange,
     CallCancelled,
-    CallSkipped,
     CallStack,
     CircuitBreaker,
     CodeInterrupted,
@@ -21,6 +20,7 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     InvalidResult,
     PluginTimeout,
 )
+from swarmlab.plugin.hosting.lost_time import NOT_CALLED, LostTime
 from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations, with_traceback
 from swarmlab.plugin.hosting.trial_turns import TrialTurns
 from swarmlab.plugin.strategy import Strategy
@@ -36,8 +36,6 @@ RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity", "swarmla
 GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_score", "swarmlab_scale_down")
 #: Hooks on which no placement and no move depends.
 _SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "score_removals")
-#: A rule that fails after this time holds up the manager as a timeout does, and is treated like one.
-_SLOW_FAILURE = 100 * api.MILLISECOND
 
 
 def to_scope(hook: str, service: str) -> str:
@@ -77,6 +75,7 @@ class PluginCaller:
         self.blocks = 0
         #: By (plugin, hook).
         self._turns: dict[tuple[str, str], TrialTurns] = {}
+        self._lost_time = LostTime()
         #: Strategies and plugins whose code was interrupted.
         self._interrupted: set[str] = set()
         self._calls: CallStack | None = None
@@ -123,11 +122,12 @@ class PluginCaller:
         except (CallCancelled, KeyboardInterrupt):
             raise
         except BaseException as error:  # A plugin that calls sys.exit() must not end the manager.
-            is_slow = deadlines is not None and began is not None and deadlines.now() - began >= _SLOW_FAILURE
-            self._fault(error, plugin, hook, scope or hook, is_slow=is_slow and hook in RULE_HOOKS)
+            self._record_wait(began, scope)
+            self._fault(error, plugin, hook, scope or hook)
             return otherwise
         finally:
             if began is not None:
+                self._record_wait(began, scope)
                 self.record_duration(plugin, hook, began)
         if self._breakers and is_last:
             self._record_success(plugin, hook, scope)
@@ -135,21 +135,42 @@ class PluginCaller:
             self.on_call(hook, plugin, arguments, result)
         return result
 
+    def _record_wait(self, began: api.Instant | None, scope: str) -> None:
+        """Record a call for a service. A round has few other calls."""
+        if scope and began is not None and self.deadlines is not None:
+            self._lost_time.record_call(began, self.deadlines.now())
+
     def _allows_call(self, plugin: str, hook: str, scope: str) -> bool:
         """Return whether the hook may be called now. If a rule may not, record that for the service."""
-        if self._awaits_turn(plugin, hook, scope) or (scope and self.is_blocked(plugin, scope)):
+        if hook not in RULE_HOOKS:
+            return not ((scope and self.is_blocked(plugin, scope)) or self.is_blocked(plugin, hook))
+        if self._awaits_trial(plugin, hook, scope) or self.is_blocked(plugin, scope):
             cause = scope
         elif self.is_blocked(plugin, hook):
             cause = hook
+        elif self.deadlines is not None and self._lost_time.is_resting(self.deadlines.now()):
+            self._put_off(plugin, hook, scope)
+            return False
         else:
             return True
-        if hook in RULE_HOOKS:
-            error = self._blocked.get(cause, {}).get(plugin) or self._breakers[plugin, cause].error
-            self._block(plugin, scope, error)
+        error = self._blocked.get(cause, {}).get(plugin) or self._breakers[plugin, cause].error
+        self._block(plugin, scope, error)
         return False
 
-    def _awaits_turn(self, plugin: str, hook: str, scope: str) -> bool:
-        return self.deadlines is not None and not self._get_turns(plugin, hook).allows_call(scope, self.deadlines.now())
+    def _awaits_trial(self, plugin: str, hook: str, scope: str) -> bool:
+        """Return whether a rule that has failed for the service is not tried yet. Only then it asks for a turn."""
+        breaker = self._breakers.get((plugin, scope))
+        if breaker is None or self.deadlines is None:
+            return False
+        now = self.deadlines.now()
+        if plugin in self._blocked.get(scope, ()) or breaker.backs_off(now):
+            return True
+        return not self._get_turns(plugin, hook).allows_call(scope, now)
+
+    def _put_off(self, plugin: str, hook: str, scope: str) -> None:
+        """Let the service wait for a rule that has not failed. As a filter, it does so even for terms not seen yet."""
+        for each in scope, scope.replace(hook, "swarmlab_filter", 1):
+            self._block(plugin, each, f"{plugin}: {hook} {NOT_CALLED}")
 
     def _block(self, plugin: str, scope: str, error: str) -> None:
         errors = self._blocked.setdefault(scope, {})
@@ -161,7 +182,7 @@ class PluginCaller:
         for key in (plugin, hook), (plugin, scope):
             if key in self._breakers:
                 self._breakers[key].record_success()
-        self._get_turns(plugin, hook).record_return(scope)
+        self._get_turns(plugin, hook).record_result(scope)
 
     def timeout_of(self, strategy: Strategy) -> api.Duration:
         """Return the timeout of a strategy's decisions."""
@@ -208,7 +229,7 @@ class PluginCaller:
                 self._calls = None
             if (timeout.plugin, timeout.hook, timeout.scope) == (plugin, hook, scope):
                 raise timeout
-            self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook, is_slow=True)
+            self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook)
 
     def run_untimed(self, work: Callable[[], _T]) -> _T:
         """Return the result of `work`, the host's own work during a call. It does not count against the timeout."""
@@ -341,7 +362,7 @@ class PluginCaller:
         changes, self._changes = tuple(self._changes), []
         return changes
 
-    def _fault(self, error: BaseException, plugin: str, hook: str, scope: str, *, is_slow: bool) -> None:
+    def _fault(self, error: BaseException, plugin: str, hook: str, scope: str) -> None:
         if isinstance(error, api.PluginError):
             fault = error
         elif isinstance(error, InvalidResult):
@@ -355,26 +376,32 @@ class PluginCaller:
         hint = " (--hook-timeout raises the limit)" if has_timed_out and hook in RULE_HOOKS else ""
         text = f"{fault}{scope.removeprefix(hook)}{hint}"
         self._block(plugin, scope, text)
-        if isinstance(fault, CallSkipped):
-            self._block(plugin, hook, str(fault))
-        elif self.deadlines is not None and (is_slow or isinstance(fault, PluginTimeout)):
-            self._record_slow_failure(plugin, hook, scope, text, f"{fault}{hint}", self.deadlines.now())
-        elif self.deadlines is not None:
-            self._get_breaker(plugin, hook, scope).record_failure(text, self.deadlines.now(), at_once=False)
-            self._get_turns(plugin, hook).record_return(scope)
+        if self.deadlines is None:
+            return
+        now = self.deadlines.now()
+        # Turns limit the known failures. If these began a rest, too, no round might reach the services behind them.
+        if hook in RULE_HOOKS and scope not in self._get_turns(plugin, hook):
+            self._lost_time.record_failure(now)
+        if isinstance(fault, PluginTimeout):
+            self._record_timeout(plugin, hook, scope, text, f"{fault}{hint}", now)
+            return
+        self._get_breaker(plugin, hook, scope).record_failure(text, now, at_once=False)
+        if hook in RULE_HOOKS:
+            self._get_turns(plugin, hook).record_failure(scope, self._lost_time.took, now)
 
-    def _record_slow_failure(
+    def _record_timeout(
         self, plugin: str, hook: str, scope: str, error: str, error_of_hook: str, now: api.Instant
     ) -> None:
         breaker, turns = self._get_breaker(plugin, hook, scope), self._get_turns(plugin, hook)
         is_trial = breaker.state == "half-open"
         breaker.record_failure(error, now, at_once=True)
-        # A service that is known to hang says nothing about the others.
+        # A service that is known to fail says nothing about the others.
         if scope != hook and scope not in turns:
             self._count_timeout(plugin, hook, scope, error_of_hook, now)
         # A single timeout may be chance, so its service gets a trial call without waiting for a turn.
         if hook in RULE_HOOKS and (is_trial or self.was_blocked(plugin, hook)):
-            turns.record_timeout(scope, now)
+            # It also ends the process, so it takes the longest pause.
+            turns.record_failure(scope, self.limits.back_off, now)
 
     def _get_turns(self, plugin: str, hook: str) -> TrialTurns:
         if (plugin, hook) not in self._turns:

@@ -294,16 +294,6 @@ class SlowlyFailingServices(HangingServices):
         return "called"
 
 
-@pytest.mark.parametrize(
-    ("hook", "pause", "state"), [("filter", 99, "closed"), ("filter", 100, "open"), ("score", 100, "closed")]
-)
-def test_only_a_rule_that_fails_slowly_is_paused_at_once(hook, pause, state):
-    runner = CallRunner()
-    caller = PluginCaller(strict=False, deadlines=runner, limits=FaultPolicy())
-    call_for(caller, "pay", lambda: runner.clock.go_on(pause * api.MILLISECOND) + 1, hook=f"swarmlab_{hook}")
-    assert [breaker.state for breaker in caller.breakers] == [state]
-
-
 def test_the_manager_rests_as_long_as_a_slow_round_has_taken():
     def slow_or_broken(group, nodes):
         if group.service_name == "pay":
@@ -332,14 +322,14 @@ def test_a_replay_lacks_the_rules_that_have_failed_in_the_recorded_round():
 
 
 @pytest.mark.quick
-@pytest.mark.parametrize("kind", [HangingServices, SlowlyFailingServices])
-def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has_gone(kind):
+@pytest.mark.parametrize(("kind", "most_calls"), [(HangingServices, 28), (SlowlyFailingServices, 64)])
+def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has_gone(kind, most_calls):
     names = [f"cad{number}" for number in range(12)]
     services = kind(names, names)
     services.run_for(200)
     services.calls.clear()
     services.run_for(280)
-    assert len(services.calls) <= 28, "the manager waits for a tenth of the time"
+    assert len(services.calls) <= most_calls, "the manager waits for a tenth of the time, or a fifth"
     assert {*services.calls} == {*names}
     services.hanging.clear()
     services.run_for(15)
@@ -381,6 +371,9 @@ def test_a_hanging_service_without_pending_tasks_loses_its_turn():
         ("web tasks=1, * task=5", "web", 1, ""),
         ("web tasks=1, * task=5", "other", 0, "'task=5' for *"),
         ("web tasks=1", "other", 6, ""),
+        ("web tasks=1, web cpus=9", "web", 1, ""),
+        ("web tasks=1, cpus=2, search tasks=2", "web", 0, "'cpus=2', wanted a value of the label"),
+        ("web tasks=1, cpus=2, search tasks=2", "search", 2, ""),
         ("web tasks=1 research tasks=1", "research", 0, "'research' for web"),
         ("research:tasks=1", "research", 0, "'research:tasks=1', wanted a value of the label"),
     ],

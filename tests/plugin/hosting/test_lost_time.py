@@ -1,0 +1,180 @@
+"""A manager waits only briefly for calls that hang or fail slowly."""
+
+import time
+
+import numpy as np
+import pytest
+from plugin.hosting.test_plugin_faults import CallRunner, plugin
+
+from swarmlab import api
+from swarmlab.plugin import FaultPolicy, Host, Refusals, Scores, Term
+from swarmlab.plugin.hosting.lost_time import LostTime
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
+
+SLOW_IMPORT = """
+import time
+from swarmlab.plugin import hookimpl
+
+time.sleep(1.1)
+
+@hookimpl
+def swarmlab_filter(task, node):
+    time.sleep(60 * task.service.startswith("cad"))
+    return True
+"""
+
+
+@pytest.mark.parametrize(
+    ("failures", "results", "rests"),
+    [
+        ([(10, 11)], [], False),
+        ([(9, 11)], [], True),
+        ([(8, 9.5), (10, 11)], [], True),
+        ([(7, 8.5), (10, 11)], [], False),
+        ([(7, 8.5), (10, 11)], [(8.5, 10)], True),
+        ([(10, 11)], [(2, 10)], False),
+        ([(at + 0.6, at + 1) for at in range(11)], [], False),
+    ],
+)
+def test_failures_that_take_two_seconds_in_a_row_begin_a_rest(failures, results, rests):
+    lost = LostTime()
+
+    def fail(began, ended):
+        lost.record_call(api.seconds(began), api.seconds(ended))
+        lost.record_failure(api.seconds(ended))
+
+    for call in sorted(failures + results):
+        assert not lost.is_resting(api.seconds(call[0]))
+        if call in failures:
+            fail(*call)
+        else:
+            lost.record_call(*map(api.seconds, call))
+    assert [lost.is_resting(api.seconds(at)) for at in (11, 11.9, 12)] == [rests, rests, False]
+    fail(12, 13.1)
+    assert not lost.is_resting(api.seconds(13.1)), "the rest has made up for the lost time"
+
+
+@pytest.mark.slow
+def test_a_round_ends_after_two_hanging_calls_and_the_next_one_places_the_healthy_service(tmp_path):
+    (tmp_path / "licence.py").write_text(SLOW_IMPORT)
+    process = PluginProcess(lambda: api.Instant(time.monotonic_ns()))
+    services = [a_service(name) for name in ("cad1", "cad2", "shop", "web")]
+    try:
+        host = Host.load("spread", [f"{tmp_path}/licence.py"], watch=process)
+        harness = SchedulerHarness([a_node("n0")], services, host=host, hurried=True)
+        harness.create(*(task for service in services for task in tasks_of(service, 1)))
+        errors = [record.fields["error"] for record in harness.records if record.name == "plugin-failed"]
+        assert ["took longer" in error for error in errors] == [True, True]
+        assert sum("was not called" in reason for reason in harness.pending().values()) == 2
+        assert len(host.caller.breakers) == 2, "the healthy services are not blamed"
+        time.sleep(1)
+        harness.pass_time(2 * api.SECOND)
+        harness.pass_time(2 * api.SECOND)
+        assert harness.on("shop", "web") == {"n0": 2}
+    finally:
+        process.close()
+
+
+class SlowCluster:
+    """A live scheduler with two nodes. Its time passes in `spend`, which hooks call, and between its rounds."""
+
+    def __init__(self):
+        self.runner, self.longest_round = CallRunner(), 0
+
+    def spend(self, seconds):
+        self.runner.clock.go_on(api.seconds(seconds))
+
+    def start(self, hooks, replicas):
+        """`hooks`: {name of a plugin: (hook, function)}. `replicas`: {name of a service: its tasks}."""
+        plugins = {name: plugin(*hook) for name, hook in hooks.items()}
+        host = Host(Host.load("spread").strategy, plugins, watch=self.runner, limits=FaultPolicy(hook=api.seconds(5)))
+        services = [a_service(name, count) for name, count in replicas.items()]
+        self.harness = SchedulerHarness([a_node("n0"), a_node("n1")], services, host=host, hurried=True)
+        self.runner.clock.time = self.harness.now
+        tasks = [task for service in services for task in tasks_of(service, replicas[service.id])]
+        self._measure(lambda: self.harness.create(*tasks))
+
+    def run_for(self, seconds):
+        end = self.runner.now() + api.seconds(seconds)
+        while (at := max(self.runner.now(), min(self.harness.timers.values(), default=end))) < end:
+            self.runner.clock.time = self.harness.now = at
+            self._measure(lambda: self.harness.pass_time(0))
+
+    def _measure(self, step):
+        began = self.runner.now()
+        step()
+        self.longest_round = max(self.longest_round, (self.runner.now() - began) / api.SECOND)
+
+    def fail_after(self, seconds, broken):
+        def rule(group):
+            if group.service_name in broken:
+                self.spend(seconds)
+                raise TimeoutError("the inventory does not answer")
+
+        return rule
+
+
+def list_broken(count):
+    return dict.fromkeys((f"cad{number:03}" for number in range(count)), 1)
+
+
+@pytest.mark.parametrize("hook", ["swarmlab_filter", "swarmlab_limit", "swarmlab_gang", "swarmlab_affinity"])
+@pytest.mark.parametrize(("count", "seconds"), [(10, 0.9), (30, 0.15), (100, 0.06)])
+def test_rules_that_fail_slowly_hold_up_neither_the_manager_nor_a_healthy_service(hook, count, seconds):
+    cluster, broken = SlowCluster(), list_broken(count)
+    cluster.start({"inventory": (hook, cluster.fail_after(seconds, broken))}, {**broken, "web": 2})
+    cluster.run_for(20)
+    assert sum(cluster.harness.on("web").values()) == 2
+    assert cluster.longest_round < 4
+
+
+def test_a_slow_invalid_result_ends_the_round():
+    cluster = SlowCluster()
+
+    def wrong_length():
+        cluster.spend(4)
+        return Refusals(np.zeros(7, np.bool_), "closed")
+
+    cluster.start({"inventory": ("swarmlab_filter", wrong_length)}, list_broken(20))
+    cluster.run_for(200)
+    assert cluster.longest_round == 4
+
+
+def test_a_service_starts_soon_after_its_own_cause_has_gone():
+    cluster, broken = SlowCluster(), list_broken(10)
+    cluster.start({"inventory": ("swarmlab_filter", cluster.fail_after(0.15, broken))}, dict(broken))
+    cluster.run_for(100)
+    for name in "cad009", "cad000", "cad004":
+        del broken[name]
+        cluster.run_for(15)
+        assert sum(cluster.harness.on(name).values()) == 1
+
+
+def test_quick_failures_behind_a_slow_filter_starve_no_service():
+    cluster, broken = SlowCluster(), list_broken(30)
+    hooks = {
+        "slow": ("swarmlab_filter", lambda: cluster.spend(0.3)),
+        "inventory": ("swarmlab_limit", cluster.fail_after(0, broken)),
+    }
+    cluster.start(hooks, {**broken, "web": 1})
+    assert sum(cluster.harness.on("web").values()) == 1
+
+
+@pytest.mark.parametrize(
+    ("hook", "result"),
+    [
+        ("swarmlab_affinity", Term(node="node.id!=n0", avoid=False)),
+        ("swarmlab_score", Scores(np.array([0.0, 1.0]), decides=True)),
+    ],
+)
+def test_a_healthy_plugin_is_not_left_out_for_the_failures_of_another(hook, result):
+    cluster, broken = SlowCluster(), list_broken(1)
+    hooks = {
+        "taste": ("swarmlab_affinity", cluster.fail_after(2, broken)),
+        "healthy": (hook, lambda group: result if group.service_name == "web" else None),
+    }
+    cluster.start(hooks, {**broken, "web": 2})
+    assert not any("plugin disable" in reason for reason in cluster.harness.pending().values())
+    cluster.run_for(10)
+    assert (cluster.harness.on("web"), cluster.harness.pending()) == ({"n0": 0, "n1": 2}, {})
