@@ -20,7 +20,7 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     InvalidResult,
     PluginTimeout,
 )
-from swarmlab.plugin.hosting.lost_time import NOT_CALLED, LostTime
+from swarmlab.plugin.hosting.lost_time import LostTime
 from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations, with_traceback
 from swarmlab.plugin.hosting.trial_turns import TrialTurns
 from swarmlab.plugin.strategy import Strategy
@@ -148,8 +148,8 @@ class PluginCaller:
             cause = scope
         elif self.is_blocked(plugin, hook):
             cause = hook
-        elif self.deadlines is not None and self._lost_time.is_resting(self.deadlines.now()):
-            self._put_off(plugin, hook, scope)
+        elif self.deadlines is not None and self._lost_time.is_resting(plugin, hook, self.deadlines.now()):
+            self._block(plugin, scope, f"{plugin}: {hook}: was not called yet, since it has failed for other services")
             return False
         else:
             return True
@@ -167,11 +167,6 @@ class PluginCaller:
             return True
         return not self._get_turns(plugin, hook).allows_call(scope, now)
 
-    def _put_off(self, plugin: str, hook: str, scope: str) -> None:
-        """Let the service wait for a rule that has not failed. As a filter, it does so even for terms not seen yet."""
-        for each in scope, scope.replace(hook, "swarmlab_filter", 1):
-            self._block(plugin, each, f"{plugin}: {hook} {NOT_CALLED}")
-
     def _block(self, plugin: str, scope: str, error: str) -> None:
         errors = self._blocked.setdefault(scope, {})
         if plugin not in errors:
@@ -182,7 +177,8 @@ class PluginCaller:
         for key in (plugin, hook), (plugin, scope):
             if key in self._breakers:
                 self._breakers[key].record_success()
-        self._get_turns(plugin, hook).record_result(scope)
+        if self.deadlines is not None:
+            self._get_turns(plugin, hook).record_result(scope, self.deadlines.now())
 
     def timeout_of(self, strategy: Strategy) -> api.Duration:
         """Return the timeout of a strategy's decisions."""
@@ -381,7 +377,7 @@ class PluginCaller:
         now = self.deadlines.now()
         # Turns limit the known failures. If these began a rest, too, no round might reach the services behind them.
         if hook in RULE_HOOKS and scope not in self._get_turns(plugin, hook):
-            self._lost_time.record_failure(now)
+            self._lost_time.record_failure(plugin, hook, now)
         if isinstance(fault, PluginTimeout):
             self._record_timeout(plugin, hook, scope, text, f"{fault}{hint}", now)
             return

@@ -6,11 +6,10 @@ imports. No task is placed, so `RoundPause` does not end such a round. It would 
 
 from swarmlab import api
 
-#: So much lost time begins a rest, in which no rule is called.
+#: So much lost time begins a rest, in which no rule is called that has failed recently.
 _MOST_LOST = 2 * api.SECOND
 _REST = api.SECOND
-#: The end of the error of a rule in a rest.
-NOT_CALLED = "was not called yet, since failing rules have held up the manager"
+_RECENT = api.MINUTE
 
 
 class LostTime:
@@ -21,18 +20,22 @@ class LostTime:
         #: Duration and end of the last call.
         self.took, self._ended = api.Duration(0), api.Instant(0)
         self._rest_ends = api.Instant(0)
+        #: {(plugin, hook): its last failure}
+        self._failures: dict[tuple[str, str], api.Instant] = {}
 
     def record_call(self, began: api.Instant, ended: api.Instant) -> None:
         """Record that the manager has waited for a call. That may contain earlier ones."""
         self._lost = max(0, self._lost - max(0, began - self._ended))
         self.took, self._ended = api.between(began, ended), ended
 
-    def record_failure(self, now: api.Instant) -> None:
+    def record_failure(self, plugin: str, hook: str, now: api.Instant) -> None:
         """Record that the last call had no result."""
+        self._failures[plugin, hook] = now
         self._lost += self.took
         if self._lost >= _MOST_LOST:
             self._lost, self._rest_ends = 0, api.after(now, _REST)
 
-    def is_resting(self, now: api.Instant) -> bool:
-        """Return whether a rule must not be called now."""
-        return now < self._rest_ends
+    def is_resting(self, plugin: str, hook: str, now: api.Instant) -> bool:
+        """Return whether the rule must not be called now."""
+        failed = self._failures.get((plugin, hook))
+        return now < self._rest_ends and failed is not None and now - failed < _RECENT

@@ -1,7 +1,7 @@
 """Takes turns among the services for which a hard rule keeps failing.
 
 Their tasks are pending, so the rule has to be tried often. But each call also stops the manager, and delays the healthy
-services. So these calls get a share of the time, however many services there are. After a result, all get a call.
+services. So these calls get a share of the time, however many services there are. A result lets all of them try.
 """
 
 from swarmlab import api
@@ -20,6 +20,8 @@ class TrialTurns:
         #: {such a scope: when it last needed the hook}, in the order of their turns.
         self._requests: dict[str, api.Instant] = {}
         self._next_turn = api.Instant(0)
+        #: From then on, a result begins the turns anew.
+        self._next_reset = api.Instant(0)
 
     def __contains__(self, scope: str) -> bool:
         return scope in self._failing
@@ -41,12 +43,13 @@ class TrialTurns:
         saved_since = max(self._next_turn, now - self._pause)
         self._next_turn = api.Instant(min(saved_since + _DELAY * took, now + self._pause))
 
-    def record_result(self, scope: str) -> None:
+    def record_result(self, scope: str, now: api.Instant) -> None:
         """Record a valid result."""
-        if scope in self._failing:
-            self._failing.remove(scope)
+        # Only once per pause: if the rule works for every second service, a round would never end.
+        if scope in self._failing and now >= self._next_reset:
             self._requests.clear()
-            self._next_turn = api.Instant(0)
+            self._next_turn, self._next_reset = api.Instant(0), api.after(now, self._pause)
+        self.remove(scope)
 
     def remove(self, scope: str) -> None:
         """Give a service no further turn."""

@@ -8,13 +8,10 @@ import numpy as np
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Refusals, read_only
-from swarmlab.plugin.hosting.lost_time import NOT_CALLED
 
 
 def describe_failure(plugin: str, error: str, snapshot: Snapshot) -> str:
-    """Return the error, which begins with the name of the plugin, and the way out if that plugin has failed."""
-    if error.endswith(NOT_CALLED):
-        return f"plugin {error}"
+    """Return the error, which begins with the name of the plugin, and the way out."""
     flag = " --kube" if is_kubernetes(snapshot.cluster()) else ""
     command = f"swarmlab plugin disable {shlex.quote(plugin)}{flag}"
     return f"plugin {error}; fix that, or run '{command}' to place tasks without its rules"

@@ -12,6 +12,7 @@ from swarmlab.plugin.hosting.lost_time import LostTime
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
+RULE = "inventory", "swarmlab_filter"
 SLOW_IMPORT = """
 import time
 from swarmlab.plugin import hookimpl
@@ -42,17 +43,26 @@ def test_failures_that_take_two_seconds_in_a_row_begin_a_rest(failures, results,
 
     def fail(began, ended):
         lost.record_call(api.seconds(began), api.seconds(ended))
-        lost.record_failure(api.seconds(ended))
+        lost.record_failure(*RULE, api.seconds(ended))
 
     for call in sorted(failures + results):
-        assert not lost.is_resting(api.seconds(call[0]))
+        assert not lost.is_resting(*RULE, api.seconds(call[0]))
         if call in failures:
             fail(*call)
         else:
             lost.record_call(*map(api.seconds, call))
-    assert [lost.is_resting(api.seconds(at)) for at in (11, 11.9, 12)] == [rests, rests, False]
+    assert [lost.is_resting(*RULE, api.seconds(at)) for at in (11, 11.9, 12)] == [rests, rests, False]
     fail(12, 13.1)
-    assert not lost.is_resting(api.seconds(13.1)), "the rest has made up for the lost time"
+    assert not lost.is_resting(*RULE, api.seconds(13.1)), "the rest has made up for the lost time"
+
+
+def test_only_rules_that_have_failed_in_the_last_minute_rest():
+    lost = LostTime()
+    for plugin_name, began, ended in ("old", 0, 1), ("recent", 10, 11), ("slow", 60, 62):
+        lost.record_call(api.seconds(began), api.seconds(ended))
+        lost.record_failure(plugin_name, "swarmlab_limit", api.seconds(ended))
+    names = ("healthy", "old", "recent", "slow")
+    assert [name for name in names if lost.is_resting(name, "swarmlab_limit", api.seconds(62))] == ["recent", "slow"]
 
 
 @pytest.mark.slow
@@ -175,6 +185,27 @@ def test_a_healthy_plugin_is_not_left_out_for_the_failures_of_another(hook, resu
         "healthy": (hook, lambda group: result if group.service_name == "web" else None),
     }
     cluster.start(hooks, {**broken, "web": 2})
-    assert not any("plugin disable" in reason for reason in cluster.harness.pending().values())
-    cluster.run_for(10)
     assert (cluster.harness.on("web"), cluster.harness.pending()) == ({"n0": 0, "n1": 2}, {})
+
+
+def test_a_preference_that_fails_slowly_stops_no_service():
+    cluster, broken = SlowCluster(), list_broken(60)
+    cluster.start({"taste": ("swarmlab_affinity", cluster.fail_after(0.9, broken))}, {**broken, "web": 1})
+    assert sum(cluster.harness.on("web").values()) == 1
+
+
+def test_a_round_stays_short_if_the_rule_works_again_for_every_second_service():
+    cluster, broken = SlowCluster(), list_broken(40)
+    fail = cluster.fail_after(0.9, broken)
+
+    def refuse_all(group):
+        fail(group)
+        return Refusals(np.ones(2, np.bool_), "closed")
+
+    cluster.start({"inventory": ("swarmlab_filter", refuse_all)}, dict(broken))
+    cluster.run_for(200)
+    for name in list(broken)[::2]:
+        del broken[name]
+    cluster.run_for(600)
+    assert sum("closed" in reason for reason in cluster.harness.pending().values()) == 20
+    assert cluster.longest_round < 5
