@@ -35,7 +35,7 @@ def open_host(
     run: Run, strategy: type[Strategy] | None = None, queue: object = None, own: Catalog | None = None
 ) -> Iterator[Host]:
     """Load the strategy, the plugins and the queue of a run, within its limits. The arguments are as for `simulate`."""
-    with open_catalog(list_specs(run), run.limits, run.checkout) as catalog, ExitStack() as copies:
+    with open_catalog(list_specs(run), run.limits, run.checkout, run.decision_seed) as catalog, ExitStack() as copies:
         if queue is not None:
             catalog = with_offers(catalog, Catalog(plugins=dict.fromkeys(queue_specs(run.queue), (queue, ""))))
         if own is not None:
@@ -54,7 +54,8 @@ def open_host(
             if plugins:
                 options = {key: value for each in plugins.values() for key, value in each.items()}
                 other = Run(workload="", strategy="spread", plugins=(*plugins,), parameters=options, limits=run.limits)
-                host.measuring_hosts.append(copies.enter_context(open_host(replace(other, checkout=checkout), own=own)))
+                other = replace(other, checkout=checkout, seed=run.seed, luck=run.luck)
+                host.measuring_hosts.append(copies.enter_context(open_host(other, own=own)))
         yield host
 
 

@@ -31,7 +31,7 @@ _CLOCKS = (
 _CLOCK = (
     "reads the real clock, which stands nearly still in a simulation; use cluster.now, cluster.now_seconds or view.now"
 )
-_RANDOM = "does not follow the seed, so that runs differ; use cluster.rng or view.rng"
+_RANDOM = "does not follow the seed in the Python API, --debug and replay; use cluster.rng or view.rng"
 #: Folders of code that is not the author's, unless the hook itself is there.
 _LIBRARIES = (*(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")), str(Path(__file__).parents[2]))
 

@@ -42,7 +42,8 @@ def ab(flags):
 @pytest.mark.parametrize(
     ("name", "line", "before", "is_shared", "draws"),
     [
-        ("sklearn", "random.random()", "", True, 3),
+        ("sklearn", "import rich.style", "", True, 3),
+        ("sklearn", "random.random()", "", False, 3),
         ("sklearn", "draw = numpy.random.random", "", True, 3),
         ("sklearn", "", "random.seed(1)", True, 1),
         ("sklearn", "random.random()", "random.seed(1)", False, 1),

@@ -201,8 +201,12 @@ def _list_shipped(catalog: Catalog) -> set[str]:
 
 
 @contextmanager
-def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checkout | None = None) -> Iterator[Catalog]:
+def open_catalog(
+    specs: Sequence[str], limits: CandidateLimits, checkout: Checkout | None = None, seed: int | None = None
+) -> Iterator[Catalog]:
     """Yield the catalog for these strategies and plugins. The process that some of them need ends with the context.
+
+    `seed` is for the global random generators of that process. Those of this one belong to the calling program.
 
     Raises:
         Unsupported: The process cannot be confined on this system, but `limits` demands it.
@@ -237,7 +241,7 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits, checkout: Checko
     call_limits = CallLimits(limits.decision, may_extend=is_trusted, total=limits.run or None, has_flags=is_trusted)
     exit_seconds = _SHORT_EXIT_SECONDS if frozenset(specs) in _hanging else EXIT_SECONDS
     call_limits = call_limits._replace(exit_seconds=exit_seconds if is_trusted else 0)
-    process = PluginProcess(lambda: api.Instant(time.monotonic_ns()), start, call_limits, sources)
+    process = PluginProcess(lambda: api.Instant(time.monotonic_ns()), start, call_limits, sources, seed)
     try:
         yield load_installed(process)
         if libraries is not None:

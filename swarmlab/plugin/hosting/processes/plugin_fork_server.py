@@ -40,7 +40,7 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
     types_of,
 )
 from swarmlab.plugin.hosting.processes.process_exit import EXIT_SECONDS, flush_files
-from swarmlab.plugin.hosting.processes.shared_libraries import import_libraries
+from swarmlab.plugin.hosting.processes.shared_libraries import import_generators, import_libraries
 
 #: Most seconds for the imports of libraries, as for the loading of a plugin.
 _IMPORT_SECONDS = 60
@@ -94,6 +94,7 @@ def _prepare_forks() -> None:
     if "--installed" in sys.argv:
         load_installed(shipped=True)
     prepare_confinement()
+    import_generators()
     members_of(Strategy)
     for method in (Strategy.score, Strategy.place):
         types_of(method)
@@ -172,8 +173,7 @@ def _serve(request: ForkRequest, descriptors: Sequence[int]) -> NoReturn:
         _enter(request)
         limit_memory(request.memory)
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        if "numpy.random" in sys.modules:  # Else its import seeds it.
-            np.random.seed()  # All forks would draw the same numbers.
+        np.random.seed()  # All forks would draw the same numbers.
         server = PluginServer(socket.socket(fileno=descriptors[0]))
         if request.files is None:
             os.dup2(2, 1)  # What a strategy prints is no output of the command.

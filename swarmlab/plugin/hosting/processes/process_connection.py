@@ -130,14 +130,16 @@ class ProcessConnection(PluginConnection):
         finally:
             self._process.end()
 
-    def wait_until_ready(self, sources: Mapping[str, bytes]) -> None:
-        """Wait until a new process answers, and send it the frozen sources. Raises PluginError."""
+    def wait_until_ready(self, sources: Mapping[str, bytes], seed: int | None = None) -> None:
+        """Wait until a new process answers, and send it the frozen sources and the seed. Raises PluginError."""
         seconds_left, started_by = self._time_left, time.monotonic() + START_SECONDS
         self._time_left = lambda: started_by - time.monotonic()
         try:
             self.call(SERVER, "hello", (), None)
             if sources:
                 self.call(SERVER, "freeze", ({os.fsencode(path): code for path, code in sources.items()},), None)
+            if seed is not None:  # As a string, since it may have over 64 bits.
+                self.call(SERVER, "seed_generators", (str(seed),), None)
         except (TimeoutError, EOFError, ConnectionError) as error:
             timed_out = isinstance(error, TimeoutError)
             why = f"no answer for {START_SECONDS:g} s" if timed_out else describe_end(self.wait())

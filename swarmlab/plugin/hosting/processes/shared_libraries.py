@@ -9,6 +9,8 @@ import random
 import sys
 from importlib import import_module
 
+import numpy as np
+
 from swarmlab.framework.process.resources import can_fork
 from swarmlab.plugin.hosting.frozen_code import list_imported_modules
 from swarmlab.plugin.hosting.processes.plugin_wire import LibraryImports
@@ -21,13 +23,24 @@ DEPENDENCIES = (
 )
 
 
+def import_generators() -> None:
+    """Import the modules that must be there before the global generators are seeded."""
+    import_module("numpy.random")
+    import_module("rich.style")  # Its import draws a number, and scikit-learn imports it.
+
+
+def seed_generators(seed: str) -> None:
+    """Seed the global generators of `random` and NumPy. Their numbers are unrelated to those of the simulation."""
+    import_generators()
+    random.seed(f"{seed}/plugin process")
+    np.random.seed(random.getrandbits(32))
+
+
 class ImportRecorder:
     """Finds the shared libraries that this process imports from now on."""
 
     def __init__(self) -> None:
         self._inherited = set(sys.modules)
-        random.gauss()  # It stores a second value, which a seeding clears and other draws keep.
-        self._next_gauss = random.getstate()[2]
 
     def read(self) -> LibraryImports:
         """Return the imports so far."""
@@ -36,7 +49,6 @@ class ImportRecorder:
             modules=tuple(name for name in modules if name.partition(".")[0] in SHARED_LIBRARIES),
             path=tuple(map(os.fsencode, sys.path)),
             environment=dict(os.environb),
-            may_be_seeded=random.getstate()[2] != self._next_gauss,
         )
 
 
@@ -50,7 +62,7 @@ def import_libraries(libraries: LibraryImports) -> bool:
     packages = {name.partition(".")[0] for name in list_imported_modules(inherited)}
     if any(not name.startswith("_sysconfigdata") for name in packages.difference(SHARED_LIBRARIES, DEPENDENCIES)):
         return False  # Such as PyTorch, for which SciPy has an adapter. Python itself generates `_sysconfigdata`.
-    if libraries.may_be_seeded and random.getstate() != rng_state:
-        return False  # rich draws a number at its import, which shifts those of the plugin.
+    if random.getstate() != rng_state:
+        return False  # In a fork, the plugin would get the numbers that these imports have drawn.
     # Any other variable is from the plugin, which may have set it for these imports.
     return os.environb == libraries.environment and can_fork()

@@ -24,8 +24,10 @@ import gc, importlib, json, os, pkgutil, random, sys, tempfile
 import numpy as np
 from swarmlab.framework.process.resources import can_fork
 from swarmlab.plugin.hosting.frozen_code import list_imported_modules
-from swarmlab.plugin.hosting.processes.shared_libraries import SHARED_LIBRARIES
+from swarmlab.plugin.hosting.processes.shared_libraries import SHARED_LIBRARIES, import_generators
 
+import_generators()
+random.seed(1)
 np.random.seed(1)
 inherited, files = set(sys.modules), os.listdir("/proc/self/fd")
 for name in sys.argv[1:]:
@@ -34,6 +36,7 @@ for name in sys.argv[1:]:
         if module.name in package.__all__:
             importlib.import_module(f"{name}.{module.name}")
 assert can_fork() and os.listdir("/proc/self/fd") == files
+assert random.random() == random.Random(1).random()
 assert np.random.random() == np.random.RandomState(1).random()
 
 def read_generators():
