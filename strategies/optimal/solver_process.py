@@ -23,6 +23,10 @@ LOOKS = 16
 PROGRAM = Path(__file__).with_name("cpsat.py")
 #: Real seconds without an answer after which the solver counts as hung. Its work is limited in deterministic time.
 PATIENCE = 120.0
+#: A high effort gets longer: these real seconds for each deterministic one, ten times what an idle processor needs.
+SECONDS_PER_EFFORT = 30.0
+#: A socket accepts no timeout of over 24 days.
+_LONGEST_TIMEOUT = 2e6
 
 
 def has_solver() -> bool:
@@ -56,14 +60,14 @@ class Solver:
         self._searches: deque[tuple[Mapping[str, Any], Future[Any]]] = deque(maxlen=LOOKS)
         self._began = Instant(0)
         self._settings = {"effort": effort, "seed": seed}
+        self._timeout = min(max(PATIENCE, SECONDS_PER_EFFORT * effort), _LONGEST_TIMEOUT)
         _IDLE.append(_acquire_process())
 
     def solve(self, problem: Mapping[str, Any]) -> Any:
         """Return the answer to a problem, as `cpsat.solve` does.
 
         Raises:
-            PluginError: The process ended, failed, or did not answer for `PATIENCE` seconds. The next call starts a new
-                one.
+            PluginError: The process ended, failed, or did not answer in time. The next call starts a new one.
         """
         return self._exchange(problem, _acquire_process())
 
@@ -101,7 +105,7 @@ class Solver:
 
     def _exchange(self, problem: Mapping[str, Any], process: FunctionProcess) -> Any:
         try:
-            answer = process.call({**self._settings, **problem}, PATIENCE)
+            answer = process.call({**self._settings, **problem}, self._timeout)
         except RuntimeError as error:
             _IDLE.append(process)
             raise PluginError(self._name, "place", f"its solver failed: {error}") from error

@@ -237,6 +237,7 @@ def test_a_solver_that_fails_is_named_and_the_fallback_places(
     monkeypatch.setattr(solver_process, "PROGRAM", program(tmp_path, body))
     if "sleep" in body:
         monkeypatch.setattr(solver_process, "PATIENCE", 0.2)
+        monkeypatch.setattr(solver_process, "SECONDS_PER_EFFORT", 0.0)
     with pytest.raises(PluginError, match=message):
         placed(Host.load("optimal", strict=True))
     live = Host.load("optimal")
