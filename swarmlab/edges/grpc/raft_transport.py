@@ -190,7 +190,7 @@ class GrpcTransport:
         return answer
 
     async def _origin(self, context: Context) -> MessageOrigin:
-        addr = dict(context.invocation_metadata() or ()).get(ADDRESS, "")
+        addr = dict(context.invocation_metadata()).get(ADDRESS, "")
         if not addr:
             await abort(context, api.InvalidSpec(f"the call has no {ADDRESS}, wanted: the HOST:PORT of its sender"))
         return MessageOrigin(self._caller(), addr)

@@ -137,7 +137,8 @@ class PluginCaller:
 
     def _record_wait(self, began: api.Instant | None, scope: str) -> None:
         """Record a call for a service. A round has few other calls."""
-        if scope and began is not None and self.deadlines is not None:
+        if scope and began is not None:
+            assert self.deadlines is not None
             self._lost_time.record_call(began, self.deadlines.now())
 
     def _allows_call(self, plugin: str, hook: str, scope: str) -> bool:
@@ -160,8 +161,9 @@ class PluginCaller:
     def _awaits_trial(self, plugin: str, hook: str, scope: str) -> bool:
         """Return whether a rule that has failed for the service is not tried yet. Only then it asks for a turn."""
         breaker = self._breakers.get((plugin, scope))
-        if breaker is None or self.deadlines is None:
+        if breaker is None:
             return False
+        assert self.deadlines is not None  # Only timed calls have breakers.
         now = self.deadlines.now()
         if plugin in self._blocked.get(scope, ()) or breaker.backs_off(now):
             return True

@@ -292,6 +292,12 @@ def test_a_standby_without_the_plugin_keeps_the_mark_of_the_leader():
     assert cluster.answered == []
 
 
+def test_a_standby_does_not_check_the_held_pods(start):
+    cluster = start(gated(), acting=ActingChanged(is_acting=False))
+    cluster.settle(70)
+    assert cluster.time.next_due() is None
+
+
 # --- writes that fail
 
 

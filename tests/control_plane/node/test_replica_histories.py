@@ -39,3 +39,11 @@ def test_a_recovered_member_refuses_one_that_its_log_never_had() -> None:
             seat.replica.receive(message, MessageOrigin(NodeId("m9"), "m9:2377"))
     assert [event for event, _ in seat.records].count("former-manager-refused") == 1
     assert group.leader.replica.status().term < 99
+
+
+def test_the_address_of_a_sender_without_a_certificate_has_an_empty_node_id() -> None:
+    group = ReplicaGroup(2)
+    receiver, sender = group.seats
+    message = Message(kind=MessageKind.HEARTBEAT_ANSWER, to=receiver.raft_id, sender=sender.raft_id, term=1)
+    receiver.replica.receive(message, MessageOrigin(None, "moved:2377"))
+    assert receiver.replica.addresses.get(sender.raft_id) == RaftMember(sender.raft_id, NodeId(""), "moved:2377")

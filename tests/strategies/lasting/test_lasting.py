@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 from swarmlab_strategies.lasting.lifetimes import AHEAD, LifetimeForecast
+from swarmlab_strategies.lasting.strategy import Lasting
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
@@ -55,6 +56,12 @@ def placed(harness: SchedulerHarness, *tasks: api.Task) -> list[str]:
 def test_a_long_task_goes_to_the_node_that_stays_in_use(strategy: str, wanted: str) -> None:
     harness = cluster(HISTORY, running(LINT, "n1", 3), running(NIGHTLY, "n2"), strategy=strategy)
     assert placed(harness, a_task("new", NIGHTLY)) == [wanted]
+
+
+def test_a_table_without_nodes_has_no_scores() -> None:
+    view = cluster(HISTORY, nodes=0).seen()
+    group = view.group_of(NIGHTLY.id)
+    assert len(Lasting().score(group, view.nodes, view).values) == 0
 
 
 def test_a_task_near_its_usual_end_keeps_no_node_in_use() -> None:
