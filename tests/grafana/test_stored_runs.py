@@ -23,6 +23,8 @@ AB = ("ab", "--seeds", "6", "--jobs", "1", "-q", "--report-only")
 #: Tasks wait at times, so a further event in the simulation would change its decisions.
 TASKS = "poisson:rate=0.5/s,span=2m,lifetime=exponential:40s,cpu=choice:0.5:1:2"
 SMALL = ("--cluster", "6x8cpu/32GiB", "--workload", "poisson:rate=1/s,tasks=40,lifetime=exponential:20s")
+#: The start of a short stored run.
+OLD_START = ("--export-start", "2026-01-01")
 PACKING = (*AB, "--candidate", "binpack", "--metric", "packing", "--workload", TASKS)
 
 
@@ -66,7 +68,7 @@ def ordered_rows(board: OpenBoard, title: str) -> list[tuple[str, dict[str, floa
 
 @needs_prometheus
 def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
-    link = store(*PACKING, "--cluster", "5x4cpu/16GiB", "--json", "ab.json", "--openmetrics", "ab.om")
+    link = store(*PACKING, "--cluster", "5x4cpu/16GiB", "--json", "ab.json", "--openmetrics", "ab.om", *OLD_START)
     [comparison] = json.loads(Path("ab.json").read_text())["comparisons"]
     assert [path.read_text() for path in RUNS.iterdir()] == [Path("ab.om").read_text()]
     with compose_prometheus(tmp_path) as server:
@@ -344,8 +346,8 @@ def test_an_export_does_not_change_the_run() -> None:
         ("ab --candidate binpack --grafana --export-label a-b=c", "'a-b', wanted: a name of letters"),
         (f"sim run --scenario {REJOIN} --grafana --export-label arm=a", "'arm' tells the arms of this run apart"),
         (f"sim run --scenario {REJOIN} --grafana --page", "--grafana cannot be combined with --page"),
-        ("sim run --grafana --export openmetrics f --export-start 2026-01-02", "cannot be combined"),
-        ("sim run --grafana --export-start 2026-01-02", "--grafana and --export-start cannot be combined"),
+        ("sim run --grafana --export-start 2026-01-02", "--export-start and --export-label need --export"),
+        ("ab --candidate binpack --grafana --export-start 2026-01-02", "--export-start needs --openmetrics"),
     ],
 )
 def test_wrong_flags_store_nothing(words: str, error: str) -> None:
@@ -382,7 +384,7 @@ def test_own_measures_keep_their_names_and_the_cluster_shows_its_use(tmp_path: P
     workload = "services:count=1,replicas=1,cpu=4 | usage:cpu=1.25,daily=0,bursts=0,span=10m"
     words = "sim", "run", "-q", "--cluster", "1x4cpu/64GiB", "--plugin", "./mine.py", "--workload", workload
     link = store(*words)
-    assert run_command([*words, "--export", "openmetrics", f"{RUNS}/cluster.om"]).code == 0
+    assert run_command([*words, "--export", "openmetrics", f"{RUNS}/cluster.om", *OLD_START]).code == 0
     with compose_prometheus(tmp_path) as server:
         cells = open_link(server, link).cells("Scorecard")
         assert (cells["hot at the end"], cells["cold at the end"]) == ({"spread": 7}, {"spread": 3})

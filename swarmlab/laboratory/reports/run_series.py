@@ -112,21 +112,26 @@ class RunSeries:
         return max((writer.times[-1] for writer in self._writers if writer.times), default=START)
 
     @property
-    def _shown_seconds(self) -> int:
+    def shown_seconds(self) -> int:
+        """Length of `time_range`."""
         ends_empty = bool(self._ends_busy) and not any(self._ends_busy)
         return to_shown_seconds(self.last_time - START, ends_empty=ends_empty)
 
     @property
     def time_range(self) -> tuple[int, int]:
         """Start and end in whole seconds since 1970."""
-        return math.floor(START + self.shift), math.ceil(START + self._shown_seconds + self.shift)
+        return math.floor(START + self.shift), math.ceil(START + self.shown_seconds + self.shift)
+
+    def shift_to(self, start: float) -> None:
+        """Let the run begin at these seconds since 1970."""
+        self.shift = start - START
 
     def shift_into_the_past(self) -> None:
         """Let a run of more than a day begin earlier, by whole days, so that it ends on the first day of all runs.
 
         Prometheus drops scraped samples that are older than the end of an imported run.
         """
-        self.shift = -_DAY * (self._shown_seconds // _DAY)
+        self.shift = -_DAY * (self.shown_seconds // _DAY)
 
     def lines(self) -> Iterator[str]:
         """Return the lines of the OpenMetrics text."""
@@ -147,9 +152,9 @@ class RunSeries:
 
     def _list_repeats(self, last: float) -> Sequence[int]:
         """Return the times that keep a sample of the time `last` visible until the end of the range."""
-        end = int(START) + self._shown_seconds
+        end = int(START) + self.shown_seconds
         if end - last <= _LOOKBACK:
             return ()
-        step = max(self._shown_seconds // _REPEATS, _LOOKBACK)
+        step = max(self.shown_seconds // _REPEATS, _LOOKBACK)
         step = min(step, _DAY)  # That is the step of the dashboards for ranges of up to 700 days.
         return range(end, math.ceil(last), -step)[::-1]

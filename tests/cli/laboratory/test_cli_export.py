@@ -26,6 +26,7 @@ def test_a_scenario(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     skews = {}
     for name, strategy in (("a", "spread"), ("b", "rebalance"), ("c", "rebalance")):
         words = ["--scenario", str(REJOIN), "--strategy", strategy, "--seed", "1", "-q", "-o", "name"]
+        words += ["--export-start", "2026-01-01"]
         assert main(["sim", "run", *words, "--export", "openmetrics", str(tmp_path / name)]) == 0
         text = (tmp_path / name).read_text()
         found = re.findall(

@@ -61,7 +61,7 @@ def append(file, text):
 def test_a_reused_run_gives_the_same_files(kind):
     def run():
         flags = "--workload '{}' --cluster '{}' --candidate rebalance".format(*INPUTS[kind])
-        done = ab(f"{flags} --output out --json out/r.json --openmetrics out/r.txt")
+        done = ab(f"{flags} --output out --json out/r.json --openmetrics out/r.txt --export-start 2026-01-01")
         files = [file for file in Path("out").rglob("*") if file.is_file() and file.suffix != ".run"]
         return done.err, done.out, {file: file.read_text() for file in files}
 

@@ -4,7 +4,7 @@ import argparse
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab.sweeps import parameter_points, swept_workloads
-from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
+from swarmlab.cli.laboratory.export_flags import add_export_start, add_grafana, export_labels
 from swarmlab.cli.parser import (
     FORMATS,
     Parser,
@@ -135,6 +135,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--json", "FILE", "write the output of -o json to this file")
     parser.value("--csv", "FILE", "write the metrics as CSV, one row per workload, arm and seed")
     parser.value("--openmetrics", "FILE", "write the metrics of all runs in OpenMetrics format, for Prometheus")
+    add_export_start(parser, "--openmetrics")
     add_grafana(parser)
     parser.many(
         "--export-label",
@@ -167,6 +168,8 @@ def _check(options: argparse.Namespace) -> None:
         )
     if export_labels(options, "arm", "title") and not (options.openmetrics or options.grafana):
         raise UsageError("--export-label needs --openmetrics or --grafana", "swarmlab ab")
+    if options.export_start and not options.openmetrics:
+        raise UsageError("--export-start needs --openmetrics", "swarmlab ab")
     if (options.openmetrics or options.grafana) and len(swept_workloads(options)) > 1:
         raise UsageError("--openmetrics and --grafana show one comparison, wanted: one workload", "swarmlab ab")
     if options.preemption_cost is not None and not (options.queue or options.baseline_queue or options.candidate_queue):

@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import closing
+from copy import copy
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -18,7 +19,7 @@ from swarmlab.cli.laboratory.ab.next_command import write_next_command
 from swarmlab.cli.laboratory.ab.plans import create_plans
 from swarmlab.cli.laboratory.ab.sweeps import swept_workloads
 from swarmlab.cli.laboratory.ab.tables import print_report, print_sweep
-from swarmlab.cli.laboratory.export_flags import export_labels
+from swarmlab.cli.laboratory.export_flags import export_labels, print_time_range, set_export_time
 from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, store_run
 from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, write_file
@@ -129,10 +130,13 @@ def _report(
             written = write_paper(paper, sweep.for_readers(), _list_outcomes(trials))
             print_line(f"Written to {paper}: {', '.join(written)}", error=True)
         series = _series(reports[0], trials[0], options) if series_file or options.grafana else None
-        if series is not None and series_file is not None:
-            write_file("--openmetrics", series_file, "".join(series.lines()))
         if series is not None and options.grafana:
             store_run(series)
+        if series is not None and series_file is not None:
+            exported = copy(series)  # The stored run keeps its time range.
+            set_export_time(exported, options.export_start)
+            write_file("--openmetrics", series_file, "".join(exported.lines()))
+            print_time_range(exported)
     finally:
         if len(names) > 1:
             print_sweep(sweep, options.output)

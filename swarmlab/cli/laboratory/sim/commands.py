@@ -56,10 +56,10 @@ def run(options: argparse.Namespace) -> int:
 
             log = stack.enter_context(scratch_directory()) / DECISIONS
         results, summaries = _simulate(runs, log, export, end_state, options)
-        if export is not None:
-            export.write([result.log_sha256 for result in results], None if summaries else results[0])
         if directory is not None:
             save(results[0], directory, log)
+        if export is not None:
+            export.write([result.log_sha256 for result in results], None if summaries else results[0])
     explanations = end_state.explanations
     if wants_page(options):
         from swarmlab.laboratory.reports.run_scenes import scenario_scene

@@ -2,12 +2,18 @@
 
 import argparse
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
+from swarmlab.cli.laboratory.export_flags import (
+    add_export_start,
+    add_grafana,
+    export_labels,
+    print_time_range,
+    set_export_time,
+)
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import CommandError, UsageError
 from swarmlab.formats.notation.numbers import span
@@ -39,30 +45,17 @@ def add_export(parser: Parser) -> None:
         "with --export or --grafana: sample interval in simulated time (default 15s, in long runs up to 4m)",
         span,
     )
-    parser.value(
-        "--export-start", "TIME", "with --export: start time of the run in the file (default 2026-01-01T00:00Z)", moment
-    )
+    add_export_start(parser, "--export")
     parser.many("--export-label", "KEY=VALUE", "with --export or --grafana: label for all series; may be repeated")
     parser.checks.append(_check)
 
 
-def moment(text: str) -> datetime:
-    """Parse an ISO 8601 time, UTC if it has no time zone. Raises ValueError."""
-    try:
-        found = datetime.fromisoformat(text)
-    except ValueError:
-        raise ValueError(f"{text!r}, wanted: a time such as 2026-01-31T12:00:00Z") from None
-    return found if found.tzinfo is not None else found.replace(tzinfo=UTC)
-
-
 def _check(options: argparse.Namespace) -> None:
     if options.export is None:
-        if not options.grafana and (options.export_start or options.export_every or options.export_label):
+        if options.export_start or (not options.grafana and (options.export_every or options.export_label)):
             raise UsageError("--export-every, --export-start and --export-label need --export")
     elif options.export[0] != OPENMETRICS:
         raise UsageError(f"--export: {options.export[0]!r}, wanted: {OPENMETRICS} FILE")
-    if options.grafana and options.export_start:
-        raise UsageError("--grafana and --export-start cannot be combined: a stored run must not reach the present")
     if options.grafana and (options.page or options.html):
         raise UsageError("--grafana cannot be combined with --page or --html")
     export_labels(options)
@@ -135,7 +128,7 @@ class MetricsExport:
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
         from swarmlab.framework.metrics.arm_sample import arm_labels
         from swarmlab.laboratory.experiment.meters.measures import ADVISORY, OVERLOAD
-        from swarmlab.laboratory.reports.run_series import START, RunSeries, unique_run_name, with_series
+        from swarmlab.laboratory.reports.run_series import RunSeries, unique_run_name, with_series
 
         options, name = self._options, self._labels.get("run", self._run)
         samples = [arm.finish() for arm in self.arms]
@@ -155,17 +148,17 @@ class MetricsExport:
                 arm.scraped.add_last(
                     {"swarmlab_experiment_outcome": {(name, arm.name, metric): value for metric, value in metrics}}
                 )
-        if options.export_start is not None:
-            run.shift = options.export_start.timestamp() - START
         if options.grafana:
             run.shift_into_the_past()
             store_run(run)
-            self._stored = run
+            self._stored = copy(run)  # The file gets another time range.
         if self._path is not None:
+            set_export_time(run, options.export_start)
             try:
                 write_lines(self._path, run.lines())
             except OSError as error:
                 raise CommandError(f"{self._path}: {error.strerror}", Exit.STATE) from error
+            print_time_range(run)
 
     def print_link(self) -> None:
         """Print the link to the run, if it was stored for Grafana."""
