@@ -37,6 +37,7 @@ from swarmlab.laboratory.experiment.runs import (
     advise_on_speed,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.module_files import ModuleFiles
 from swarmlab.laboratory.object_digests import hash_object, list_edited_modules
 from swarmlab.laboratory.python_run import to_inputs, to_parameters
 from swarmlab.laboratory.reports.aim_text import baseline_lines, verdict_lines
@@ -135,13 +136,14 @@ def compare(
 ) -> ComparisonResult:
     """Return the result of `swarmlab ab` with these flags. `floor` and `confidence` are fractions, such as 0.95.
 
-    Strategies, plugins and queues are as for `run_workload`, except that each run gets its own copy of an instance.
+    Strategies, plugins and queues are as for `run_workload`, except that each run gets its own copy of an instance,
+    and imports a module again from its file.
     `baseline=None` selects the platform's scheduler, as `ab` does without `--baseline`.
     `cache=False` is `--no-cache`.
 
     Raises:
         NotFound: A file does not exist.
-        InvalidSpec: An argument is invalid, or there is nothing to compare.
+        InvalidSpec: An argument is invalid, a module differs from its file, or there is nothing to compare.
         PluginError: A strategy or plugin is invalid, or has raised an exception, which is the cause of this one.
         KeyboardInterrupt: You have interrupted it. The attribute `result` covers the finished seeds.
     """
@@ -205,7 +207,7 @@ def _run_trial(experiment: Experiment, plan: TrialPlan, own: "_OwnCode", reuse: 
         return replace(job, objects=(*digests, *(edited if job.sources else ())))
 
     trial = Trial(plan, create_job, own_chance=own.chance, on_result=partial(folder.add, 0) if folder else None)
-    with closing(ReusingBackend(lambda: SerialBackend(partial(_run_job, own.catalog)), RunResult, reuse)) as backend:
+    with closing(ReusingBackend(lambda: SerialBackend(partial(_run_job, own)), RunResult, reuse)) as backend:
         report = trial.run(backend)
     if folder:
         folder.finish()
@@ -255,13 +257,15 @@ def _check_numbers(seeds: int | None, windows: int | None, floor: float, confide
             raise api.InvalidSpec(f"{name} is {share!r}, wanted: a share of at least {least} and less than 1")
 
 
-def _run_job(own: Catalog, job: RunJob) -> RunResult | FailedRun:
+def _run_job(own: "_OwnCode", job: RunJob) -> RunResult | FailedRun:
     """Execute a run. Its errors reach the caller with their traceback, except the one that is a verdict."""
     try:
         with job.freeze():
-            return simulate(job.run, own=own)
+            result = simulate(job.run, own=own.catalog)
     except EndlessPreemption as error:
         return error.to_failed_run()
+    own.modules.check_unchanged()
+    return result
 
 
 def _to_result(report: TrialReport, reused: int) -> ComparisonResult:
@@ -291,6 +295,7 @@ class _OwnCode:
         self._strategies: dict[str, tuple[type[Strategy], str]] = {}
         self._plugins: dict[str, tuple[object, str]] = {}
         self.catalog = Catalog(self._strategies, self._plugins)
+        self.modules = ModuleFiles()
         #: As `own` of `find_chance`.
         self.chance: dict[str, str] = {}
         #: {kind: {name in the catalog: the object}}
@@ -318,7 +323,7 @@ class _OwnCode:
 
     def add_strategy(self, given: object, argument: str, method: str) -> str:
         """Return the name or file of a strategy. The arguments are as for `to_strategy`."""
-        strategy = to_strategy(given, argument, method)
+        strategy = to_strategy(self.modules.to_file(given), argument, method)
         if isinstance(strategy, str):
             return strategy
         name = strategy.__name__ if strategy.name in self._installed.strategies else strategy.name
@@ -330,7 +335,7 @@ class _OwnCode:
 
     def add_plugin(self, given: object, convert: Callable[[object], tuple[str, object]], prefix: str = "") -> str:
         """Return the name or file of a plugin or queue. Its name in the catalog begins with `prefix`."""
-        name, plugin = convert(given)
+        name, plugin = convert(self.modules.to_file(given))
         if plugin is None:
             return name
 
