@@ -174,8 +174,9 @@ class TraceRun:
             times, is_cut = self._player.progress.times, bool(self._run.horizon) or done < 1
             metrics["unserved_time"] = unserved_share(trace, times, self._metrics.end, boot_time, is_cut=is_cut)
         metrics["rejected"] = int(self._prepared.rejected.sum()) / int(self._prepared.arrives.sum())
-        for share in (50, 99):
-            metrics[f"decision_ms_p{share}"] = percentile(np.array(self._spans), share / 100) / 1e6
+        if self._spans:
+            for share in (50, 99):
+                metrics[f"decision_ms_p{share}"] = percentile(np.array(self._spans), share / 100) / 1e6
         return metrics
 
     def _with_facts(self, result: RunResult) -> RunResult:

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.framework.store import Snapshot
-from swarmlab.scheduling.facts.task_states import is_excluded
+from swarmlab.scheduling.facts.task_states import is_excluded, is_live
+from swarmlab.scheduling.moves import is_move
 from swarmlab.scheduling.rebalancer import load_state
 from swarmlab.sim.checkers import convergence_errors, hostname, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimWorker
@@ -102,7 +103,7 @@ def _pending_tasks(view: Snapshot, name: str) -> list[api.Task]:
     return [
         task
         for task in view.tasks_of(find_service(view, name).id)
-        if task.status.state <= api.TaskState.PENDING and task.desired_state <= api.TaskState.COMPLETE
+        if task.status.state <= api.TaskState.PENDING and is_live(task) and not is_move(task)
     ]
 
 

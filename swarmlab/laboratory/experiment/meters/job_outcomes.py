@@ -17,7 +17,8 @@ from swarmlab.laboratory.experiment.meters.size_history import with_work_left
 from swarmlab.laboratory.experiment.runs import JobClassResult
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.trace import NO_JOB, factorize
-from swarmlab.scheduling.facts.task_states import is_excluded, is_live
+from swarmlab.scheduling.facts.task_states import is_excluded, is_live, is_pending
+from swarmlab.scheduling.moves import is_move, predecessor_of
 
 #: Share of the cluster with which a task counts that reserves nothing.
 _SMALLEST_SHARE = 1e-9
@@ -73,9 +74,14 @@ def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time:
 
 
 def pending_share(tasks: Iterable[api.Task]) -> float:
-    """Return `unfinished` for a run without a trace: the share of the live tasks that have no node."""
-    states = [task.status.state for task in tasks if is_live(task) and not is_excluded(task)]
-    return sum(state < api.TaskState.ASSIGNED for state in states) / max(len(states), 1)
+    """Return `unfinished` for a run without a trace: the share of the live tasks that have no node.
+
+    Both tasks of a move count as one, which has a node.
+    """
+    live = {task.id: task for task in tasks if is_live(task) and not is_excluded(task)}
+    doubles = sum(is_move(task) and predecessor_of(task) in live for task in live.values())
+    pending = sum(is_pending(task) and not is_move(task) for task in live.values())
+    return pending / max(len(live) - doubles, 1)
 
 
 def class_results(

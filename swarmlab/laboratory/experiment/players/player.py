@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, ObservedCluster, find_settings
 from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualCluster, found_virtual_cluster
-from swarmlab.framework.component import Component, Effect, Event, Propose
+from swarmlab.framework.component import Component, Effect, Event, Propose, Record
 from swarmlab.laboratory.experiment.meters.batch_results import WorkMeter
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter
@@ -216,6 +216,12 @@ class TimedComponent:
         """Call the component's `step`."""
         begin = time.perf_counter_ns()
         effects = self._inner.step(event, now)
-        if Propose in map(type, effects):
-            self._spans.append(time.perf_counter_ns() - begin)
+        span = time.perf_counter_ns() - begin
+        if Propose in map(type, effects) and any(map(_is_decision, effects)):
+            self._spans.append(span)
         return effects
+
+
+def _is_decision(effect: Effect) -> bool:
+    """Return whether it records the choice of a strategy or queue. A move or a global task comes with its node."""
+    return type(effect) is Record and (bool(effect.fields.get("strategy")) or effect.name in ("preempted", "resized"))
