@@ -56,7 +56,7 @@ def plan_moves(
     if not context.trigger.waiting:
         draft.add_reunions()
     reads = host.usage_reads
-    answers = [draft.add_proposer(each) for each in proposers]
+    answers = [_add_and_record(draft, each, host) for each in proposers]
     first, moves, rules = answers[0], draft.moves, draft.checks.rules
     # Detours have no effect on the result.
     whole = not draft.refused and len(draft.accepted) == len(first.moves) == sum(len(each.moves) for each in answers)
@@ -242,6 +242,15 @@ class _PlanDraft:
             self.refused.pop((move.task, move.to), None)
         self.movable_at.append(vetting.next_movable)
         return vetting.refused
+
+
+def _add_and_record(draft: _PlanDraft, proposer: MoveProposer, host: Host) -> Moves:
+    """Call `add_proposer`, and record how its own moves have fared. A plan does not show whose they are."""
+    accepted, refused = len(draft.accepted), set(draft.refused)
+    answer = draft.add_proposer(proposer)
+    refusals = [api.to_reason(move.why) for key, move in draft.refused.items() if key not in refused]
+    host.plugin_notes.on_vetted(proposer.name, refusals, is_accepted=len(draft.accepted) > accepted)
+    return answer
 
 
 def _chooses_nodes(strategy: type[Strategy]) -> bool:
