@@ -49,7 +49,7 @@ def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
         for failure in report.failures:
             if failure.arm in arms:
                 case = _case(suite, f"{failure.arm} at seed {failure.seed}")
-                SubElement(case, "error", message=_clean(failure.error))
+                _add_outcome(case, "error", failure.error)
         against = f" against {comparison.baseline}" if report.plan.baseline_count > 1 else ""
         for case in suite.findall("testcase"):
             case.set("classname", _clean(f"swarmlab.ab.{comparison.candidate}{against}{where}"))
@@ -63,27 +63,32 @@ def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
 def _cases(suite: Element, comparison: Comparison) -> None:
     """Add the test cases. If there are gates, only they and undone work can fail, as in the verdict."""
     if comparison.basis == UNJUDGED:
-        SubElement(_case(suite, UNJUDGED), "failure", message=_clean(comparison.reason))
+        _add_outcome(_case(suite, UNJUDGED), "failure", comparison.reason)
     if comparison.basis == UNTESTED:  # Its equal metrics would look like passed tests.
-        SubElement(_case(suite, UNTESTED), "skipped", message=_clean(comparison.headline))
+        _add_outcome(_case(suite, UNTESTED), "skipped", comparison.headline)
         return
     for gate in comparison.gates:
         case = _case(suite, gate.gate)
         if gate.verdict == "failed":
-            SubElement(case, "failure", message=f"exceeds the threshold by {format_number(gate.excess)}")
+            _add_outcome(case, "failure", f"exceeds the threshold by {format_number(gate.excess)}")
         elif gate.verdict == INCONCLUSIVE:
-            SubElement(case, "skipped", message=INCONCLUSIVE)
+            _add_outcome(case, "skipped", INCONCLUSIVE)
     for effect in comparison.effects:
         if not effect.counts or (comparison.gates and effect.metric not in comparison.undone):
             continue
         case = _case(suite, effect.metric)
         change = _describe(effect)
         if effect.verdict == WORSE == comparison.verdict:
-            SubElement(case, "failure", message=f"worse: {change}")
+            _add_outcome(case, "failure", f"worse: {change}")
         elif effect.verdict in (WORSE, INCONCLUSIVE):  # A gain may outweigh the loss.
-            SubElement(case, "skipped", message=f"{INCONCLUSIVE}: {change}")
+            _add_outcome(case, "skipped", f"{INCONCLUSIVE}: {change}")
         else:
             SubElement(case, "system-out").text = f"{effect.verdict}: {change}"
+
+
+def _add_outcome(case: Element, kind: str, reason: str) -> None:
+    """Mark a test case as "failure", "error" or "skipped". GitLab shows only the content, not the attribute."""
+    SubElement(case, kind, message=_clean(reason)).text = _clean(reason)
 
 
 def _describe(effect: MetricChange) -> str:
