@@ -300,7 +300,7 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
     running: Mapping[str, int] = field(default_factory=dict)
     #: {service: largest difference in running tasks between two schedulable nodes}
     spread: Mapping[str, int] = field(default_factory=dict)
-    #: {service: pending tasks}
+    #: {service: pending tasks, without those of moves}
     pending: Mapping[str, int] = field(default_factory=dict)
     #: {service: text}; the reason why a task is pending must contain this text.
     reason: Mapping[str, str] = field(default_factory=dict)
