@@ -49,7 +49,7 @@ from swarmlab.laboratory.ab.trial_report import (
 from swarmlab.laboratory.ab.untested import find_untested
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE, OPEN_GAIN
 from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob
-from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns, require_most_work
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY, find_metric
 from swarmlab.laboratory.experiment.runs import Arm, ArmAims, FailedRun, Run, RunResult, is_about_site
 from swarmlab.laboratory.traces.notes import (
@@ -140,14 +140,20 @@ class Trial:
                     show_progress(0.0)
                     if not self._can_compare():
                         break
+                self._check_baselines()
                 self._analyses.append(count)
                 report = self.report()
                 if not self._can_compare() or all(map(self._is_final, report.all_comparisons)):
                     break
         except KeyboardInterrupt:
             self._interrupted = True
+            self._check_baselines()
             return self.report()
         return report
+
+    def _check_baselines(self) -> None:
+        for arm in self.plan.baselines:
+            require_most_work(self.outcomes(arm.name).values())
 
     def _run_seeds(self, seeds: range, backend: Backend[RunResult]) -> Iterator[tuple[RunJob, RunResult | FailedRun]]:
         """Execute the missing runs. Repeat all if a measuring copy has disagreed with its original."""

@@ -144,8 +144,8 @@ def _admit_tasks(run: Run, trace: Trace, host: Host, notes: Sequence[Note]) -> P
         texts.append(f"{profile.title} places new tasks itself, so only the moves of {run.strategy} are simulated")
     if late := describe_late_start(trace, run.warmup):
         texts.append(f"{late}, which dilutes the means over time")
-    texts += [*rejected.notes, *describe_unused_input(trace, arrives, host)]
-    notes = [*notes, *to_notes(NoteCode.RUN, texts)]
+    unused = describe_unused_input(trace, arrives, host)
+    notes = [*notes, *to_notes(NoteCode.RUN, texts), *rejected.notes, *to_notes(NoteCode.RUN, unused)]
     return PreparedTrace(
         trace, specs, nodes, arrives, rejected.mask, best_times, end, earliest_end, notes, elastic, rejected.doubts
     )._replace(started=started, start_notes=start_notes, profile=profile, rollouts=rollouts, last_event=last_event)

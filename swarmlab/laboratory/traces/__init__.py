@@ -3,7 +3,7 @@
 Duty: one data model (`trace.py`), readers for public and own formats, generators, transforms.
 Takes: a text that names files, generators and transforms, and a seed.
 Gives: `Trace`s, and each skipped row with its file, line and reason.
-Never: repairs a row, skips one without a report, or places a task.
+Never: repairs a row, skips one without a report, passes a part of a user's table for the whole, or places a task.
 """
 
 from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, TaskKind, Trace, TraceJob, TraceMachine

@@ -138,6 +138,10 @@ class TableSettings(NamedTuple):
     constants: Mapping[str, str] = {}
     #: Whether the table is the value of `--cluster`.
     is_cluster: bool = False
+    #: Whether the user accepts a result without the input that cannot be read, or that fits on no machine.
+    skips_invalid: bool = False
+    #: Whether the table is only described, so that a note replaces its refusal.
+    is_inspected: bool = False
 
 
 NO_SETTINGS = TableSettings()
@@ -232,6 +236,7 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
     own: dict[str, str] = {}
     constants: dict[str, str] = {}
     split, part_read, join, begin, keeps_cancelled = None, 1.0, None, None, False
+    skips_invalid = False
     for part in filter(None, text.split("&")):
         name, sign, value = (word.strip() for word in part.partition("="))
         if name in options:
@@ -253,6 +258,10 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
             if value not in ("keep", "drop"):
                 raise api.InvalidSpec(f"{part}, wanted: cancelled=keep or cancelled=drop")
             keeps_cancelled = value == "keep"
+        elif name == "invalid":
+            if value != "skip":
+                raise api.InvalidSpec(f"{part}, wanted: invalid=skip")
+            skips_invalid = True
         elif name == "ignore" and names:
             ignored += value.split(",")
         elif name == "skip":
@@ -270,6 +279,7 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
                 *(["join", "ignore"] if names else []),
                 "begin",
                 "cancelled",
+                "invalid",
             ]
             raise api.InvalidSpec(f"unknown column {name!r}{suggest_names(name, known)}, wanted: {', '.join(known)}")
         elif not sign or not value:
@@ -280,7 +290,8 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
             constants[name] = value[1:]
         else:
             columns[name] = _parse_column(name, value)
-    return TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled, ignored, own, constants)
+    found = TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled, ignored, own, constants)
+    return found._replace(skips_invalid=skips_invalid)
 
 
 def _parse_beginning(text: str) -> int:

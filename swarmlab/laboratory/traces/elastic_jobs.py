@@ -33,8 +33,8 @@ ELASTIC_SETTINGS = (
 )
 
 
-def find_size_objection(table: TextTable) -> str:
-    """Return why the columns of sizes may mean something else than numbers of tasks; empty if they fit."""
+def check_size_columns(table: TextTable) -> str:
+    """Return why the columns of sizes may mean something else. If they mostly fit, skip the rows where they do not."""
     if "min_size" not in table or "max_size" not in table:
         return "elastic jobs need both min_size and max_size"
     least, most = (table.numbers(name, 0, MOST_TASKS, empty=np.nan, whole=True) for name in SIZE_COLUMNS[:2])
@@ -45,10 +45,17 @@ def find_size_objection(table: TextTable) -> str:
     if key := next((column for column in ("job", "batch") if column in table), ""):
         jobs, _ = factorize(zip(table.peek(key), table.peek("arrival"), strict=True))
         totals = np.bincount(jobs, counts)[jobs].astype(np.float64)
-    is_rigid = ~(least > 0) & ~(most > 0)
-    for row in np.flatnonzero(((least < 1) | (least > totals) | (most < counts)) & ~is_rigid & table.good)[:1]:
+    is_elastic = ((least > 0) | (most > 0)) & table.good
+    bad = np.flatnonzero(((least < 1) | (least > totals) | (most < counts)) & is_elastic).tolist()
+    is_foreign = table.is_foreign(len(bad), int(is_elastic.sum()))
+    for row in bad:
         seen = f"{table.peek('min_size')[row]!r} to {table.peek('max_size')[row]!r}"
-        return f"a job with count {totals[row]:.0f} has the sizes {seen}, wanted: 1 <= min_size <= count <= max_size"
+        why = f"a job with count {totals[row]:.0f} has the sizes {seen}, wanted: 1 <= min_size <= count <= max_size"
+        if is_foreign:
+            return why
+        table.skip_row(row, why)
+    if bad:
+        table.flawed_headers += [table.headers.get(column, column) for column in SIZE_COLUMNS[:2]]
     return ""
 
 

@@ -13,7 +13,7 @@ from swarmlab.laboratory.traces.cells import EMPTY, parse_instant, parse_lifetim
 from swarmlab.laboratory.traces.column_names import squeeze
 from swarmlab.laboratory.traces.dependencies import DEPENDENCIES_WANTED, parse_dependencies
 from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS, DetailColumns
-from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS, find_size_objection, read_size_columns
+from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS, check_size_columns, read_size_columns
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.log_beginning import mark_earlier_jobs
 from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes, arrives_at_start
@@ -76,7 +76,7 @@ def check_guessed_columns(table: TextTable) -> None:
     for column in ("exclusive", "is_earlier"):
         table.drop_unreadable(column, lambda cell, _: _SWITCHES.index(cell.lower()), "yes or no")
     sizes = [column for column in SIZE_COLUMNS if column in table]
-    if sizes and chosen.keys().isdisjoint(sizes) and (why := find_size_objection(table)):
+    if sizes and chosen.keys().isdisjoint(sizes) and (why := check_size_columns(table)):
         for column in sizes:
             table.drop_column(column, f"{why}; ?{column}={table.headers[column]} reads it anyway")
     effects = dict(_EFFECTS) if has_jobs(table) else {}

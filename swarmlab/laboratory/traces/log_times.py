@@ -1,5 +1,6 @@
 """Reads what a log says about the time before a job ran: whether it started, from when it could, how long it waited."""
 
+import re
 from collections.abc import Callable
 from itertools import compress
 from typing import NamedTuple
@@ -18,6 +19,8 @@ LATEST_START = api.Duration(365 * 24 * api.HOUR)
 NOT_STARTED = "jobs that have not started"
 #: Beginnings of the states of jobs that still wait, and of those that may have ended while they waited.
 _WAITING, _CANCELLED = ("pending", "queued", "waiting", "held"), ("cancel", "deleted", "revoked")
+#: Cell with a time other than 0, even if it cannot be read.
+_HAS_TIME = re.compile("[1-9]")
 
 
 class LogTimes(NamedTuple):
@@ -37,11 +40,11 @@ def arrives_at_start(table: TextTable) -> bool:
 
 def read_log_times(table: TextTable, submitted: NDArray[np.int64]) -> LogTimes:
     """Read the columns `start`, `recorded_wait` and `eligible`."""
-    started = _read_optional(table, "start", parse_instant)
+    started = _read_log_column(table, "start", parse_instant)
     if "recorded_wait" in table and not arrives_at_start(table):
-        wait = _read_optional(table, "recorded_wait", parse_time)
+        wait = _read_log_column(table, "recorded_wait", parse_time)
         started = np.where((started == UNKNOWN) & (wait != UNKNOWN), submitted + wait, started)
-    eligible = _read_optional(table, "eligible", parse_instant)
+    eligible = _read_log_column(table, "eligible", parse_instant)
     eligible = np.where(started == UNKNOWN, eligible, np.minimum(eligible, started))
     return LogTimes(submitted, np.maximum(eligible, submitted), started)
 
@@ -62,6 +65,10 @@ def leave_out_unstarted(table: TextTable, times: LogTimes, lifetime: NDArray[np.
             unstarted |= may_not_have_run & never_ran
     if "cancel_after" in table:
         unstarted &= ~(np.array(list(map(bool, table.peek("cancel_after"))), np.bool_) & (lifetime > 0))
+    # An invalid time reads as none. Only a placeholder such as "-" shows that the job never ran.
+    arrivals, starts, lifetimes = map(table.peek, ("arrival", "start", "lifetime"))
+    for row in np.flatnonzero(unstarted & ~table.good).tolist():
+        unstarted[row] = arrivals[row][:1].isdecimal() and not _HAS_TIME.search(starts[row] + lifetimes[row])
     table.leave_out(unstarted.tolist(), NOT_STARTED)
 
 
@@ -93,6 +100,19 @@ def note_unscheduled(table: TextTable, rows: NDArray[np.bool_]) -> None:
     """Count the tasks that never got a machine, but stay in a trace because its published studies have them."""
     if count := np.count_nonzero(rows & table.good):
         table.remark(f"tasks that were never scheduled, and run from their creation to their deletion: {count:,}")
+
+
+def _read_log_column(table: TextTable, column: str, parse: Callable[[str, str], int]) -> NDArray[np.int64]:
+    """Return `_read_optional`. Its invalid cells count as lost input, unless the column means something else."""
+    times = _read_optional(table, column, parse)
+    cells = table.peek(column)
+    unknown = np.flatnonzero((times == UNKNOWN) & table.good).tolist() if column in table else []
+    # A cell without a letter or digit, such as "-", is a placeholder.
+    bad = [row for row in unknown if not is_endless(cells[row]) and any(map(str.isalnum, cells[row]))]
+    if not table.is_foreign(len(bad), len(bad) + int(np.count_nonzero((times != UNKNOWN) & table.good))):
+        for row in bad:
+            table.ignore_cell(row, f"{table.headers.get(column, column)} is {cells[row]!r:.60}, wanted: a time")
+    return times
 
 
 def _read_optional(table: TextTable, column: str, parse: Callable[[str, str], int]) -> NDArray[np.int64]:

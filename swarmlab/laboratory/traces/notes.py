@@ -39,6 +39,8 @@ class NoteCode(StrEnum):
     UNMODELED_BY_QUEUE = auto()
     SITE_LIMITS = auto()
     RECORDED_WAIT = auto()
+    # Jobs or tasks that fit on no machine, with their share of the work.
+    OVERSIZED = auto()
     # Totals of which most accrues after the time averages.
     LATE_TOTALS = auto()
     # What limits the meaning of a metric; anything else about a run; the plan of an A/B test.
@@ -70,6 +72,7 @@ _RANKS: dict[str, NoteRank] = {
     NoteCode.ROLLOUT: NoteRank.PLACEMENT,
     NoteCode.UNMODELED_INPUT: NoteRank.UNMODELED,
     NoteCode.UNMODELED_BY_QUEUE: NoteRank.UNMODELED,
+    NoteCode.OVERSIZED: NoteRank.UNMODELED,
     NoteCode.USUAL_INPUT: NoteRank.ROUTINE,
     NoteCode.SITE_LIMITS: NoteRank.ROUTINE,
     NoteCode.RECORDED_WAIT: NoteRank.ROUTINE,
@@ -90,6 +93,8 @@ class Note(api.Value, frozen=True):
     #: In a report: the arms that have it, and at which seed. Empty if it is about the whole test.
     arms: tuple[str, ...] = ()
     seed: int = 0
+    #: With `OVERSIZED`: the share of the work that a verdict would lack; 0 if the user accepts that.
+    missing_work: float = 0.0
 
     @property
     def rank(self) -> NoteRank:

@@ -56,7 +56,12 @@ _JOINTS = re.compile(r"\s*(\|)\s*|\s+(\+)\s+")
 
 
 def open_trace(
-    text: str, seed: int = 0, *, progress: Callable[[float], None] | None = None, cluster: str = ""
+    text: str,
+    seed: int = 0,
+    *,
+    progress: Callable[[float], None] | None = None,
+    cluster: str = "",
+    is_inspected: bool = False,
 ) -> Trace:
     """Return the trace that the value of `--workload` names.
 
@@ -65,13 +70,14 @@ def open_trace(
         seed: Seed of all random choices. The same text and seed give the same trace on every machine.
         progress: Called with the completed share, from 0 to 1.
         cluster: The value of `--cluster`, for steps that need machines where the workload has none.
+        is_inspected: The trace is only described, so a table with lost rows gets a note instead of an error.
 
     Raises:
         NotFound: A file does not exist.
         InvalidSpec: The text or a file is invalid, or the trace does not fit into memory.
     """
     with _refusing_excess(text):
-        return _open(text, seed, progress, cluster)
+        return _open(text, seed, progress, cluster, is_inspected=is_inspected)
 
 
 @contextmanager
@@ -111,7 +117,13 @@ def split_workload(text: str) -> list[tuple[str, str]]:
 
 
 def _open(
-    text: str, seed: int, progress: Callable[[float], None] | None, cluster: str, *, is_cluster: bool = False
+    text: str,
+    seed: int,
+    progress: Callable[[float], None] | None,
+    cluster: str,
+    *,
+    is_inspected: bool,
+    is_cluster: bool = False,
 ) -> Trace:
     pieces = _with_stack_names(split_workload(text))
     found: Trace | None = None
@@ -122,9 +134,11 @@ def _open(
         if joint == "|":
             found, samples = _with_usage(found, samples), []
             if cluster and not found.machines and piece.startswith("failures"):
-                found = replace(found, machines=open_cluster(cluster, seed).machines)
+                found = replace(found, machines=open_cluster(cluster, seed, is_inspected=is_inspected).machines)
             found = apply_transform(found, piece, seed, place)
-        elif isinstance(source := _read_source(piece, seed, place, is_cluster=is_cluster), Trace):
+            continue
+        source = _read_source(piece, seed, place, is_cluster=is_cluster, is_inspected=is_inspected)
+        if isinstance(source, Trace):
             found = source if found is None else _join_sources(found, source)
         else:
             samples += source
@@ -169,7 +183,7 @@ class ClusterSource(NamedTuple):
     codes: Mapping[str, str] = {}
 
 
-def open_cluster(text: str, seed: int = 0) -> ClusterSource:
+def open_cluster(text: str, seed: int = 0, *, is_inspected: bool = False) -> ClusterSource:
     """Open the value of `--cluster`: `100x16cpu/64GiB`, or a source with machines. The seed is for its failures.
 
     Raises:
@@ -187,7 +201,7 @@ def open_cluster(text: str, seed: int = 0) -> ClusterSource:
     source = f"csv:{text.strip()}" if is_table and is_alone else text
     has_failures = any(piece.startswith("failures") for _, piece in rest)
     with _refusing_excess(source):
-        trace = _open(source, seed if has_failures else 0, None, "", is_cluster=is_alone)
+        trace = _open(source, seed if has_failures else 0, None, "", is_inspected=is_inspected, is_cluster=is_alone)
     if not trace.machines:
         raise api.InvalidSpec(
             f"{text!r} has no machines, wanted: a source with machines, or a shape such as 100x16cpu/64GiB"
@@ -212,11 +226,11 @@ def open_machines(text: str) -> tuple[tuple[TraceMachine, ...], list[str]]:
     return source.machines, source.notes
 
 
-def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
+def with_cluster(trace: Trace, text: str, seed: int, *, is_inspected: bool = False) -> tuple[Trace, list[str]]:
     """Return the workload on the machines of `--cluster`, if any, with the events of both; and notes about that."""
     if not text:
         return _with_daemon_nodes(with_named_columns(trace)), describe_label_conflicts(trace.machines)
-    machines, events, notes, doubts, codes = open_cluster(text, seed)
+    machines, events, notes, doubts, codes = open_cluster(text, seed, is_inspected=is_inspected)
     notes += describe_label_conflicts(machines)
     trace = with_note_codes(trace, codes)
     own = _events_on(machines, trace)
@@ -365,7 +379,9 @@ def _derive_rng(seed: int, place: int, word: str) -> PortableRandom:
     return PortableRandom(seed, f"trace {place} {word}")
 
 
-def _read_source(text: str, seed: int, place: int, *, is_cluster: bool) -> "Trace | list[UsageSamples]":
+def _read_source(
+    text: str, seed: int, place: int, *, is_cluster: bool, is_inspected: bool
+) -> "Trace | list[UsageSamples]":
     if not text:
         raise api.InvalidSpec("no source, wanted: a file, FORMAT:PATH, or a generator such as poisson:rate=5/s")
     path = path_of(text)
@@ -390,7 +406,8 @@ def _read_source(text: str, seed: int, place: int, *, is_cluster: bool) -> "Trac
         from swarmlab.laboratory.traces.formats.planetlab import refuse_possible_list
 
         refuse_possible_list(path)
-    trace = read_file(path, name, settings, _derive_rng(seed, place, name), is_cluster=is_cluster)
+    rng = _derive_rng(seed, place, name)
+    trace = read_file(path, name, settings, rng, is_cluster=is_cluster, is_inspected=is_inspected)
     if name != "stack" and (given := path_of(text)) and given.is_dir():
         from swarmlab.laboratory.traces.documents import find_stacks
 

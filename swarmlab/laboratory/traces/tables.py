@@ -6,7 +6,8 @@ import itertools
 import json
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -26,7 +27,7 @@ from swarmlab.laboratory.traces.notes import (
 )
 from swarmlab.laboratory.traces.table_layout import TableLayout
 from swarmlab.laboratory.traces.text_files import open_lines, read_text
-from swarmlab.laboratory.traces.trace import MOST_LOST, SkippedRows
+from swarmlab.laboratory.traces.trace import MOST_LOST, BadRow, SkippedRows
 
 #: Number of rows that are searched for the header. There may be a title above it.
 TOP = 10
@@ -94,7 +95,15 @@ class TextTable:
         self._lines = lines
         self.has_decimal_comma = comma
         self.good = np.ones(len(lines), dtype=np.bool_)
-        self._why: dict[int, str] = {}
+        #: {row that was skipped: why}
+        self.invalid_rows: dict[int, str] = {}
+        #: {line with too few or too many cells: its cells}. These are no rows of the table.
+        self.ragged_rows: dict[int, list[str]] = {}
+        #: For each row: it is left out even if it is valid, so an invalid cell loses nothing.
+        self.is_unwanted = np.zeros(len(lines), dtype=np.bool_)
+        #: Headers of optional columns with invalid cells, which `invalid=skip` would drop.
+        self.flawed_headers: list[str] = []
+        self._invalid_cells: dict[int, str] = {}
         self._remarks: dict[str, NoteCode] = {}
 
     def __len__(self) -> int:
@@ -219,20 +228,47 @@ class TextTable:
         return [*known.values()] * len(cells) if len(known) == 1 else list(map(known.__getitem__, cells))
 
     def drop_unreadable(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> None:
-        """Drop a column with a cell that `reader` refuses. If the user has chosen the column, skip those rows."""
+        """Skip the rows with a cell that `reader` refuses, or drop the column if it means something else."""
         if column not in self:
             return
         if column in self.settings.columns:
             self.read_amounts(column, lambda cell, unit: cell.lower() in EMPTY or reader(cell, unit), wanted)
             return
         unit = self.units.get(column, ("", ""))[0]
-        for cell in dict.fromkeys(itertools.compress(self.peek(column), self.good.tolist())):
+        bad, filled = self.find_unreadable(column, lambda cell: reader(cell, unit))
+        if self.is_foreign(bad.total(), filled):
+            self.drop_column(column, f"it has {next(iter(bad))!r:.60}, wanted: {wanted}")
+        elif bad:
+            self.skip_cells(column, bad, wanted)
+
+    def find_unreadable(self, column: str, reader: Callable[[str], Any]) -> tuple[Counter[str], int]:
+        """Return the cells of valid rows that `reader` refuses, and the number of all that are not empty."""
+        cells = Counter(itertools.compress(self.peek(column), self.good.tolist()))
+        filled = {cell: count for cell, count in cells.items() if cell.lower() not in EMPTY}
+        bad = Counter[str]()
+        for cell, count in filled.items():
             try:
-                if cell.lower() not in EMPTY:
-                    reader(self.plain(cell), unit)
-            except (ValueError, ArithmeticError, api.InvalidSpec):
-                self.drop_column(column, f"it has {cell!r:.60}, wanted: {wanted}")
-                return
+                reader(self.plain(cell))
+            except (ValueError, ArithmeticError, KeyError, api.InvalidSpec):
+                bad[cell] = count
+        return bad, sum(filled.values())
+
+    def is_foreign(self, bad: int, filled: int) -> bool:
+        """Return whether an optional column means something else, if `bad` of its `filled` cells are invalid.
+
+        A single cell shows that only in a table of one row. With `invalid=skip`, any does.
+        """
+        if self.settings.skips_invalid:
+            return bad > 0
+        return 2 * bad > filled and (bad > 1 or np.count_nonzero(self.good) == 1)
+
+    def skip_cells(self, column: str, cells: Container[str], wanted: str) -> None:
+        """Skip the rows that have one of these cells in an optional column."""
+        header = self.headers.get(column, column)
+        self.flawed_headers.append(header)
+        for row, cell in enumerate(self.peek(column)):
+            if cell in cells:
+                self.skip_row(row, f"{header} is {cell!r:.60}, wanted: {wanted}")
 
     def drop_column(self, column: str, why: str) -> None:
         """Go on without a column, with a remark."""
@@ -282,7 +318,9 @@ class TextTable:
 
     def leave_out(self, rows: Iterable[bool], why: str) -> None:
         """Leave out rows that are readable but no tasks, such as the steps of a job. A note counts them."""
-        found = np.flatnonzero(np.fromiter(rows, dtype=np.bool_) & self.good)
+        is_unwanted = np.fromiter(rows, dtype=np.bool_)
+        self.is_unwanted |= is_unwanted
+        found = np.flatnonzero(is_unwanted & self.good)
         if len(found):
             self.good[found] = False
             self.remark(f"rows left out: {len(found):,}, {why}; the first in line {self._lines[found[0]]}")
@@ -295,11 +333,20 @@ class TextTable:
         """Skip a row. Only its first reason is stored."""
         if self.good[row]:
             self.good[row] = False
-            self._why[row] = why
+            self.invalid_rows[row] = why
 
-    def doubt_skipped(self) -> None:
-        """After `report`, add a doubt if so many rows were invalid that the rest is another input."""
-        rows = [row for row in self.left_out.rows if row.file == str(self.path)]
+    def ignore_cell(self, row: int, why: str) -> None:
+        """Go on without an invalid cell that its row can do without."""
+        self._invalid_cells.setdefault(row, why)
+
+    @property
+    def incomplete_rows(self) -> list[BadRow]:
+        """The rows that are used without one of their cells."""
+        cells = self._invalid_cells.items()
+        return [BadRow(str(self.path), self._lines[row], why) for row, why in cells if self.good[row]]
+
+    def doubt_skipped(self, rows: Sequence[BadRow]) -> None:
+        """After `report`, add a doubt if these invalid rows are so many that the rest is another input."""
         # A single row is often a total, or the cut end of a log.
         if len(rows) > max(MOST_LOST * (total := len(rows) + int(self.good.sum())), 1):
             self.left_out.doubt(
@@ -314,8 +361,8 @@ class TextTable:
             InvalidSpec: All rows are skipped. With `may_be_empty`, only if some are invalid.
         """
         left_out = self.left_out
-        for row in sorted(self._why):
-            left_out.add(self.path, self._lines[row], self._why[row])
+        for row in sorted(self.invalid_rows):
+            left_out.add(self.path, self._lines[row], self.invalid_rows[row])
         for remark, code in self._remarks.items():
             left_out.note(f"{self.path}: {remark}", code)
         if not self.good.any() and (left_out.rows or not may_be_empty):
@@ -399,6 +446,7 @@ def read_table(
         start = int(layout.has_header)
     cells: list[list[str]] = [[] for _ in columns]
     kept: list[int] = []
+    ragged: dict[int, list[str]] = {}
     may_be_escaped = share < 1 or "'" in text
     for some, numbers in itertools.chain([(rows[start:], lines[start:])], chunks):
         if any(len(row) != len(columns) for row in some):
@@ -407,6 +455,7 @@ def read_table(
                     row[:] = (row + [""] * len(columns))[: len(columns)]
                 if len(row) != len(columns):
                     left_out.add(path, line, f"{len(row)} cells, wanted: {len(columns)}")
+                    ragged[line] = [cell.strip() for cell in row]
             fine = [place for place, row in enumerate(some) if len(row) == len(columns)]
             some, numbers = [some[place] for place in fine], [numbers[place] for place in fine]
         if share < 1:
@@ -423,7 +472,7 @@ def read_table(
     unique = [name if name and name not in columns[:place] else f"{name} {place}" for place, name in enumerate(columns)]
     found = dict(zip(unique, cells, strict=True))
     table = TextTable(path, found, kept, left_out, settings, headers=headers, comma=comma, clean=not spaces)
-    table.has_header = start > 0
+    table.has_header, table.ragged_rows = start > 0, ragged
     if start and len(rows[start - 1]) == len(unique):
         table.titles = dict(zip(unique, map(str.strip, rows[start - 1]), strict=True))
     return table

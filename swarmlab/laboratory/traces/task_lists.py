@@ -1,6 +1,5 @@
 """Completes the lists of tasks and machines of scheduling studies, which lack arrivals, sizes or names."""
 
-import math
 import re
 from collections.abc import Sequence
 from itertools import compress
@@ -15,6 +14,7 @@ from swarmlab.laboratory.traces.column_names import (
     find_upper_bound,
     squeeze,
 )
+from swarmlab.laboratory.traces.completeness import ends_with_sum, find_totals
 from swarmlab.laboratory.traces.job_columns import has_jobs
 from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.table_layout import NUMERIC
@@ -22,10 +22,6 @@ from swarmlab.laboratory.traces.tables import TextTable
 from swarmlab.laboratory.traces.task_table import SIZES
 from swarmlab.laboratory.traces.trace import LONGEST
 
-#: Rows below a table that are no tasks or machines.
-TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
-#: Unlike `sum` or `mean`, this is not the name of a task in any row.
-_TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?", re.IGNORECASE)
 #: Headers, without signs between their words, of columns that number the rows.
 ROW_ID = re.compile(r"(task|job|cloudlet|process|p|node|vm|machine|host)?(id|no|nr|number|index)|task|unnamed0")
 #: Parts of headers that may be those of run times.
@@ -63,7 +59,7 @@ def complete_tasks(table: TextTable) -> bool:
         questions = {}
     questions |= _ask_bounds(table)
     if is_list:
-        _leave_out_totals(table)
+        table.leave_out(find_totals(table), "totals")
         questions = _ask_run_time(table, has_sizes=has_sizes) | questions
         questions |= _ask_arrival(table, list(questions))
         demands = [column for column in _find_spare_columns(table) if _CPU_DEMAND.match(squeeze(column))]
@@ -100,7 +96,7 @@ def complete_machines(table: TextTable) -> bool:
         questions[f"{column}={guess}"] = f"no column cpus or speed{choices}"
         questions |= _ask_machine_columns(table)
     if is_list:
-        _leave_out_totals(table)
+        table.leave_out(find_totals(table), "totals")
         questions |= _ask_machine_names(table)
     _refuse(table, questions)
     if "name" not in table:
@@ -139,27 +135,11 @@ def _fill(table: TextTable, column: str, cell: str, effect: str) -> None:
     table.remark(f"no column {column}, so {effect}")
 
 
-def _leave_out_totals(table: TextTable) -> None:
-    columns = [table.peek(column) for column in list(table.headers)[:2]]
-    rows = list(zip(*columns, strict=True))
-    totals = [any(map(_TOTAL.fullmatch, row)) for row in rows]
-    for place in reversed(range(len(rows))):
-        label = next(filter(None, rows[place]), "")
-        totals[place] |= label.lower().rstrip(":") in TOTALS
-        if not totals[place]:
-            break
-    table.leave_out(totals, "totals")
-
-
 def _describe_sum(table: TextTable, column: str) -> None:
     """Say if the last row has an empty cell, and the sum of the others. That may be a coincidence, so it stays."""
     if not any(not cells[-1] and all(cells[:-1]) for cells in map(table.peek, table.headers) if len(cells) > 2):
         return
-    try:
-        *others, last = (float(table.plain(cell)) for cell in table.peek(column))
-    except ValueError:  # Only plain numbers are compared.
-        return
-    if table.good[-1] and math.isclose(sum(others), last):
+    if table.good[-1] and ends_with_sum(table, column):
         table.remark(f"line {table.lines[-1]} has an empty cell, and the sum of the others; delete it if it is a total")
 
 
@@ -327,7 +307,9 @@ def _ask_machine_names(table: TextTable) -> dict[str, str]:
     if "name" not in table.headers or "name" in table.settings.columns or len(set(names)) == len(names):
         return {}
     name = table.name_column("name")
-    return {f"ignore={name}": f"{name} repeats, so it cannot name each row (name={name}: skip the repeats)"}
+    return {
+        f"ignore={name}": f"{name} repeats, so it cannot name each row (name={name}&invalid=skip: skip the repeats)"
+    }
 
 
 def _describe_time_units(table: TextTable) -> None:

@@ -20,6 +20,7 @@ from swarmlab.laboratory.traces.cells import (
     parse_lifetime,
     parse_size,
 )
+from swarmlab.laboratory.traces.completeness import require_complete
 from swarmlab.laboratory.traces.distributions import expected_value
 from swarmlab.laboratory.traces.generators import MAX_TASKS
 from swarmlab.laboratory.traces.job_columns import (
@@ -62,6 +63,8 @@ SIZES = ("cpus", "memory", "generic")
 #: Prefix of a second column of a size, with its own unit: what a job held. A row has a cell in one of the two.
 HELD = "held:"
 TIME_WANTED = "seconds or a duration such as 10m, at most 100 years"
+#: Formats of a user's own tables and logs. Public ones have known flaws, which their users cannot correct.
+_OWN_FORMATS = ("csv", "slurm", "pbs")
 #: With more names, they are those of single jobs, not of kinds.
 _MOST_NAMES = 1000
 
@@ -82,7 +85,7 @@ def read_tasks(
     are one job; by default those with the same `job` and arrival.
 
     Raises:
-        InvalidSpec: No row is valid, no column has a size, or there are too many tasks.
+        InvalidSpec: Too few rows are valid, no column has a size, or there are too many tasks.
     """
     table.skip_chosen()
     drop_foreign_columns(table)
@@ -96,6 +99,7 @@ def read_tasks(
         lifetime = keep_cancelled(table, times, lifetime)
     leave_out_unstarted(table, times, lifetime, has_jobs=has_jobs(table))
     split = split or table.settings.split or NODES
+    table.is_unwanted |= find_empty_counts(table)
     count = table.numbers("count", 1, 10**6, empty=1, whole=True).astype(np.int64)
     names = table.texts("kind")
     if "name" in table.headers.get("kind", "") and len(set(names)) > _MOST_NAMES:
@@ -126,6 +130,8 @@ def read_tasks(
             f"{table.path}: no task requests anything; columns not used: {unused[:200]}; "
             f"wanted: cpus, memory or gpu, or their names as in csv:{table.path}?cpus=COLUMN; cpus==1 gives each one"
         )
+    if form in _OWN_FORMATS:
+        require_complete(table)
     number, different = factorize(zip(*columns, strict=True))
     #: {name, resources and the other properties of a kind: its index}
     kinds: dict[tuple[Any, ...], int] = {}
@@ -182,6 +188,11 @@ def read_tasks(
         job=job[rows],
         **(_to_start([hosts[row] for row in rows.tolist()], machines, table.path) if hosts else {}),
     )
+
+
+def find_empty_counts(table: TextTable) -> NDArray[np.bool_]:
+    """Return which rows stand for no task or machine, such as a service that is scaled to 0."""
+    return np.array([cell in ("0", "0.0") for cell in table.peek("count")], np.bool_)
 
 
 def _read_hosts(table: TextTable, at: NDArray[np.int64]) -> list[str]:

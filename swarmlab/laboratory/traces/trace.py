@@ -315,6 +315,8 @@ LISTED_IN_NOTE = 5
 UNIT_ADVICE = "usage_unit_advice"
 #: Key of `Trace.about`: {service of a stack file: its `container_name`, or nothing}.
 STACK_SERVICES = "stack_services"
+#: Key of `Trace.about` if a source has the setting `invalid=skip`.
+SKIPS_INVALID = "skips_invalid"
 #: Words in the names of stack files that do not name the stack.
 STACK_WORDS = ("docker", "compose", "stack", "swarm")
 #: Largest share of a user's table that may be lost without a doubt.

@@ -16,7 +16,7 @@ from swarmlab.laboratory.ab.summary import describe_change
 from swarmlab.laboratory.experiment.execution.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
 from swarmlab.laboratory.experiment.execution.candidate_process import fork_server, open_catalog
 from swarmlab.laboratory.experiment.execution.experiment_snapshot import ExperimentSnapshot
-from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns
+from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns, require_most_work, require_no_doubts
 from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.meters.measures import (
     MAKESPAN,
@@ -225,7 +225,9 @@ class Judge:
                 progress(len(self._runs.results[_CANDIDATE]) / len(self._seeds))
         pairs = self._runs.pairs(_BASELINE, _CANDIDATE)
         old, new = [pairs[seed][0] for seed in chosen], [pairs[seed][1] for seed in chosen]
+        require_most_work([judged.result for judged in old])
         for one, other in zip(old, new, strict=True):
+            require_no_doubts(one.result)
             if why := _describe_abandoned_jobs(one.result, other.result):
                 return failed(FailedRun(error=why), stage)
         metrics, new_metrics = ([judged.result.metrics for judged in runs] for runs in (old, new))

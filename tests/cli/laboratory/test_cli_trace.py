@@ -20,9 +20,9 @@ TASKS = """arrival,lifetime,cpus,memory,service
 def test_a_sheet_is_imported_and_its_bad_row_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     sheet, saved = tmp_path / "tasks.csv", tmp_path / "saved.json"
     sheet.write_text(TASKS)
-    assert main(["trace", "import", str(sheet), str(saved), "--strict"]) == Exit.INVALID
+    assert main(["trace", "import", f"{sheet}?invalid=skip", str(saved), "--strict"]) == Exit.INVALID
     assert not saved.exists()
-    assert main(["trace", "import", str(sheet), str(saved)]) == Exit.OK
+    assert main(["trace", "import", f"{sheet}?invalid=skip", str(saved)]) == Exit.OK
     out, err = capsys.readouterr()
     assert out == f"{saved}: tasks 4, kinds 3, machines 0\n"
     wrong = f"Rows left out: 1\n  {sheet}:5: cpus is '-1', wanted: a number of CPUs such as 0.5\n"

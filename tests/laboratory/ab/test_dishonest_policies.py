@@ -198,10 +198,8 @@ def test_models_of_one_name_differ_by_their_files(compare, tmp_path: Path, speed
     assert (code, "the arms differ" in out) == (Exit.OK, has_caveat)
 
 
-def test_a_workload_that_does_not_fit_gets_no_green_comment(
-    compare, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_workload_that_does_not_fit_gets_no_verdict(compare, monkeypatch: pytest.MonkeyPatch) -> None:
     text, flags = _queue()
     monkeypatch.setitem(POLICIES, "honest", ((text, [flag.replace("1x16cpu", "1x1cpu") for flag in flags]), ""))
-    compare("honest", "--markdown", str(tmp_path / "comment"))
-    assert re.search(r"### ⚠️ cheat.*\s+.*100 % of the tasks fit on no machine", (tmp_path / "comment").read_text())
+    code, out = compare("honest")
+    assert (code, "100 % of the work fits on no machine" in out) == (Exit.INVALID, True)

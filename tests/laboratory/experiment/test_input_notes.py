@@ -35,7 +35,7 @@ def test_a_note_names_the_resource_that_no_machine_has(tmp_path: Path) -> None:
 def test_the_first_line_says_that_most_tasks_fit_nowhere(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["ab", "--candidate", "binpack", "--seeds", "2", "--jobs", "1", "--cluster", "1x8cpu/8GiB", "--workload"]
     for gpu, is_said in (("1", True), ("0", False)):
-        assert main([*words, write_tasks(tmp_path, "0s", "1s", gpu=gpu)]) == Exit.OK
+        assert main([*words, write_tasks(tmp_path, "0s", "1s", gpu=gpu) + "?invalid=skip"]) == Exit.OK
         first = capsys.readouterr().out.splitlines()[0]
         assert first.endswith("since 100 % of the tasks fit on no machine.") == is_said
 

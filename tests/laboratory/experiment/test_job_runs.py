@@ -128,7 +128,7 @@ def test_a_horizon_that_cuts_jobs_off_is_noted(table):
 def test_a_job_larger_than_the_cluster_is_left_out_and_blocks_no_other(table, fcfs):
     result = run_workload(table(HEAD, "big,0,100,3,1", "small,10,50,1,1"), "2x1cpu/1GiB", fcfs)
     assert times(result) == {"big": (None, None), "small": (10, 60)}
-    assert result.notes == ("Jobs left out, since they do not fit on the empty machines: 1 (big)",)
+    assert result.notes == ("Jobs left out, since they do not fit on the empty machines: 1 (big), 85.7 % of the work",)
     assert (result.metrics["rejected"], result.metrics["slowdown_mean"]) == (0.75, 1)
 
 

@@ -139,7 +139,7 @@ def test_an_unrelated_table_is_no_doubt(text):
 def test_lost_machines_and_failures_are_doubts():
     write_stack("")
     Path("nodes.csv").write_text("name,cpus,memory\na,4,8GiB\nb,x,8GiB\nc,x,8GiB\n")
-    assert "2 of 3 rows" in run(cluster="nodes.csv")[0].doubts[0]
+    assert "2 of 3 rows" in run(cluster="nodes.csv?invalid=skip")[0].doubts[0]
     assert "Events of machines" in run("shop.yml | machines:2x1cpu/1GiB | failures:mtbf=3h")[0].doubts[0]
 
 

@@ -93,7 +93,8 @@ def test_each_format_keeps_what_it_has(name: str, text: str, wanted: list[object
 
 
 def test_a_job_ends_at_its_requested_time(tmp_path: Path) -> None:
-    trace = opened(tmp_path, "a.csv", "arrival,lifetime,cpus,requested\n0,90,1,60\n1,30,1,60\n2,90,1,\n3,1,1,soon\n")
+    (tmp_path / "a.csv").write_text("arrival,lifetime,cpus,requested\n0,90,1,60\n1,30,1,60\n2,90,1,\n3,1,1,soon\n")
+    trace = open_trace(f"{tmp_path / 'a.csv'}?invalid=skip")
     assert (trace.lifetime // S).tolist() == [60, 30, 90]
     assert trace.about["notes"][0].endswith("jobs that ran longer than they requested, and now end then: 1")
     assert "requested is 'soon', wanted: seconds" in trace.about["left_out_rows"][0]

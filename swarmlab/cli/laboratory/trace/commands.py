@@ -109,7 +109,9 @@ def info(options: argparse.Namespace) -> int:
     from swarmlab.laboratory.traces.trace import SkippedRows, report_notes
 
     cluster, report = options.cluster or "", SkippedRows()
-    trace, notes = with_cluster(_open(options, cluster), cluster, options.seed or 0)
+    trace, notes = with_cluster(
+        _open(options, cluster, is_inspected=True), cluster, options.seed or 0, is_inspected=True
+    )
     trace = fit_to_machines(trace, report)
     notes += report_notes(report.about())
     found = summarize(trace)
@@ -123,7 +125,7 @@ def show(options: argparse.Namespace) -> int:
     """Draw a workload."""
     from swarmlab.laboratory.traces.summary import trace_shape
 
-    trace = _open(options)
+    trace = _open(options, is_inspected=True)
     found = trace_shape(trace, WIDTH)
     if not show_data([trace.name], found, options.output):
         _show_shape(found)
@@ -237,11 +239,13 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
     return Exit.OK
 
 
-def _open(options: argparse.Namespace, cluster: str = "") -> "Trace":
+def _open(options: argparse.Namespace, cluster: str = "", *, is_inspected: bool = False) -> "Trace":
     from swarmlab.laboratory.traces.sources import open_trace
 
     with progress_bar("reading") as progress:
-        return open_trace(options.workload, options.seed or 0, progress=progress, cluster=cluster)
+        return open_trace(
+            options.workload, options.seed or 0, progress=progress, cluster=cluster, is_inspected=is_inspected
+        )
 
 
 _EIGHTHS = " \u2581\u2582\u2583\u2584\u2585\u2586\u2587\u2588"

@@ -4,17 +4,42 @@ Two runs of one seed have the same workload and the same faults. So their differ
 much less noise than two independent runs would.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob, reached_limit
+from swarmlab.laboratory.experiment.players.admission import format_work_share
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode
 
 R = TypeVar("R")
+#: Largest share of the work that may fit on no machine of a baseline.
+_MOST_MISSING_WORK = 0.5
+
+
+def require_no_doubts(result: RunResult) -> None:
+    """Raise InvalidSpec if a part of the input is lost or cannot be true."""
+    if result.doubts:
+        raise api.InvalidSpec(f"no comparison on this input: {'. '.join(result.doubts)}")
+
+
+def require_most_work(baseline: Collection[RunResult]) -> None:
+    """Raise InvalidSpec if most of the work fits on no machine, on average over the runs of a baseline.
+
+    A candidate needs no such check: it is worse if it drops work that the baseline runs.
+    """
+    notes = [note for result in baseline for note in result.coded_notes if note.missing_work]
+    share = sum(note.missing_work for note in notes) / max(len(baseline), 1)
+    if share > _MOST_MISSING_WORK:
+        worst = max(notes, key=lambda note: note.missing_work)
+        raise api.InvalidSpec(
+            f"no comparison on this input: {format_work_share(share)} fits on no machine of the baseline, wanted: at "
+            f"most half. {worst.text}. Give the baseline larger machines, or add ?invalid=skip to the workload's file "
+            "to compare the rest"
+        )
 
 
 def _with_common_start(job: RunJob) -> RunJob:
@@ -70,8 +95,7 @@ class PairedRuns(Generic[R]):
             yield job, result
 
     def _check_input(self, seed: int, result: RunResult) -> None:
-        if result.doubts:
-            raise api.InvalidSpec(f"no comparison on this input: {'. '.join(result.doubts)}")
+        require_no_doubts(result)
         # An arm with its own swarmlab reads the workload itself, and 0.12.0 runs the services of all profiles.
         skips = any(note.code == NoteCode.SKIPPED_SERVICE for note in result.coded_notes)
         if self._skips.setdefault(seed, skips) != skips:

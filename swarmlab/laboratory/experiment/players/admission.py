@@ -16,7 +16,11 @@ from swarmlab.laboratory.experiment.meters.repacking import empty_view, find_unp
 from swarmlab.laboratory.experiment.players.trace_objects import job_labels, service_spec
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.jobs import PROCESSORS, split_job
+from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.trace import (
+    ENDLESS,
+    NO_JOB,
+    SKIPS_INVALID,
     STACK_SERVICES,
     UNIT_ADVICE,
     TaskKind,
@@ -41,7 +45,7 @@ class RejectedTasks(NamedTuple):
 
     #: A flag for each task of the trace.
     mask: NDArray[np.bool_]
-    notes: Sequence[str] = ()
+    notes: Sequence[Note] = ()
     #: Those of the notes that fail a comparison: without one of its services, a stack is another one.
     doubts: Sequence[str] = ()
 
@@ -97,7 +101,7 @@ def find_rejected(
     if not names:
         return rejected
     note = f"Jobs left out, since a plugin rejects them on the empty machines: {len(names):,} ({join_names(names)})"
-    return rejected._replace(notes=[*rejected.notes, note])
+    return rejected._replace(notes=[*rejected.notes, Note(NoteCode.RUN, note)])
 
 
 def _run_service(kind: TaskKind, nodes: Sequence[api.Node]) -> Iterator[api.Service | api.Task]:
@@ -154,8 +158,65 @@ def _find_oversized(
             notes[-1] += f"; the same applies to {join_names(trace.kinds[other].name for other in others)}"
         if trace.kinds[kind].name in needed:
             doubts.append(notes[-1])
-    if not trace.jobs:
-        return RejectedTasks(mask, notes, doubts)
+    shares = _describe_oversized_tasks(trace, arrives, mask)
+    if trace.jobs:
+        shares += _reject_oversized_jobs(trace, specs, arrives, nodes, host, mask, set(refused))
+    return RejectedTasks(mask, [*shares, *to_notes(NoteCode.RUN, notes)], doubts)
+
+
+def _describe_oversized_tasks(trace: Trace, arrives: NDArray[np.bool_], mask: NDArray[np.bool_]) -> list[Note]:
+    """Return a note about the tasks of a file that are like jobs: they end, and are no replicas."""
+    is_replica = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
+    oversized = mask & (trace.job == NO_JOB) & (trace.lifetime != ENDLESS) & ~is_replica
+    if "file" not in trace.about or not oversized.any():
+        return []
+    return [_note_share(trace, arrives, oversized, f"Tasks that fit on no machine: {oversized.sum():,}")]
+
+
+def _note_share(
+    trace: Trace, arrives: NDArray[np.bool_], oversized: NDArray[np.bool_], subject: str, advice: str = ""
+) -> Note:
+    """Return a note with the share of these tasks in the work of all that arrive."""
+    work = _measure_work(trace) * arrives
+    share = float(work[oversized].sum() / work.sum())
+    text = f"{subject}, {format_work_share(share)}{advice}"
+    return Note(NoteCode.OVERSIZED, text, missing_work=0.0 if trace.about.get(SKIPS_INVALID) else share)
+
+
+def format_work_share(share: float) -> str:
+    """Return a share from 0 to 1 for a sentence."""
+    return f"{100 * share:.3g} % of the work" if share >= 0.001 else "under 0.1 % of the work"
+
+
+def _measure_work(trace: Trace) -> NDArray[np.float64]:
+    """Return for each task its run time, times its largest share of the CPUs or of a device in the cluster.
+
+    An endless task runs until the others have ended. One that requests none of these resources counts as one CPU.
+    """
+    capacity = Counter[str]()
+    for machine in trace.machines:
+        capacity.update(amounts(machine.resources))
+    del capacity["memory"]
+
+    def find_dominant_share(kind: TaskKind) -> float:
+        shares = [amount / capacity[name] for name, amount in amounts(kind.resources).items() if capacity[name]]
+        return max(shares, default=0.0) or 1 / (capacity["cpus"] or 1)
+
+    end = max(trace.span, int((trace.at + trace.lifetime).max()))
+    times = np.maximum(np.where(trace.lifetime == ENDLESS, end - trace.at, trace.lifetime), 1)
+    return np.array(list(map(find_dominant_share, trace.kinds)), np.float64)[trace.kind] * times
+
+
+def _reject_oversized_jobs(
+    trace: Trace,
+    specs: Sequence[api.TaskSpec],
+    arrives: NDArray[np.bool_],
+    nodes: Sequence[api.Node],
+    host: Host,
+    mask: NDArray[np.bool_],
+    refused: set[int],
+) -> list[Note]:
+    """Add the jobs that do not fit as a whole to `mask`, and return a note. `refused` kinds fit on no machine."""
     view = empty_view(nodes, (), host, EPOCH)
 
     @cache
@@ -190,17 +251,17 @@ def _find_oversized(
             misfits.update(parts)
             mask[first:after] = True
             names.append(trace.jobs[job].name)
-    if names:
-        notes.append(
-            f"Jobs left out, since they do not fit on the empty machines: {len(names):,} ({join_names(names)})"
-        )
-        if any(trace.kinds[kind].max_replicas == 1 for kind in set(trace.kind[mask].tolist()) - set(refused)):
-            notes[-1] += ". Each node of a job needs a machine of its own, unless the log is read with ?per=processor"
-        elif "file" in trace.about and any(
-            _fits_by_processor(trace.kinds[kind], count, nodes) for kind, count in misfits if kind in refused
-        ):
-            notes[-1] += ". To let a job that is larger than each machine use several, read the log with ?per=processor"
-    return RejectedTasks(mask, notes, doubts)
+    if not names:
+        return []
+    advice = ""
+    if any(trace.kinds[kind].max_replicas == 1 for kind in set(trace.kind[mask].tolist()) - refused):
+        advice = ". Each node of a job needs a machine of its own, unless the log is read with ?per=processor"
+    elif "file" in trace.about and any(
+        _fits_by_processor(trace.kinds[kind], count, nodes) for kind, count in misfits if kind in refused
+    ):
+        advice = ". To let a job that is larger than each machine use several, read the log with ?per=processor"
+    subject = f"Jobs left out, since they do not fit on the empty machines: {len(names):,} ({join_names(names)})"
+    return [_note_share(trace, arrives, mask & (trace.job != NO_JOB), subject, advice)]
 
 
 def _fits_by_processor(kind: TaskKind, count: int, nodes: Sequence[api.Node]) -> bool:

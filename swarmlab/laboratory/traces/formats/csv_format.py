@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
 from swarmlab.laboratory.traces.column_names import TASK_NAMES, TableSettings, squeeze
+from swarmlab.laboratory.traces.completeness import TOTALS, find_totals, list_lost_rows, require_complete
 from swarmlab.laboratory.traces.csv_cells import write_csv_rows
 from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS, detail_cells
 from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS
@@ -27,8 +28,16 @@ from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.start_nodes import ROLE
 from swarmlab.laboratory.traces.tables import TextTable
 from swarmlab.laboratory.traces.task_jobs import with_known_run_times
-from swarmlab.laboratory.traces.task_lists import TOTALS, complete_machines, complete_tasks
-from swarmlab.laboratory.traces.task_table import HELD, SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
+from swarmlab.laboratory.traces.task_lists import complete_machines, complete_tasks
+from swarmlab.laboratory.traces.task_table import (
+    HELD,
+    SIZES,
+    TIME_WANTED,
+    find_empty_counts,
+    read_labels,
+    read_sizes,
+    read_tasks,
+)
 from swarmlab.laboratory.traces.text_files import find_file
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
@@ -105,7 +114,7 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
     else:
         trace = machine_trace(path.stem, "csv", path, machines, left_out, events)
     for table in tables.values():
-        table.doubt_skipped()
+        table.doubt_skipped(list_lost_rows(table))
     for doubt in left_out.about().get("doubts", ()):
         if doubt not in trace.about.get("doubts", ()):
             trace = with_doubt(trace, doubt)
@@ -118,7 +127,7 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
 def _use_allocated(table: TextTable) -> None:
     """Take each size from a column of what jobs held, and a missing one from a column of what they requested.
 
-    Such a column stays unused if the user has named another, or if it has cells that cannot be read.
+    Such a column stays unused if the user has named another, or if its cells mean something else.
     """
     for size, (words, parse) in _SIZE_WORDS.items():
         if size in table.settings.columns:
@@ -146,16 +155,20 @@ def _find_amounts(table: TextTable, verb: str, words: str, parse: Callable[[str,
     """Return the first unused column that has amounts and a header of these patterns, and its unit."""
     pattern = re.compile(f"(?:num|n)?(?:{verb}(?:{words})|(?:{words}){verb})([kmgt]i?b|)")
     for column in table.unused_columns:
-        if (name := pattern.fullmatch(squeeze(column))) and _has_amounts(table, column, parse, name[1]):
+        if (name := pattern.fullmatch(squeeze(column))) and _accept_amounts(table, column, parse, name[1]):
             return column, name[1]
     return None
 
 
-def _has_amounts(table: TextTable, column: str, parse: Callable[[str, str], int], unit: str) -> bool:
-    try:
-        return sum(parse(table.plain(cell), unit) for cell in set(table.peek(column))) > 0
-    except (ValueError, ArithmeticError, KeyError, api.InvalidSpec):
+def _accept_amounts(table: TextTable, column: str, parse: Callable[[str, str], int], unit: str) -> bool:
+    """Return whether a column has amounts. If so, skip the rows in which it has something else."""
+    bad, filled = table.find_unreadable(column, lambda cell: parse(cell, unit))
+    readable = set(compress(table.peek(column), table.good)) - bad.keys()
+    if table.is_foreign(bad.total(), filled) or not any(parse(table.plain(cell), unit) for cell in readable):
         return False
+    if bad:
+        table.skip_cells(column, bad, "an amount, as in the other rows")
+    return True
 
 
 #: The files that `write_csv` replaces or deletes.
@@ -271,16 +284,20 @@ def _machines(table: TextTable) -> list[TraceMachine]:
             own.setdefault(ROLE, role)
     has_names = "name" in table
     names, sizes = table.names("name") if has_names else table.texts("name"), read_sizes(table)
-    for row, (name, size) in enumerate(zip(names, sizes, strict=True)):
-        if name.lower() in TOTALS:
+    for row, (name, size, is_total) in enumerate(zip(names, sizes, find_totals(table), strict=True)):
+        if is_total or name.lower() in TOTALS:
             table.skip_row(row, f"name is {name!r}, wanted: a machine")
+            table.is_unwanted[row] = True
         if not size.nano_cpus or not size.memory_bytes:
             seen = f"{api.format_cpus(size.nano_cpus)} CPUs and {api.format_bytes(size.memory_bytes)} of memory"
             table.skip_row(row, f"the machine has {seen}, wanted: more than 0")
     counts = table.numbers("count", 1, MAX_MACHINES, empty=1, whole=True).astype(int) if is_list else 1
+    if is_list:
+        table.is_unwanted |= find_empty_counts(table)
     copies = counts * table.good
     columns = _read_further_columns(table)
     table.report()
+    require_complete(table)
     if copies.sum() > MAX_MACHINES:
         raise api.InvalidSpec(f"{table.path}: {copies.sum():,} machines, wanted: at most {MAX_MACHINES:,}")
     rows = [(row, number) for row, count in enumerate(copies) for number in range(1, count + 1)]
@@ -358,6 +375,7 @@ def _events(table: TextTable, machines: Sequence[TraceMachine]) -> list[MachineE
         for at, machine, event, sizes in rows
     ]
     table.report()
+    require_complete(table)
     return [event for event, good in zip(found, table.good.tolist(), strict=True) if good]
 
 

@@ -19,6 +19,7 @@ from swarmlab.laboratory.traces.notes import (
 )
 from swarmlab.laboratory.traces.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
 from swarmlab.laboratory.traces.trace import (
+    SKIPS_INVALID,
     Trace,
     with_columns,
     with_later_start,
@@ -58,6 +59,8 @@ KUBERNETES, STACK, USAGE = "kubernetes", "stack", "usage"
 RECORDING = "recording"
 #: Users' own tables, whose columns have many names. The other formats come first.
 GENERAL = "csv"
+#: Formats that lose neither rows of a table nor tasks that end, so that `invalid=skip` would do nothing.
+_WITHOUT_LOSSES = (KUBERNETES, STACK, USAGE, "docker", "planetlab", "slurm-conf")
 #: The year 1990 as Unix time.
 _EARLIEST_DATE = 20 * LATEST_START
 #: Endings of data files.
@@ -270,26 +273,34 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
     }
 
 
-def read_file(path: Path, name: str, settings: str, rng: PortableRandom, *, is_cluster: bool = False) -> Trace:
-    """Read the trace in a file or folder of the format `name`, with the settings after `?`.
+def read_file(
+    path: Path, name: str, settings: str, rng: PortableRandom, *, is_cluster: bool = False, is_inspected: bool = False
+) -> Trace:
+    """Read the trace in a file or folder of the format `name`, with the settings after `?` and of `TableSettings`.
 
     Raises:
         NotFound: The file does not exist.
         InvalidSpec: The file is invalid, or has neither tasks nor machines, or the format has no settings.
     """
-    found = find_reader(name).read(
-        path, read_format_settings(path, name, settings)._replace(is_cluster=is_cluster), rng
-    )
+    parsed = read_format_settings(path, name, settings)._replace(is_cluster=is_cluster, is_inspected=is_inspected)
+    found = find_reader(name).read(path, parsed, rng)
+    found.about.pop(SKIPS_INVALID, None)  # A saved trace has the setting of its import, which was about its rows.
+    if parsed.skips_invalid:
+        found.about[SKIPS_INVALID] = True
     return _count_from_start(_check_content(found, path, name))
 
 
 def read_format_settings(path: Path, name: str, settings: str) -> TableSettings:
     """Parse the settings after `?`. Raises InvalidSpec if the format does not have one of them."""
     reader = find_reader(name)
+    names = {part.partition("=")[0].strip() for part in settings.split("&") if part}
+    if "invalid" in names and name in _WITHOUT_LOSSES:
+        raise api.InvalidSpec(f"{path}?{settings}: {name} has no setting invalid, which is for tasks and machines")
+    names.discard("invalid")
     if reader.columns is None and reader.options:
-        if any(part.partition("=")[0].strip() not in reader.options for part in settings.split("&") if part):
+        if not names.issubset(reader.options):
             raise api.InvalidSpec(f"{path}?{settings}, wanted: the settings {' or '.join(reader.options)}")
-    elif settings and reader.columns is None:
+    elif names and reader.columns is None:
         others = ", ".join(other for other in FORMATS if find_reader(other).columns is not None)
         raise api.InvalidSpec(f"{name}:{path}?{settings}: {name} has no settings; these formats have some: {others}")
     parsed = parse_settings(settings, reader.columns or (), reader.options)

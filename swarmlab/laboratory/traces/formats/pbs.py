@@ -114,7 +114,7 @@ def _read_records(path: Path, left_out: SkippedRows) -> Iterator[tuple[str, PbsR
         for line, text in enumerate(io.StringIO(read_text(file, note=left_out.note), newline=None), 1):
             record = _RECORD.match(text.strip())
             if record is None:
-                if text.strip():
+                if text.strip() and not text.startswith(("#", ";")):
                     left_out.add(file, line, f"{text[:40]!r}, wanted: MM/DD/YYYY HH:MM:SS;TYPE;JOB;ATTRIBUTES")
             elif record[2] == "B":
                 left_out.note(f"{path}: reservations are not used: no nodes are set aside")

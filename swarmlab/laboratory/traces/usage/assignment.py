@@ -85,7 +85,7 @@ def with_samples(trace: Trace | None, files: Sequence[UsageSamples], written: Se
     all_files, files = files, [file for file in files if file.table.good.any()]
     for table in tables:
         table.report(may_be_empty=bool(files))
-        table.doubt_skipped()
+        table.doubt_skipped([row for row in table.left_out.rows if row.file == str(table.path)])
     if empty := join_names(str(file.table.path) for file in all_files if not (file.table.good.any() or file.node)):
         report.note(f"Files without samples of the workload: {empty}")
     usage, keys = _collect_series(files, owners, report)

@@ -313,7 +313,7 @@ def test_spreadsheet_is_read_in_all_encodings_and_dialects(data: bytes, tmp_path
 def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
     file = tmp_path / "tasks.csv"
     file.write_text("arrival,cpus,count\n0,1,2\n1,-1,1\nsoon,1,1\n2,1\n3,1,0\n4,1,1\n")
-    trace = open_trace(str(file))
+    trace = open_trace(f"{file}?invalid=skip")
     assert [at for at, _, _ in tasks(trace)] == [0, 0, 4]
     assert trace.about["left_out"] == 4
     assert [row.removeprefix(f"{file}:") for row in trace.about["left_out_rows"]] == [

@@ -174,7 +174,7 @@ SACCT = """JobID|State|Submit|Start|End|NNodes|AllocCPUS|ReqMem|AllocTRES
 def test_sacct_prints_jobs_steps_and_sizes(tmp_path: Path) -> None:
     file = tmp_path / "jobs.txt"
     file.write_text(SACCT)
-    trace = open_trace(str(file))
+    trace = open_trace(f"{file}?invalid=skip")
     gpus = (generic_amount("gpu", 2),)
     assert jobs(trace) == [
         (0, 7200, 1, Resources(16 * S, 64 * GIB, gpus)),
@@ -353,7 +353,7 @@ def test_thin_reads_whole_jobs_and_little_memory(tmp_path: Path, monkeypatch: py
 def test_thin_reports_lines_of_the_file(tmp_path: Path) -> None:
     file = tmp_path / "jobs.csv"
     file.write_text("arrival,cpus\n" + "soon,1\n1,1\n" * 50)
-    rows = open_trace(f"{file}?thin=0.5").about["left_out_rows"]
+    rows = open_trace(f"{file}?thin=0.5&invalid=skip").about["left_out_rows"]
     assert 10 < len(rows) < 40
     assert all(int(row.removeprefix(f"{file}:").partition(":")[0]) % 2 == 0 for row in rows)
     (tmp_path / "jobs.json").write_text('[{"arrival": 1, "cpus": 1}]')

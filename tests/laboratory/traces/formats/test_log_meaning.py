@@ -94,7 +94,8 @@ def test_a_table_has_holds_and_cancellations(read: Read) -> None:
 
 
 def test_durations_that_are_missing_or_disagree(read: Read) -> None:
-    trace = read("job,submit,start,end,duration,cpus", "1,1,2,9,,1", "2,1,2,3602,3.600,1", "3,1,soon,9,5,1")
+    rows = "job,submit,start,end,duration,cpus", "1,1,2,9,,1", "2,1,2,3602,3.600,1", "3,1,soon,9,5,1"
+    trace = read(*rows, then="?invalid=skip")
     assert times(trace) == {"1": (1, 1, 7), "2": (1, 1, 3)}
     assert "which is not the time from start to end: 1" in notes(trace)
     assert "start is 'soon'" in notes(trace)
@@ -159,10 +160,10 @@ def test_a_recorded_wait_counts_in_one_window(read: Read) -> None:
 
 def test_recorded_waits_are_saved_and_scaled(read: Read, tmp_path: Path) -> None:
     rows = "job,arrival,wait_min,end,cpus", "1,0,2,130,1", "2,1,0,11,1", "3,2,long,12,1"
-    trace = read(*rows)
+    trace = read(*rows, then="?invalid=skip")
     assert times(trace) == {"1": (0, 120, 10), "2": (1, 0, 10), "3": (2, None, 10)}
     assert "wait_min is not used where it is no time, such as 'long'" in notes(trace)
-    assert times(read(*rows, then=" | scale:time=2"))["1"] == (0, 240, 20)
+    assert times(read(*rows, then="?invalid=skip | scale:time=2"))["1"] == (0, 240, 20)
     for write in (write_json, write_csv):
         write(trace, tmp_path / write.__name__)
         assert times(open_trace(str(tmp_path / write.__name__))) == times(trace)
@@ -289,12 +290,12 @@ def test_json_of_sacct(version: float, read: Read) -> None:
 
     parts = [job(4 + offset, het={"job_id": 4, "job_offset": number(offset)}) for offset in (0, 1)]
     jobs = [job(1, 2), job(2, 0), job(8, array={"job_id": 3, "task_id": number(0)}), *parts, {"job_id": 9}]
-    trace = read(json.dumps({"jobs": jobs, "errors": []}, indent=2))
+    trace = read(json.dumps({"jobs": jobs, "errors": []}, indent=2), then="?invalid=skip")
     assert times(trace) == {"1": (7, 2, 2), "3_0": (7, 2, 1), "4": (7, 2, 1)}
     assert sizes(trace) == [(2, 1, 1, 1)] * 2 + [(4, 2, 2, 0)] + [(4, 2, 2, 1)] * 2
     assert {(job.user, job.requested) for job in trace.jobs} == {("ada", 120 * S)}
     assert trace.about["left_out"] == 1
-    assert times(read(*map(json.dumps, jobs))) == times(trace)
+    assert times(read(*map(json.dumps, jobs), then="?invalid=skip")) == times(trace)
 
 
 def test_json_without_jobs_names_the_error_of_sacct(read: Read) -> None:
@@ -333,6 +334,7 @@ def test_pbs_has_the_share_of_each_node(attributes: str, wanted: list[tuple[int,
 def test_pbs_has_a_file_for_each_day(tmp_path: Path) -> None:
     run = "ctime=1 exec_host=a/0 RL.walltime=00:01:00 RL.place=scatter:excl"
     first = [
+        "# copied from the head node",
         record(1, "Q", "1"),
         record(2, "D", "1", "requestor=ada"),
         record(2, "Q", "4", "depend=afterok:3"),
@@ -354,7 +356,9 @@ def test_pbs_has_a_file_for_each_day(tmp_path: Path) -> None:
     (tmp_path / "20260104").touch()
     (tmp_path / "20260105.gz").write_bytes(gzip.compress("\n".join(first).encode()))
     (tmp_path / "20260106").write_text("\r".join(second))
-    trace = open_trace(str(tmp_path))
+    with pytest.raises(InvalidSpec, match=r"3 of 7 rows cannot be read\. \S+20260106:6: job 6"):
+        open_trace(str(tmp_path))
+    trace = open_trace(f"{tmp_path}?invalid=skip")
     assert times(trace) == {"2": (1, 2, 5), "3[1]": (1, 8, 11), "2-2": (8, 2, 10), "4": (1, 20, 60)}
     assert [row.split(":")[1] for row in trace.about["left_out_rows"]] == ["6", "7", "8"]
     assert all(text in notes(trace) for text in ("not started", "requeued", "place is not used"))

@@ -60,7 +60,7 @@ def advice(opener: Callable[[str], object], source: str) -> str:
         ("cloudletId,Length(MI),fileSize,pes\n0,30,9,1\n1,1200,9,4", [(0, 30, 1), (0, 1200, 4)]),
         ("name,cpus,memory,duration\na,1,1GiB,30\nb,1,1GiB,1200", BAG),
         ("name,cpu,burst_time\na,1,30\nb,1,1200", BAG),
-        ("task,exec_time_min,priority\na,0.5,high\nb,20,1\nTotal,20.5,1", BAG),
+        ("task,exec_time_min,priority\na,0.5,high\nb,20,low\nTotal,20.5,1", BAG),
         ("length\n30\n1200", BAG),
         ("arrival,length,ram_mb\n0,30,64\n4,1200,64", STREAM),
         ("30\n1200", BAG),
@@ -82,7 +82,7 @@ def test_a_task_list_is_the_same_however_it_is_saved(text: str, expected: object
         ("name,cpus,memory,speed\n1,2,4GiB,10GbE", [("1", 2, 4, None)]),
         ("vm_id,host,mips\n0,h,5\n1,h,9", [("0", 1, 1024, "5"), ("1", 1, 1024, "9")]),
         ("vm,mips,count\n1,5,2\n2,9,1", [("1-1", 1, 1024, "5"), ("1-2", 1, 1024, "5"), ("2", 1, 1024, "9")]),
-        ("vm_id,mips\n1,5\n2,0", [("1", 1, 1024, "5")]),
+        ("vm_id,mips\n1,5\nTotal,5", [("1", 1, 1024, "5")]),
         ("500\n2500", [("node-1", 1, 1024, "500"), ("node-2", 1, 1024, "2500")]),
     ],
 )
@@ -314,7 +314,7 @@ def test_a_count_of_tasks_is_no_percentage() -> None:
 
 def test_arrivals_in_milliseconds_lose_no_rows() -> None:
     text = "submit_time,duration,cpus\n0,3000,1\n1000,3000,1\n4000000000,3000,1"
-    assert len(open_trace(save(text))) == 2
+    assert len(open_trace(f"{save(text)}?invalid=skip")) == 2
     source = advice(open_trace, save(text + "\n5000000000,3000,1"))
     assert tasks(source) == [(at, 3, 1) for at in (0, 1, 4e6, 5e6)]
 
@@ -391,7 +391,7 @@ def test_seconds_are_stated_for_columns_of_other_programs(text: str, expected: l
 def test_machines_are_not_lost_because_a_column_repeats() -> None:
     name = save("host,cpus,vm\na,2,yes\nb,4,yes")
     assert [machine.name for machine in open_cluster(advice(open_cluster, name)).machines] == ["a", "b"]
-    assert len(open_cluster(f"{name}?name=vm").machines) == 1
+    assert len(open_cluster(f"{name}?name=vm&invalid=skip").machines) == 1
 
 
 @pytest.mark.parametrize("text", ["2 1 1\n1,30\n2,1200", "1,30\n2,1200\nEOF", "Run 7 of 9\n1,30\n2,1200"])

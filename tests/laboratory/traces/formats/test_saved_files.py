@@ -102,7 +102,7 @@ def test_endless_lifetimes_and_doubtful_cells(tmp_path: Path) -> None:
     trace = read(tmp_path, "arrival,lifetime,cpus\n" + "".join(f"0,{cell},1\n" for cell in cells))
     assert seconds(trace) == [(0, ENDLESS)] * len(cells)
     text = "arrival;lifetime;cpus;memory\n0;1,5;1;1GiB\n0;2.500;1;1GiB\n0;2.500,5;1;1GiB\n0;1;1;512\n01/02/2026;1;1;0\n"
-    trace = read(tmp_path, text)
+    trace = read(tmp_path, text, columns="invalid=skip")
     assert seconds(trace) == [(0, 1.5), (0, 2500.5)]
     reasons = [row.partition(", wanted: ")[2][:30] for row in trace.about["left_out_rows"]]
     assert reasons == [
@@ -120,8 +120,8 @@ def test_dates_as_numbers_of_days_are_no_seconds(tmp_path: Path) -> None:
 def test_rows_that_describe_no_machine_are_left_out(tmp_path: Path) -> None:
     file = tmp_path / "inventory.csv"
     file.write_text("host,cores,ram\na,8,64GiB\nb,,64GiB\nc,8,64\n\nTotal,16,128GiB\n")
-    assert [machine.name for machine in open_machines(str(file))[0]] == ["a"]
-    assert open_trace(str(file)).about["left_out"] == 3
+    assert [machine.name for machine in open_machines(f"{file}?invalid=skip")[0]] == ["a"]
+    assert open_trace(f"{file}?invalid=skip").about["left_out"] == 3
 
 
 # Files
@@ -211,7 +211,7 @@ def test_results_have_notes_on_what_was_left_out(tmp_path: Path) -> None:
     jobs, nodes = tmp_path / "jobs.csv", tmp_path / "nodes.csv"
     jobs.write_text("arrival,lifetime,cpus\n0,5,1\n1,soon,1\n")
     nodes.write_text("name,cpus,memory\na,4,8GiB\nb,x,8GiB\n")
-    result = simulate(Run(workload=str(jobs), cluster=str(nodes), strategy="spread"))
+    result = simulate(Run(workload=f"{jobs}?invalid=skip", cluster=f"{nodes}?invalid=skip", strategy="spread"))
     assert [note.partition(":")[0] for note in result.notes] == ["Rows left out"] * 2
     assert f"{jobs}:3: lifetime is 'soon'" in result.notes[0]
     assert f"{nodes}:3: cpus is 'x'" in result.notes[1]

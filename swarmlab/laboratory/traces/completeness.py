@@ -1,0 +1,124 @@
+"""Refuses a user's table of which too much cannot be read, since a result would be about another input."""
+
+import math
+import re
+from collections.abc import Sequence
+from itertools import compress
+from pathlib import Path
+
+from swarmlab import api
+from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, BadRow
+
+#: A table with fewer rows must be read completely. A longer one is a log, which may lose `LONG_TABLE_LOSS` of its rows.
+LONG_TABLE = 1000
+LONG_TABLE_LOSS = 0.01
+#: Labels of the rows below a table that are no tasks or machines.
+TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
+#: Unlike `sum` or `mean`, this is not the name of a task in any row.
+_TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?", re.IGNORECASE)
+#: A line of another form: a total such as `Total: 30 jobs`, the footer of a database, or a mark of the end.
+_FOOTER = re.compile(
+    rf"((grand |sub)?totals?|({'|'.join(sorted(TOTALS))}):)( .*|:.*)?|\(?[0-9]+ rows?\b[^,;|]*|eof|end", re.IGNORECASE
+)
+_RULE = re.compile(r"[-=+_: ]*")
+#: `#N/A`, `#REF!` and `####` are cells that a spreadsheet could not compute or show.
+_COMMENT = re.compile(r"(?!#(N/A|[A-Z/0]+[!?]|#+)$)(#|//).*", re.DOTALL)
+#: The id of a step, in a row of `sacct` whose other cells are damaged.
+_STEP = re.compile(r"[0-9_+]+\.\w+")
+
+
+def require_complete(table: TextTable) -> None:
+    """After `report`, raise InvalidSpec if more rows are lost than the table may lose, unless the user allows that."""
+    settings = table.settings
+    losses = sorted([*list_lost_rows(table), *table.incomplete_rows], key=lambda row: (row.file, row.line))
+    if settings.skips_invalid or not losses:
+        return
+    # The setting thin samples only the rows that have all their cells.
+    lost = sum(settings.share if row.line in table.ragged_rows else 1 for row in losses)
+    wanted = lost + int(table.good.sum()) - len(table.incomplete_rows)
+    is_long = len(table) / settings.share + len(table.ragged_rows) >= LONG_TABLE
+    if is_long and lost <= LONG_TABLE_LOSS * wanted:
+        return
+    limit = f", wanted: at most {100 * LONG_TABLE_LOSS:g} %" if is_long else ""
+    text = f"{table.path}: {math.ceil(lost):,} of {math.ceil(wanted):,} rows cannot be read{limit}. "
+    text += f"{_describe_rows(table, losses)}. {_describe_remedies(table)}"
+    if not settings.is_inspected:
+        raise api.InvalidSpec(text)
+    table.left_out.note(f"a simulation refuses {text}")
+
+
+def _describe_rows(table: TextTable, rows: Sequence[BadRow]) -> str:
+    # A directory of logs has several files.
+    listed = [f"Line {row.line}: {row.why}" if row.file == str(table.path) else str(row) for row in rows]
+    more = [f"And {len(rows) - LISTED_IN_NOTE:,} more"] if len(rows) > LISTED_IN_NOTE else []
+    return ". ".join([*listed[:LISTED_IN_NOTE], *more])
+
+
+def _describe_remedies(table: TextTable) -> str:
+    sign, headers = "&" if table.settings.text else "?", ",".join(table.flawed_headers)
+    if not headers:
+        return f"Correct the file, or add {sign}invalid=skip to go on without what cannot be read"
+    return f"Correct the file, or add {sign}invalid=skip to go on without {headers}, and without other invalid rows"
+
+
+def list_lost_rows(table: TextTable) -> list[BadRow]:
+    """After `report`, return the invalid rows that may have been tasks, machines or events."""
+    bad = [row for row in table.left_out.rows if table.path in (Path(row.file), Path(row.file).parent)]
+    harmless = _find_harmless_lines(table) if bad else set()
+    return [row for row in bad if row.file != str(table.path) or row.line not in harmless]
+
+
+def _find_harmless_lines(table: TextTable) -> set[int]:
+    """Return the lines of totals, comments, rules, further headers, and of rows that are left out in any case."""
+    lines = set(compress(table.lines, table.is_unwanted.tolist()))
+    columns = [table.peek(column) for column in table.headers if column in table]
+    invalid = {table.lines[row]: [cells[row] for cells in columns] for row in table.invalid_rows}
+    titles = [title.lower() for column, title in table.titles.items() if column in table]
+    # Jobs may have names such as #1.
+    has_comments = not columns or not any(map(_COMMENT.fullmatch, compress(columns[0], table.good.tolist())))
+    for line, cells in (invalid | table.ragged_rows).items():
+        is_comment = has_comments and any(map(_COMMENT.fullmatch, cells[:1]))
+        is_header = table.has_header and [cell.lower() for cell in cells] == titles
+        if is_comment or is_header or all(map(_RULE.fullmatch, cells)):
+            lines.add(line)
+    has_steps = next(iter(table.headers), "") == "jobid"
+    for line, (first, *_) in table.ragged_rows.items():
+        is_total = first.lower() in TOTALS and line > max(table.lines[-1:], default=0)
+        if is_total or _FOOTER.fullmatch(first) or (has_steps and _STEP.fullmatch(first)):
+            lines.add(line)
+    totals, arrivals = find_totals(table), table.peek("arrival")
+    for row in table.invalid_rows:
+        # A task may have the name of a total, but no total arrives.
+        if (totals[row] or _is_sum(table, row)) and not arrivals[row][:1].isdecimal():
+            lines.add(table.lines[row])
+    return lines
+
+
+def find_totals(table: TextTable) -> list[bool]:
+    """Return for each row whether a label in its first two cells makes it a total."""
+    columns = [table.peek(column) for column in list(table.headers)[:2]]
+    rows = list(zip(*columns, strict=True))
+    totals = [any(map(_TOTAL.fullmatch, row)) for row in rows]
+    for place in reversed(range(len(rows))):
+        label = next(filter(None, rows[place]), "")
+        totals[place] |= label.lower().rstrip(":") in TOTALS
+        if not totals[place]:
+            break
+    return totals
+
+
+def _is_sum(table: TextTable, row: int) -> bool:
+    """Return whether a row is a total without a label: the last one, with the sum of the CPUs or run times above it."""
+    if row != len(table) - 1 or row < 2 or table.peek(next(iter(table.headers)))[row]:
+        return False
+    return any(ends_with_sum(table, column) for column in ("cpus", "lifetime"))
+
+
+def ends_with_sum(table: TextTable, column: str) -> bool:
+    """Return whether the last cell of a column is the sum of the others."""
+    try:
+        *others, last = (float(table.plain(cell)) for cell in table.peek(column))
+    except ValueError:  # Only plain numbers are compared.
+        return False
+    return math.isclose(sum(others), last)
