@@ -85,7 +85,8 @@ def read_with(folder, columns, cells, settings=""):
     ],
 )
 def test_columns_with_another_meaning(tmp_path, columns, cells):
-    trace = read_with(tmp_path, columns, cells)
+    (tmp_path / "own.csv").write_text(f"arrival,lifetime,cpus,{columns}\n0,5,1,{cells}\n1,5,1,{cells}\n")
+    trace = open_trace(str(tmp_path / "own.csv"))
     assert (len(trace), trace.jobs) == (2, ())
     assert all(f"{column} is not used: " in str(trace.about) for column in columns.split(","))
 
@@ -102,7 +103,7 @@ def test_a_column_that_changes_the_run_says_so_and_can_be_ignored(tmp_path, colu
 
 def test_a_named_column_is_read_without_its_invalid_rows(tmp_path):
     assert read_with(tmp_path, "max_size", "8", "?max_size=max_size").jobs[0].max_size == 8
-    assert len(read_with(tmp_path, "max_size,resize_cost", "8,-1", "?resize_cost=resize_cost")) == 1
+    assert len(read_with(tmp_path, "max_size,resize_cost", "8,-1", "?resize_cost=resize_cost&invalid=skip")) == 1
 
 
 def test_a_trace_with_a_date_of_its_own():

@@ -192,7 +192,7 @@ def test_containers_find_their_services_by_container_name_and_by_node():
 
 
 def test_a_folder_that_is_too_large_names_its_largest_file(monkeypatch):
-    def exhaust(*_):
+    def exhaust(*_, **__):
         raise MemoryError
 
     Path("usage.csv").write_text("x" * 1000)
