@@ -23,7 +23,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2 # for Kubernetes
+      - uses: mamba-org/setup-micromamba@v3 # for Kubernetes
         if: startsWith(matrix.part, 'slow')
         with:
           init-shell: none

@@ -34,7 +34,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2 # for Kubernetes
+      - uses: mamba-org/setup-micromamba@v3 # for Kubernetes
         with:
           init-shell: none
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
