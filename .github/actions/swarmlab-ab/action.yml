@@ -11,7 +11,7 @@ inputs:
     description: The strategy to compare with. With `baseline-ref`, the default is the candidate.
     default: ""
   baseline-ref:
-    description: The commit, tag or branch with the code of the baseline, such as origin/main. Needs `fetch-depth 0`.
+    description: The commit, tag or branch with the code of the baseline, such as origin/main. The target branch stands for its merge base with the tested commit. Needs `fetch-depth 0`.
     default: ""
   cluster:
     description: The simulated nodes, such as 20x8cpu/32GiB.
@@ -29,7 +29,7 @@ inputs:
     description: Further arguments of `swarmlab ab`, with shell quoting.
     default: ""
   requirements:
-    description: A requirements file with the packages that your code needs. The action has its own Python 3.12.
+    description: A requirements file with the packages that your code needs, also with hashes. The action has its own Python 3.12 and swarmlab.
     default: ""
   name:
     description: Distinguishes the comments if a pull request has several A/B tests.
@@ -68,12 +68,25 @@ runs:
         python-version: "3.12"
         update-environment: false # later steps of the caller keep their Python
     # Outside /opt/hostedtoolcache, as on self-hosted runners, this Python finds libpython only through LD_LIBRARY_PATH.
+    - name: Withdraw the last verdict # a later step may fail, time out or be canceled
+      shell: bash
+      run: |
+        python="${{ steps.python.outputs.python-path }}"
+        export LD_LIBRARY_PATH="${python%/*/*}/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
+        "$python" "${GITHUB_ACTION_PATH}/compare.py" withdraw
+      env:
+        AB_NAME: ${{ inputs.name }}
+        AB_COMMENT: ${{ inputs.comment }}
+        AB_TOKEN: ${{ inputs.token }}
     - name: Install swarmlab
       shell: bash
       run: |
         python="${{ steps.python.outputs.python-path }}"
         export LD_LIBRARY_PATH="${python%/*/*}/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
-        "$python" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]" ${AB_REQUIREMENTS:+--requirement "$AB_REQUIREMENTS"}
+        "$python" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]"
+        if [ -n "$AB_REQUIREMENTS" ]; then
+          "$python" "${GITHUB_ACTION_PATH}/install_requirements.py" "$python" "$AB_REQUIREMENTS"
+        fi
       env:
         AB_REQUIREMENTS: ${{ inputs.requirements }}
     - name: Compare

@@ -1,12 +1,15 @@
 """Step of the action: runs `swarmlab ab`, and puts its report into the job summary and into a comment.
 
 A marker in the comment's first line finds the old comment, which is replaced. So a pull request has one comment,
-however often it is updated. Uses only the standard library.
+however often it is updated. With the argument `withdraw`, it only replaces the verdict of an earlier run by a notice.
+Uses only the standard library.
 """
 
 import json
 import os
+import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -18,6 +21,10 @@ from urllib.request import Request, urlopen
 
 #: The first line of every report; `swarmlab.laboratory.reports.markdown` writes it.
 MARKER = "<!-- swarmlab-ab -->"
+#: The last line of a comment has the id of its workflow run. Ids grow, and a re-run keeps its id.
+_RUN = re.compile(r"<!-- run (\d+) -->\s*\Z")
+#: Digits of a commit's hash that are shown.
+_DIGITS = 12
 #: Maximum size of a job summary, in bytes. Source: GitHub, "Adding a job summary".
 SUMMARY_LIMIT = 1 << 20
 #: Exit codes of verdicts that `report-only` ignores. Any other means that the comparison itself failed.
@@ -62,20 +69,93 @@ def command(env: Mapping[str, str], folder: Path) -> list[str]:
     return words
 
 
+def with_merge_base(words: list[str], env: Mapping[str, str]) -> tuple[list[str], str]:
+    """Return the command with the merge base in place of the target branch, and a sentence that names both commits.
+
+    The checkout has today's branches, while the event's commit stays the same, also in a re-run.
+    """
+    words = [part for word in words for part in (word.split("=", 1) if word.startswith("--baseline-ref=") else [word])]
+    tested, event = _find_commit("HEAD"), _read_event(env)
+    subject, tip = f"Tested {tested}" if tested else "", ""
+    head = _find_commit("HEAD^2")
+    if head and event.get("pull_request", {}).get("head", {}).get("sha", "").startswith(head):
+        # GitHub's merge commit. Its first parent is the base, even if the branch has since been merged or rewritten.
+        subject, tip = f"{subject} (the merge of {head})", "HEAD^1"
+    if "--baseline-ref" not in words[:-1]:
+        return words, subject and f"{subject}."
+    place = words.index("--baseline-ref") + 1
+    ref, target = words[place], env.get("GITHUB_BASE_REF") or event.get("repository", {}).get("default_branch")
+    if ref.removeprefix("refs/").removeprefix("remotes/") != f"origin/{target}":
+        return words, f"{subject} against {_find_commit(ref)}."
+    if not (base := _git("merge-base", "HEAD", tip or ref)[:_DIGITS]):
+        raise LookupError(f"The checkout has no merge base with {ref}, wanted: actions/checkout with fetch-depth: 0.")
+    words[place] = base
+    return words, f"{subject} against its merge base {base}."
+
+
+def _find_commit(ref: str) -> str:
+    return _git("rev-parse", "--verify", "--quiet", f"{ref}^{{commit}}")[:_DIGITS]
+
+
+def _git(*words: str) -> str:
+    """Return the output of git; empty if it finds nothing. A job without `baseline-ref` may lack git."""
+    if not shutil.which("git"):
+        return ""
+    return subprocess.run(["git", *words], capture_output=True, text=True, check=False).stdout.strip()  # noqa: S603, S607
+
+
+def _read_event(env: Mapping[str, str]) -> dict[str, Any]:
+    path = env.get("GITHUB_EVENT_PATH")
+    return dict(json.loads(Path(path).read_bytes())) if path else {}
+
+
 def _list_lines(text: str) -> list[str]:
     return list(filter(None, map(str.strip, text.splitlines())))
+
+
+def withdraw(env: Mapping[str, str]) -> int:
+    """Replace the comment of an earlier run, so that its verdict does not outlive a job that is stopped."""
+    if env.get("AB_COMMENT", "true") == "true":
+        text = f"{MARKER}\n### ⏳ No verdict\n\nThe job is running, or has stopped early. {_link_log(env)}\n"
+        print(comment(with_marker(text, env.get("AB_NAME", "")), env, may_create=False))
+    return 0
+
+
+def _link_log(env: Mapping[str, str]) -> str:
+    url = f"{env.get('GITHUB_SERVER_URL')}/{env.get('GITHUB_REPOSITORY')}/actions/runs/{env.get('GITHUB_RUN_ID')}"
+    return f"See [its log]({url})."
+
+
+def _fail(reason: str, env: Mapping[str, str], commits: str = "") -> None:
+    """Publish why there is no report."""
+    annotate("error", reason)
+    _publish(f"{MARKER}\n### ❌ No verdict\n\n{reason} {_link_log(env)}\n\n{commits}\n", env)
+
+
+def _publish(report: str, env: Mapping[str, str]) -> None:
+    """Put a report into the job summary and the comment."""
+    text = with_marker(report, env.get("AB_NAME", ""))
+    _append(env.get("GITHUB_STEP_SUMMARY"), text.encode()[:SUMMARY_LIMIT].decode(errors="ignore") + "\n")
+    if env.get("AB_COMMENT", "true") == "true":
+        print(comment(text, env))
 
 
 def main(env: Mapping[str, str]) -> int:
     """Return the exit code of the step."""
     if (inconclusive := env.get("AB_INCONCLUSIVE") or "fail") not in ("fail", "warn"):
-        annotate("error", f"The input inconclusive is {inconclusive!r}, wanted: fail or warn.")
+        _fail(f"The input inconclusive is {inconclusive!r}, wanted: fail or warn.", env)
         return 2
     folder = Path(tempfile.mkdtemp(prefix="swarmlab-ab-", dir=env.get("RUNNER_TEMP")))
-    code = subprocess.run(command(env, folder), check=False).returncode  # noqa: S603
+    try:
+        words, commits = with_merge_base(command(env, folder), env)
+    except LookupError as error:
+        _fail(str(error), env)
+        return 2
+    print(commits, flush=True)
+    code = subprocess.run(words, check=False).returncode  # noqa: S603
     report = folder / "report.md"
     if not report.is_file():
-        print(f"::error title=swarmlab ab::There is no report; swarmlab ab ended with {code}.")
+        _fail(f"There is no report; swarmlab ab ended with {code}.", env, commits)
         return code or 1
     result = json.loads((folder / "report.json").read_text(encoding="utf-8"))
     verdict = result["verdict"]
@@ -83,10 +163,7 @@ def main(env: Mapping[str, str]) -> int:
         print(f"::notice title=swarmlab ab::The baseline runs without the new code, and any verdict passes: {missing}.")
     artifact = artifact_name(env.get("AB_NAME", ""), folder)
     _append(env.get("GITHUB_OUTPUT"), f"verdict={verdict}\nfolder={folder}\nartifact={artifact}\n")
-    text = with_marker(report.read_text(encoding="utf-8"), env.get("AB_NAME", ""))
-    _append(env.get("GITHUB_STEP_SUMMARY"), text.encode()[:SUMMARY_LIMIT].decode(errors="ignore") + "\n")
-    if env.get("AB_COMMENT", "true") == "true":
-        print(comment(text, env))
+    _publish(f"{report.read_text(encoding='utf-8')}\n{commits}\n", env)
     comparisons = [each for one in result.get("reports", [result]) for each in one.get("comparisons", ())]
     for warning in dict.fromkeys(text for each in comparisons for text in each.get("warnings", ())):
         annotate("warning", warning)
@@ -127,25 +204,27 @@ def with_marker(text: str, name: str) -> str:
     return text.replace(MARKER, MARKER.replace(" -->", f" {safe} -->"), 1) if safe else text
 
 
-def comment(text: str, env: Mapping[str, str]) -> str:
+def comment(text: str, env: Mapping[str, str], *, may_create: bool = True) -> str:
     """Create or replace the comment. Return the result for the log. A missing permission never fails the job."""
-    event = Path(env.get("GITHUB_EVENT_PATH") or os.devnull)
-    payload = event.read_text(encoding="utf-8") if event.is_file() else ""
-    number = (json.loads(payload).get("pull_request") or {}).get("number") if payload else None
+    number = _read_event(env).get("pull_request", {}).get("number")
     if number is None:
         return "This is not a pull request: the report is in the job summary."
     base = f"{env.get('GITHUB_API_URL', 'https://api.github.com')}/repos/{env['GITHUB_REPOSITORY']}/issues"
-    marker = text.partition("\n")[0]
+    marker, run = text.partition("\n")[0], int(env["GITHUB_RUN_ID"])
+    body = {"body": f"{text}\n<!-- run {run} -->"}
     try:
         for page in range(1, 31):
             found = _request("GET", f"{base}/{number}/comments?per_page=100&page={page}", env)
-            old = [each for each in found if each["body"].startswith(marker)]
-            if old:
-                _request("PATCH", f"{base}/comments/{old[0]['id']}", env, {"body": text})
+            if old := next((each for each in found if each["body"].startswith(marker)), None):
+                if (writer := _RUN.search(old["body"])) and int(writer[1]) > run:
+                    return "The comment is from a later run, and stays."
+                _request("PATCH", f"{base}/comments/{old['id']}", env, body)
                 return "The comment was replaced."
             if len(found) < 100:
                 break
-        _request("POST", f"{base}/{number}/comments", env, {"body": text})
+        if not may_create:
+            return "There is no comment yet."
+        _request("POST", f"{base}/{number}/comments", env, body)
     except HTTPError as error:
         why = "the token may not write comments, as for forks" if error.code in (401, 403, 404) else str(error)
         return f"::notice title=swarmlab ab::The report is in the job summary alone: {why}."
@@ -168,4 +247,4 @@ def _append(path: str | None, text: str) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main(os.environ))
+    sys.exit(withdraw(os.environ) if sys.argv[1:] == ["withdraw"] else main(os.environ))

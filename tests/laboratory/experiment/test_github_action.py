@@ -7,23 +7,19 @@ import re
 import shlex
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from types import ModuleType
-from typing import Any
 
 import pytest
 import yaml
+from laboratory.ab.ci_jobs import ACTION, ROOT, FakeGitHub, serve_comments
 from laboratory.ab.pull_requests import REBOOTS
 
 from swarmlab.cli.main import build_call, main
 from swarmlab.laboratory.ab.regression import UNJUDGED
 from swarmlab.laboratory.reports import markdown
 
-ROOT = Path(__file__).resolve().parents[3]
-ACTION = ROOT / ".github/actions/swarmlab-ab"
 STRATEGIES = """
 from swarmlab.plugin import Scores, Strategy
 
@@ -51,58 +47,10 @@ def step() -> ModuleType:
     return module
 
 
-class FakeGitHub(HTTPServer):
-    """Stores the comments of one pull request."""
-
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
-        self.comments: list[dict[str, Any]] = [{"id": 1, "body": "looks good"}]
-        self.read_only = False
-        self.tokens: set[str | None] = set()
-
-
-class _Handler(BaseHTTPRequestHandler):
-    server: FakeGitHub
-
-    def _handle(self) -> None:
-        self.server.tokens.add(self.headers["Authorization"])
-        comments = self.server.comments
-        if self.command == "GET":
-            assert self.path == "/repos/a/b/issues/7/comments?per_page=100&page=1"
-            self._send(200, comments)
-            return
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))["body"]
-        if self.server.read_only:
-            self._send(403, {"message": "Resource not accessible by integration"})
-        elif self.command == "POST":
-            assert self.path == "/repos/a/b/issues/7/comments"
-            comments.append({"id": len(comments) + 1, "body": body})
-            self._send(201, comments[-1])
-        else:
-            [comment] = [each for each in comments if self.path == f"/repos/a/b/issues/comments/{each['id']}"]
-            comment["body"] = body
-            self._send(200, comment)
-
-    do_GET = do_POST = do_PATCH = _handle
-
-    def _send(self, code: int, value: object) -> None:
-        self.send_response(code)
-        self.end_headers()
-        self.wfile.write(json.dumps(value).encode())
-
-    def log_message(self, *_: object) -> None:
-        pass
-
-
 @pytest.fixture
 def github() -> Iterator[FakeGitHub]:
-    server = FakeGitHub()
-    thread = threading.Thread(target=server.serve_forever)
-    thread.start()
-    yield server
-    server.shutdown()
-    thread.join()
-    server.server_close()
+    with serve_comments() as server:
+        yield server
 
 
 @pytest.fixture
@@ -113,6 +61,7 @@ def env(tmp_path: Path, github: FakeGitHub) -> dict[str, str]:
     return {
         "GITHUB_API_URL": f"http://127.0.0.1:{github.server_port}",
         "GITHUB_REPOSITORY": "a/b",
+        "GITHUB_RUN_ID": "20",
         "GITHUB_EVENT_PATH": str(event),
         "GITHUB_OUTPUT": str(tmp_path / "output"),
         "GITHUB_STEP_SUMMARY": str(tmp_path / "summary"),
@@ -140,7 +89,7 @@ def test_each_push_replaces_the_comment(
     summary = Path(env["GITHUB_STEP_SUMMARY"]).read_text()
     assert "### ❌ binpack against spread: worse" in summary
     assert re.search(r"\| imbalance._tasks &lt;= \+5% \|.* ❌ failed \|", summary)
-    assert github.comments[1]["body"].strip() == summary.strip()
+    assert github.comments[1]["body"] == f"{summary}<!-- run 20 -->"
     assert github.tokens == {"Bearer secret"}
     outputs = dict(line.split("=", 1) for line in Path(env["GITHUB_OUTPUT"]).read_text().splitlines())
     assert outputs["verdict"] == "worse"
@@ -152,8 +101,8 @@ def test_each_push_replaces_the_comment(
     assert step.comment(step.with_marker(f"{step.MARKER}\nother", "packing"), env) == "The comment was written."
     assert [comment["body"] for comment in github.comments] == [
         "looks good",
-        "<!-- swarmlab-ab -->\nnew",
-        "<!-- swarmlab-ab packing -->\nother",
+        "<!-- swarmlab-ab -->\nnew\n<!-- run 20 -->",
+        "<!-- swarmlab-ab packing -->\nother\n<!-- run 20 -->",
     ]
     capfd.readouterr()
 
@@ -181,6 +130,7 @@ def test_report_only_ignores_verdicts_but_not_errors(
         return Done()
 
     monkeypatch.setattr(step.subprocess, "run", run)
+    monkeypatch.setenv("PATH", "")  # It has no git.
     assert step.main({**env, "AB_REPORT_ONLY": only, "AB_COMMENT": "false"}) == wanted
 
 
@@ -200,6 +150,7 @@ def test_the_templates_only_warn_if_more_seeds_are_needed(step, tmp_path, monkey
         return subprocess.CompletedProcess(words, code)
 
     monkeypatch.setattr(step.subprocess, "run", run)
+    monkeypatch.setenv("PATH", "")  # It has no git.
     assert step.main(read_inputs("github-plugin.yml") | {"AB_COMMENT": "false", "RUNNER_TEMP": str(tmp_path)}) == wanted
     assert ("::warning title=swarmlab ab::The verdict is inconclusive. At most 2 %25." in capsys.readouterr().out) == (
         not wanted
@@ -277,7 +228,7 @@ def test_action_and_examples_match_the_command(step: ModuleType, tmp_path: Path,
     [compare] = [each for each in action["runs"]["steps"] if each.get("id") == "compare"]
     assert {f"AB_{name.upper().replace('-', '_')}" for name in action["inputs"]} == {
         *compare["env"],
-        *action["runs"]["steps"][1]["env"],
+        *action["runs"]["steps"][2]["env"],
     }
     assert step.MARKER == markdown.MARKER
     inputs = read_inputs(f"github-{kind}.yml")
@@ -351,7 +302,7 @@ def test_python_finds_its_library_in_any_tool_cache(before: str, rest: str, tmp_
     python.parent.mkdir(parents=True)
     python.write_text('#!/bin/sh\necho "$LD_LIBRARY_PATH"\n')
     python.chmod(0o700)
-    for each in yaml.safe_load((ACTION / "action.yml").read_text())["runs"]["steps"][1:3]:
+    for each in yaml.safe_load((ACTION / "action.yml").read_text())["runs"]["steps"][1:4]:
         script = each["run"].replace("${{ steps.python.outputs.python-path }}", str(python))
         found = subprocess.check_output(["bash", "-c", script], env=os.environ | {"LD_LIBRARY_PATH": before}, text=True)
         assert found == f"{tmp_path}/tool cache/lib{rest}\n"

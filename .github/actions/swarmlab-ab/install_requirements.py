@@ -1,0 +1,56 @@
+"""Step of the action: installs a requirements file, also a lock file or the output of `pip freeze`.
+
+    install_requirements.py PYTHON FILE
+
+One hash makes pip demand hashes of everything in the same call, which a directory or a Git URL cannot have. So the
+requirements with hashes get a call of their own. Uses only the standard library.
+"""
+
+import codecs
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+#: A requirement for swarmlab itself: by name, or as `pip freeze` writes an editable installation.
+_SWARMLAB = re.compile(r"swarmlab(?![\w.-])|(-e|--editable)\b.*(#egg=|/)swarmlab/?(&|$)", re.IGNORECASE)
+#: An option that applies to all requirements, such as --index-url.
+_OPTION = re.compile(r"-(?!e|r|-editable|-requirement)")
+
+
+def read_lines(file: Path) -> list[str]:
+    """Return the logical lines without comments. PowerShell redirects the output of `pip freeze` as UTF-16."""
+    data = file.read_bytes()
+    text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig")
+    text = re.sub(r"(^|\s)#.*", "", "\n".join(text.splitlines()), flags=re.MULTILINE)
+    return list(filter(None, map(str.strip, text.replace("\\\n", " ").splitlines())))
+
+
+def main(python: str, file: Path) -> int:
+    """Return the exit code of the step."""
+    if not file.is_file():
+        print(f"::error title=swarmlab ab::The input requirements is {str(file)!r}, wanted: a file in the repository.")
+        return 2
+    options, hashed, others = list[str](), list[str](), list[str]()
+    for line in read_lines(file):
+        if _SWARMLAB.match(line):
+            print(f"::notice title=swarmlab ab::The action runs its own version of swarmlab, not the one in {file}.")
+        elif _OPTION.match(line):
+            options.append(line)
+        else:
+            (hashed if "--hash" in line else others).append(line)
+    # A lock file lists all dependencies. Among them may be swarmlab, which has no hash here.
+    flags = ["--no-deps"] if hashed else []
+    for lines in filter(None, (hashed, others)):
+        # Beside the original, since it may name other files by relative paths.
+        with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir=file.parent, suffix=".txt") as part:
+            print(*options, *lines, sep="\n", file=part, flush=True)
+            words = [python, "-m", "pip", "install", "--quiet", *flags, "--requirement", part.name]
+            if code := subprocess.run(words, check=False).returncode:  # noqa: S603
+                return code
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1], Path(sys.argv[2])))
