@@ -101,11 +101,11 @@ class ClusterCommands(api.Value, frozen=True, kw_only=True):
 class UntestedCode(api.Value, frozen=True, kw_only=True):
     """A plugin or strategy under test that had no occasion to act."""
 
-    #: Why: "unknown_name", "no_events", "no_services", or else "idle_hook".
+    #: Why: "unknown_name", "no_events", "no_services", "refused_moves", or else "idle_mover" or "idle_hook".
     code: str
     #: The name of the plugin or strategy.
     owner: str
-    #: Its deciding hooks; none for the moves of a strategy.
+    #: Its deciding hooks; none if only its moves are untested.
     hooks: tuple[str, ...] = ()
     #: The same as a clause.
     reason: str

@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.laboratory.ab.comparison import Comparison, UntestedCode
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.laboratory.ab.untested import NO_EVENTS, NO_SERVICES
+from swarmlab.laboratory.ab.untested import NO_EVENTS, NO_SERVICES, REFUSED_MOVES
 from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.laboratory.traces.sources import is_scenario, path_of
 from swarmlab.plugin.hosting.file_import import INIT
@@ -43,6 +43,9 @@ def _with_next_test(comparison: Comparison, plan: TrialPlan, write: CommandWrite
     first = comparison.untested[0]
     scenario = _locate_scenario(first, arms[comparison.candidate], arms[comparison.baseline])
     start, setting = f"To test {first.owner}", plan.setting
+    if first.code == REFUSED_MOVES:
+        advice = "let it propose moves that the guards allow; 'swarmlab help rebalancing-rules' has their settings."
+        return replace(comparison, next_step=f"{start}, {advice}")
     if first.code == NO_EVENTS:
         step, inputs = f"{start}, let the nodes reboot for a few hours:", _add_reboots(plan)
     elif plan.is_about_power or any(arm.queue for arm in plan.arms):  # A scenario can run neither.

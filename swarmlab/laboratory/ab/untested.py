@@ -9,10 +9,11 @@ from swarmlab.laboratory.ab.regression import count_effective
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.runs import Arm, RunResult
-from swarmlab.plugin.hosting.loading import is_file, to_plugin_name
+from swarmlab.plugin.hosting.loading import is_file, load_installed, to_plugin_name
 
 #: Values of `UntestedCode.code`.
 IDLE_HOOK, UNKNOWN_NAME, NO_EVENTS, NO_SERVICES = "idle_hook", "unknown_name", "no_events", "no_services"
+IDLE_MOVER, REFUSED_MOVES = "idle_mover", "refused_moves"
 #: {code: why no task can move}
 _NO_MOVES = {
     NO_EVENTS: "no node fails or joins in this workload",
@@ -35,23 +36,26 @@ _MOST_NAMES = 2
 
 
 def find_untested(plan: TrialPlan, baseline: Arm, candidate: Arm, runs: RunPairs) -> tuple[UntestedCode, ...]:
-    """Return the plugins and the strategy that set the arms apart, and have acted at no seed."""
+    """Return the plugins and the strategy that set the arms apart, and have acted or moved a task at no seed."""
     if not runs or not all(new.reasons for _, new in runs):
         return ()
     old, new = zip(*runs, strict=True)
     if baseline.ref != candidate.ref and not plan.missing:
+        names = _name_files(candidate, new[0])
         # A hook that only the old version uses is a lost effect.
-        names = set(_find_idle(new)).difference(plugin for plugin, _ in count_effective(old))
-        names &= _name_files(candidate, new[0])
+        idle = names.difference(plugin for plugin, _ in count_effective(old))
     else:
-        names = _name_additions(candidate, baseline, new[0])
-        names |= _name_reconfigured(candidate, baseline).intersection(_find_idle(old))
-    found = list(_list_idle_plugins(names, new))
+        additions, reconfigured = _name_additions(candidate, baseline, new[0]), _name_reconfigured(candidate, baseline)
+        names, idle = additions | reconfigured, additions | reconfigured.intersection(_find_idle(old))
+    found = list(_list_idle_plugins(idle, new))
+    # `_list_idle_strategies` compares the strategies themselves.
+    movers = names.difference(plan.movers.values(), (one.owner for one in found))
+    found += _list_idle_movers(movers, new, old)
     if not names and (baseline.strategy, baseline.rebalance) == (candidate.strategy, candidate.rebalance):
-        found += _list_idle_plugins(_name_additions(baseline, candidate, old[0]), old)  # The test removes them.
-    if not any(run.metrics.get("moves") or run.held_back.is_cut_off for run in (*old, *new)):
-        found += _list_idle_movers(plan, baseline, candidate, runs)
-    return tuple(found)
+        removed = _name_additions(baseline, candidate, old[0])
+        found += _list_idle_plugins(removed, old)
+        found += _list_idle_movers(removed.difference(_find_idle(old)), old, ())
+    return (*found, *_list_idle_strategies(plan, baseline, candidate, runs))
 
 
 def lacks_occasion_to_move(comparison: Comparison) -> bool:
@@ -107,17 +111,51 @@ def _list_unknown_names(plugin: str, runs: Sequence[RunResult]) -> list[str]:
     return [name for name in first if all(name in other for other in others)]
 
 
-def _list_idle_movers(plan: TrialPlan, baseline: Arm, candidate: Arm, runs: RunPairs) -> Iterator[UntestedCode]:
-    """Yield the strategy whose moves set the arms apart, if the workload gives no occasion for one."""
-    code = _explain_no_moves([new for _, new in runs])
-    if not code:
-        return
-    if candidate.name in plan.movers:
-        old, new = runs[0]
-        if _describe_mover(plan, baseline, old) != _describe_mover(plan, candidate, new):
-            yield UntestedCode(code=code, owner=plan.movers[candidate.name], reason=_NO_MOVES[code])
-    elif baseline.name in plan.movers and code == NO_EVENTS:
-        yield UntestedCode(code=code, owner=plan.movers[baseline.name], reason=_NO_MOVES[code])
+def _list_idle_movers(
+    names: Collection[str], runs: Sequence[RunResult], others: Sequence[RunResult]
+) -> Iterator[UntestedCode]:
+    """Yield those of the names that can move tasks in `runs`, and have moved none there or in the other arm."""
+    for name in runs[0].reasons.movers if runs[0].reasons else ():
+        if name in names and not any(_has_moved(name, run) for run in (*runs, *others)):
+            yield _explain_idle_mover(name, runs)
+
+
+def _list_idle_strategies(plan: TrialPlan, baseline: Arm, candidate: Arm, runs: RunPairs) -> Iterator[UntestedCode]:
+    """Yield the strategy whose moves set the arms apart, if it has made none."""
+    old, new = zip(*runs, strict=True)
+    earlier = plan.movers.get(baseline.name, "")
+    if mover := plan.movers.get(candidate.name):
+        if _describe_mover(plan, baseline, old[0]) == _describe_mover(plan, candidate, new[0]):
+            return
+        # Another version of the same class may have another name.
+        is_same_class = (baseline.rebalance or baseline.strategy) == (candidate.rebalance or candidate.strategy)
+        has_moved_before = is_same_class and any(_has_moved(earlier or mover, run) for run in old)
+        if not has_moved_before and not any(_has_moved(mover, run) for run in new):
+            yield _explain_idle_mover(mover, new)
+    elif earlier and _explain_no_moves(new) == NO_EVENTS and not any(_has_moved(earlier, run) for run in old):
+        yield UntestedCode(code=NO_EVENTS, owner=earlier, reason=_NO_MOVES[NO_EVENTS])
+
+
+def _has_moved(mover: str, run: RunResult) -> bool:
+    """Return whether a move of this strategy or plugin has begun."""
+    accepted = run.reasons.accepted_movers if run.reasons else None
+    has_moves = bool(run.metrics.get("moves")) or run.held_back.is_cut_off
+    if accepted is None:
+        return has_moves
+    return mover in accepted and (has_moves or run.run.warmup > 0)  # The metric lacks the moves of the warm-up.
+
+
+def _explain_idle_mover(mover: str, runs: Sequence[RunResult]) -> UntestedCode:
+    """Return why a strategy or plugin has moved no task in these runs."""
+    refusals: dict[str, str] = {}
+    for run in runs:
+        refusals = {**(run.reasons.movers.get(mover, {}) if run.reasons else {}), **refusals}
+    if refusals:
+        guards = join_texts([f"the guard {code!r} ({reason})" for code, reason in sorted(refusals.items())])
+        return UntestedCode(code=REFUSED_MOVES, owner=mover, reason=f"they were refused by {guards}")
+    if code := _explain_no_moves(runs):
+        return UntestedCode(code=code, owner=mover, reason=_NO_MOVES[code])
+    return UntestedCode(code=IDLE_MOVER, owner=mover, reason="it made none at any seed")
 
 
 def _describe_mover(plan: TrialPlan, arm: Arm, run: RunResult) -> object:
@@ -131,7 +169,8 @@ def _describe_mover(plan: TrialPlan, arm: Arm, run: RunResult) -> object:
         own = {key for key in arm.parameters if "." not in key}
     prefixes = SETTING_PREFIX, f"{plan.movers[arm.name]}."
     settings = {key: value for key, value in arm.parameters.items() if key in own or key.startswith(prefixes)}
-    return spec, settings, arm.ref if is_file(spec) else ""
+    is_built_in = spec in load_installed(shipped=True).strategies
+    return spec, settings, "" if is_built_in or plan.missing else arm.ref
 
 
 def _explain_no_moves(runs: Sequence[RunResult]) -> str:
@@ -139,4 +178,6 @@ def _explain_no_moves(runs: Sequence[RunResult]) -> str:
     reasons = [run.reasons for run in runs if run.reasons]
     if not any(one.has_replicas for one in reasons):
         return NO_SERVICES
+    if any(note.code == "hidden-move" for run in runs for note in run.held_back.standstill_notes):
+        return ""  # That note names the guard which hides a move.
     return NO_EVENTS if all(one.only_deploys for one in reasons) else ""

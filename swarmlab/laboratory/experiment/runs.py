@@ -251,6 +251,10 @@ class RunReasons(api.Value, frozen=True):
     only_deploys: bool = False
     #: Names of the parameters that a separate rebalancing strategy has taken.
     mover_parameters: tuple[str, ...] = ()
+    #: {strategy or plugin that can move tasks: {code of a guard that has refused one of its moves: the reason}}
+    movers: Mapping[str, Mapping[str, str]] = {}
+    #: Those of which a plan has accepted a move; None in results from before 0.13.0.
+    accepted_movers: tuple[str, ...] | None = None
 
 
 class JobClassResult(NamedTuple):

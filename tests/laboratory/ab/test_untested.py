@@ -285,6 +285,83 @@ def test_a_move_that_the_horizon_cuts_off_shows_an_occasion():
     assert not report["comparisons"][0].get("untested")
 
 
+#: The built-in mover refills w3. The single replica of db may not move.
+REJOIN = """description: A node fails and returns.
+nodes: [{name: w, count: 3}]
+services: {web: {replicas: 6}, db: {}}
+events: [{at: 10s, stop: w3}, {at: 40s, start: w3}]
+until: 2m
+"""
+#: {what a mover does: the body of its function}
+MOVERS = {
+    "nothing": "return None",
+    "refused": "return [task.move_to(node) for task in cluster.tasks if task.service == 'db'"
+    " for node in cluster.nodes if node.id != task.node.id][:1]",
+    "refill": "return [task.move_to(node) for task in cluster.movable_tasks"
+    " for node in task.targets if not node.tasks][:1]",
+}
+
+
+def write_mover(form, action):
+    """Return the flags for a candidate that also places tasks, as the baseline does."""
+    Path("rejoin.yml").write_text(REJOIN)
+    if form == "plugin":
+        return ["--candidate-plugin", write_plugin(FEWEST, f"swarmlab_rebalance(cluster): {MOVERS[action]}")]
+    head = "from swarmlab.plugin import Strategy\nclass Mine(Strategy):\n    name = 'mine'\n"
+    Path("mine.py").write_text(f"{head}    def rebalance(self, cluster): {MOVERS[action]}")
+    return ["--candidate-rebalance=./mine.py"]
+
+
+@pytest.mark.parametrize("has_other_mover", [False, True])
+@pytest.mark.parametrize("form", ["plugin", "strategy"])
+@pytest.mark.parametrize(("action", "code"), [("nothing", "idle_mover"), ("refused", "refused_moves")])
+def test_moves_are_untested_until_one_of_its_own_is_made(form, action, code, has_other_mover):
+    flags = write_mover(form, action)
+    if has_other_mover:
+        flags += ["--plugin", write_plugin(f"swarmlab_rebalance(cluster): {MOVERS['refill']}", name="other")]
+    exit_code, found = run_ab("--workload=rejoin.yml", "--metric=unmet", *flags)
+    [moves] = [one for one in found["effects"] if one["metric"] == "moves"]
+    assert bool(moves.get("candidate")) == has_other_mover
+    assert (exit_code, [(one["owner"], one["code"]) for one in found["untested"]]) == (3, [("mine", code)])
+    assert ("refused by the guard 'policy' (" in found["summary"]) == (action == "refused")
+    assert ("rebalancing-rules" in found["next_step"]) == (action == "refused")
+
+
+@pytest.mark.parametrize("warmup", ["0s", "100s"])
+@pytest.mark.parametrize("form", ["plugin", "strategy"])
+def test_one_move_is_a_test_also_in_the_warm_up(form, warmup):
+    code, found = run_ab("--workload=rejoin.yml", "--metric=unmet", "--warmup", warmup, *write_mover(form, "refill"))
+    assert (code, found["verdict"]) == (0, "same")
+
+
+def test_moves_that_are_only_planned_are_untested():
+    flags = "--workload=rejoin.yml", "--metric=unmet", "--candidate-set=rebalancer.mode=trial"
+    _, found = run_ab(*flags, *write_mover("plugin", "refill"))
+    assert [one["code"] for one in found["untested"]] == ["idle_mover"]
+
+
+def test_a_removed_plugin_whose_moves_were_refused_is_untested():
+    _, found = run_ab(
+        "--workload=rejoin.yml", "--metric=unmet", "--baseline-plugin", write_mover("plugin", "refused")[1]
+    )
+    assert [one["code"] for one in found["untested"]] == ["refused_moves"]
+
+
+@pytest.mark.parametrize(("direction", "verdict"), [("lower", "better"), ("higher", "worse")])
+def test_placements_that_differ_keep_their_verdict_without_a_move(direction, verdict):
+    plugin = write_plugin("swarmlab_score(node): return -node.free_cpus", "swarmlab_rebalance(cluster): return None")
+    _, found = run_ab(*SMALL, "--candidate-plugin", plugin, f"--metric=nodes_used:{direction}")
+    assert (found["verdict"], found.get("untested")) == (verdict, None)
+
+
+def test_the_guard_that_hides_a_move_is_named_in_a_workload_without_events():
+    Path("app.yml").write_text("services: {db: {image: db}}")
+    plugin = write_plugin(f"swarmlab_rebalance(cluster): {MOVERS['refill']}")
+    _, found = run_ab("--workload=app.yml", "--cluster=2x2cpu/4GiB", "--horizon=5m", "--candidate-plugin", plugin)
+    assert found["basis"] == "untested"
+    assert "one-replica" in found["standstill"]
+
+
 def test_an_untested_mover_gets_no_further_notes():
     Path("app.yml").write_text(STACK)
     flags = "--workload=app.yml --cluster=3x2cpu/4GiB --candidate-rebalance=rebalance --seeds=2 --jobs=1 -q"

@@ -71,6 +71,8 @@ def _with_effects(reasons: RunReasons, host: Host) -> RunReasons:
         unknown_names={plugin: notes.describe_unknown(plugin) for plugin in idle},
         strategy=host.strategy.name,
         mover_parameters=tuple(host.registry.sources.rebalance_parameters),
+        movers={name: dict(notes.move_refusals[name]) for name in host.registry.proposer_names},
+        accepted_movers=tuple(sorted(notes.accepted_movers)),
     )
 
 
