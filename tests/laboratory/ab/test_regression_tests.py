@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 from command_line import run_command
-from laboratory.ab.pull_requests import HEAD, REFACTORINGS, REGRESSIONS, REPOSITORIES
-from laboratory.experiment.test_github_action import ACTION, read_inputs
+from laboratory.ab.ci_jobs import ACTION, git
+from laboratory.ab.pull_requests import HEAD, REFACTORINGS, REGRESSIONS, REPOSITORIES, RETIRE
+from laboratory.experiment.test_github_action import read_inputs
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.execution.versions import check_out
@@ -76,34 +77,6 @@ def run_action(inputs, folder):
     return subprocess.run(words, env=os.environ | inputs, capture_output=True, text=True)
 
 
-#: {kind of `plugin new`: (a bug, a renamed variable)}
-SKELETON_EDITS = {
-    "strategy": (("return share,", "return -share,"), ("share", "part")),
-    "filter": (('"] == task.service', '"] != task.service'), ("intruders", "strangers")),
-    "score": (("return node.free", "return -node.free"), ("return node.free", "target = node\n    return target.free")),
-    "rebalance": (("= None, 1", "= None, 9"), ("widest", "largest")),
-    "scale-down": (("return task.age", "return -task.age"), ("task.age_seconds for task", "one.age_seconds for one")),
-    "affinity": (('get("apart")', 'get("appart")'), ("values", "texts")),
-    "queue": (("lambda job: job.estimate", "lambda job: -job.estimate"), ("lambda job: job.", "lambda one: one.")),
-}
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("is_bug", [True, False], ids=["bug", "renamed"])
-@pytest.mark.parametrize("kind", SKELETON_EDITS)
-def test_the_template_finds_a_bug_in_each_skeleton(pull_request, tmp_path, kind, is_bug):
-    bug, renaming = SKELETON_EDITS[kind]
-    pull_request(skeleton("mine", kind, package=False), *(bug if is_bug else renaming))
-    inputs = read_inputs("github-ab.yml" if kind == "strategy" else "github-plugin.yml")
-    if kind == "queue":
-        comment = (ACTION.parents[2] / "examples/ci/github-plugin.yml").read_text().partition("# arguments: ")[2]
-        inputs |= {"AB_PLUGIN": "", "AB_WORKLOAD": "", "AB_ARGUMENTS": comment}
-    done = run_action(inputs, tmp_path)
-    print(done.stdout)
-    assert done.returncode in ((1, 3) if is_bug else (0,)), done.stderr
-    assert is_bug or "verdict: same" in done.stdout
-
-
 FOUR = "description: Four.\nnodes: [{name: w, count: 4, cpus: 4}]\nservices: {web: {replicas: 4, cpus: 1}}\nuntil: 20s"
 STACKING = HEAD + "from swarmlab.plugin import Option\n@hookimpl\ndef swarmlab_score(node): return -node.free_cpus\n"
 STACKING += "@hookimpl\ndef swarmlab_add_options(): return [Option('size', 1)]"
@@ -123,7 +96,7 @@ def test_new_code_is_compared_with_the_commit_that_lacks_it(pull_request, code, 
     pull_request({"four.yml": FOUR, "other.py": other}, "!= 'w1'", "!= 'w9'")
     Path("new.py").write_text(code)
     words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --allow-new --workload=four.yml --plugin=./other.py"
-    result = run_command([*words.split(), *flags.split()])
+    result = run_command([*words.split(), *flags.split(), "--accept-metrics", "--gate=unplaced<=+0"])
     assert result.code == 0, result.err
     [used] = [one for one in json.loads(result.out)["comparisons"][0]["effects"] if one["metric"] == "nodes_used"]
     assert (round(used["baseline"]), round(used["candidate"])) == (3, 1)
@@ -163,6 +136,147 @@ def test_a_new_plugin_that_is_idle_passes_and_is_named_untested(pull_request):
     words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --allow-new --plugin=./mine.py"
     result = run_command([*words.split(), *SMALL])
     assert json.loads(result.out)["comparisons"][0]["basis"] == "untested"
+
+
+TIGHT = (
+    HEAD
+    + """
+import json
+aim = "pack"
+SIGN = json.load(open("sign.json"))
+@hookimpl
+def swarmlab_score(node):
+    return -SIGN * node.free_cpus
+"""
+)
+EXISTING = {
+    "tight.py": TIGHT,
+    "sign.json": "1.0",
+    "idle.py": HEAD + "@hookimpl\ndef swarmlab_filter(node): return node.cpus > 1",
+    "notes.py": "# Old notes.",
+    "four.yml": FOUR,
+}
+#: A new plugin that is worse by its own metric. It leaves one task on each node.
+SPARSE = (
+    HEAD
+    + """
+@hookimpl
+def swarmlab_filter(task, node):
+    return not node.tasks
+@hookimpl
+def swarmlab_measure(cluster):
+    return {"busy": (sum(bool(node.tasks) for node in cluster.nodes), "lower")}
+"""
+)
+
+
+def add_plugin(*flags, code=SPARSE):
+    """Return the exit code, and whether the report is about the new plugin."""
+    Path("new.py").write_text(code)
+    words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --allow-new --workload=four.yml --plugin=./new.py"
+    result = run_command([*words.split(), *flags])
+    assert result.out, result.err
+    report = json.loads(result.out)
+    has_new = "./new.py" in report["plan"]["arms"][1]["plugins"]
+    assert ("Both arms ran without the new code (file ./new.py" in report["comparisons"][0]["summary"]) != has_new
+    return result.code, has_new
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("change", "flags", "code"),
+    [
+        (("-SIGN", "SIGN"), "--plugin=./tight.py", 1),
+        (("1.0", "-1.0"), "--plugin=./tight.py", 1),
+        (("node.free_cpus", "node.free_cpus + 0 / (2 - len(node.tasks))"), "--plugin=./tight.py", 7),
+        (("SIGN", "FACTOR"), "--plugin=./tight.py", 0),
+        (("> 1", "> 2"), "--plugin=./idle.py", 3),
+        (("Old", "New"), "--plugin=./idle.py", 0),
+        (("Old", "New"), "--plugin=./tight.py --gate=packing>=+5%", 0),
+        (("SIGN", "FACTOR"), "--plugin=./tight.py --gate=packing>=+5%", 1),
+        (("SIGN", "FACTOR"), "--plugin=./tight.py --gate=busy<=+0", 0),
+        (("-SIGN", "SIGN"), "--plugin=./tight.py --metric=busy", 1),
+        (("-SIGN", "SIGN"), "--plugin=./tight.py --metric=imbalance_tasks", 0),
+        (("SIGN", "FACTOR"), "--plugin=./tight.py --skip-estimates --gate=compaction<=+5%", 0),
+    ],
+)
+def test_a_new_plugin_excuses_no_change_of_another(pull_request, change, flags, code):
+    pull_request(EXISTING, *change)
+    assert add_plugin(*flags.split()) == (code, not code)
+
+
+@pytest.mark.slow
+def test_a_new_plugin_that_fails_comes_before_an_untested_change(pull_request):
+    pull_request(EXISTING, "> 1", "> 2")
+    assert add_plugin("--plugin=./idle.py", code=SPARSE.replace("node.tasks\n", "node.taks\n")) == (7, True)
+
+
+@pytest.mark.slow
+def test_the_change_of_a_candidate_commit_must_pass_too(pull_request):
+    pull_request(EXISTING, "-SIGN", "SIGN")
+    Path("new.py").write_text(SPARSE)
+    for words in ("switch -qc topic", "add .", "commit -qm two", "switch -q -"):
+        git(Path.cwd(), *words.split())
+    assert add_plugin("--plugin=./tight.py", "--candidate-ref=topic") == (1, False)
+
+
+@pytest.mark.slow
+def test_the_output_directory_keeps_the_runs_with_the_new_plugin(pull_request, tmp_path):
+    pull_request(EXISTING, "-SIGN", "SIGN")
+    assert add_plugin("--plugin=./tight.py", f"--output={tmp_path}/out") == (1, False)
+    assert [path.name for path in (tmp_path / "out").glob(".runs*")] == [".runs"]
+    assert add_plugin("--plugin=./tight.py", "--report-only") == (0, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("is_added", "code"), [(False, 1), (True, 0)])
+def test_a_renamed_class_is_no_new_strategy(pull_request, is_added, code):
+    old = STACKER.replace("New", "Old").replace("'new'", "'old'\n    aim = 'pack'")
+    new = old.replace("Old", "New").replace("-node", "node").replace("'old'", "'new'")
+    pull_request({"four.yml": FOUR, "mine.py": old}, old, f"{old}\n{new}" if is_added else new)
+    words = "ab -q --jobs=1 --seeds=2 --baseline-ref=HEAD --allow-new --workload=four.yml --baseline=./mine.py:New"
+    assert run_command(words.split()).code == code
+
+
+PACKAGE = {
+    "pyproject.toml": '[project]\nname = "own"\nversion = "1"\n[project.entry-points.swarmlab]\nown = "own"\n'
+    '[tool.setuptools]\npy-modules = ["own"]',
+    "own.py": "# Old code.",
+    "README": "Old text.",
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("word", "code"), [("code", 1), ("text", 0)])
+def test_any_module_of_an_installed_commit_counts_as_its_code(pull_request, word, code):
+    pull_request({**PACKAGE, "four.yml": FOUR}, f"Old {word}", "New")
+    Path("new.py").write_text(SPARSE)
+    words = "ab -q --jobs=1 --seeds=2 --baseline-ref=HEAD --allow-new --workload=four.yml --plugin=./new.py"
+    assert run_command([*words.split(), "--gate=packing>=+5%"]).code == code
+
+
+MOVER = """from swarmlab.plugin import Strategy
+class Mine(Strategy):
+    name, aim = "mine", "spread"
+    def score(self, node):
+        return node.free_cpus
+    def rebalance(self, cluster):
+        for task in cluster.movable_tasks:
+            if task.node.labels.get("retire") == "yes" and task.targets:
+                return task.move_to(task.targets[0])
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("label", "basis"), [("yes", None), ("no", "untested")])
+@pytest.mark.parametrize("form", ["--baseline", "--plugin"])
+def test_a_changed_mover_is_tested_only_by_a_move(pull_request, form, label, basis):
+    plugin = HEAD + RETIRE + "@hookimpl\ndef swarmlab_score(node): return node.free_cpus"
+    scenario = FOUR.replace("20s", f"1m\nevents: [{{at: 10s, label: {{w2: {{retire: '{label}'}}}}}}]")
+    pull_request({"four.yml": scenario, "mine.py": plugin if form == "--plugin" else MOVER}, "[0]", "[:1][0]")
+    words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --workload=four.yml"
+    result = run_command([*words.split(), form, "./mine.py"])
+    assert (result.code, json.loads(result.out)["comparisons"][0].get("basis")) == (3 if basis else 0, basis)
 
 
 def judge(*flags, plugin="./mine.py"):

@@ -103,7 +103,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.switch(
         "--allow-new",
-        "run the baseline without the strategies, plugins and queue that --baseline-ref lacks, and only report",
+        "pass any verdict on code that --baseline-ref lacks, if the change to the other code passes by itself",
     )
     parser.switch("--accept-metrics", "with --baseline-ref, use the candidate's objective and custom metrics")
     parser.value("--seeds", "N", "maximum number of seeds (default 30; with {seed}, all files)", seed_count)

@@ -26,6 +26,7 @@ from swarmlab.cli.output.formats import output_file, plain, print_line, progress
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.baselines import worst_verdict
+from swarmlab.laboratory.ab.existing_code import ExistingCodeTest
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.next_test import with_next_tests
 from swarmlab.laboratory.ab.planning import Experiment
@@ -69,13 +70,29 @@ def ab(options: argparse.Namespace) -> int:
 
 def _run_experiment(options: argparse.Namespace) -> Exit:
     workloads = swept_workloads(options)
-    experiment = create_plans(options, workloads)
+    experiment, existing = create_plans(options, workloads)
     names = tuple(one.name or plan.setting.workload for one, plan in zip(workloads, experiment.plans, strict=True))
     outputs = _prepare_outputs(options, experiment, names)
     with use_frozen_sources(experiment.snapshot.sources):
         trials, reports = _run_trials(experiment, options, outputs.folder)
+        if existing and not _find_failure(reports):
+            trials, reports = _test_existing_code(existing, trials, options) or (trials, reports)
         sweep = _report(names, trials, reports, outputs, options)
-    return _exit(sweep, report_only=bool(options.report_only or experiment.plans[0].missing))
+    if failure := _find_failure(reports):
+        return failure
+    if options.report_only or reports[0].plan.missing:
+        return Exit.OK
+    return {WORSE: Exit.ERROR, INCONCLUSIVE: Exit.INCONCLUSIVE}.get(sweep.verdict, Exit.OK)
+
+
+def _test_existing_code(
+    existing: ExistingCodeTest, whole: Sequence[Trial], options: argparse.Namespace
+) -> tuple[list[Trial], list[TrialReport]] | None:
+    """Run the test without the new code of --allow-new. Return its results if it does not pass."""
+    trials, reports = _run_trials(existing.with_rules_of(whole), options, None)
+    if not _find_failure(reports) and all(map(existing.is_passed, reports)):
+        return None
+    return trials, list(map(existing.explain, reports))
 
 
 def _prepare_outputs(options: argparse.Namespace, experiment: Experiment, names: Sequence[str]) -> _Outputs:
@@ -174,10 +191,10 @@ def _run_trials(
     samples, scene = bool(options.grafana or options.openmetrics), bool(options.html) and len(plans) == 1
     workloads = [plan.setting.workload for plan in plans]
     most_runs = max(plan.seeds * len(plan.arms) for plan in plans)
-    directory, executor = Path(options.results) if options.results else None, options.backend or "local"
+    directory, executor = Path(options.results) if folder else None, options.backend or "local"
     is_remote = executor == "ray" and os.environ.get("RAY_ADDRESS")  # No key covers the software of other machines.
     uses_cache = not (options.no_cache or is_remote)
-    reuse = ReuseSettings(partial(print_line, error=True), uses_cache, directory, bool(options.resume))
+    reuse = ReuseSettings(partial(print_line, error=True), uses_cache, directory, bool(folder and options.resume))
     create = partial(create_backend, executor, options.jobs, workloads, most_runs)
     with closing(ReusingBackend(create, RunResult, reuse, executor)) as backend:
         for place, plan in enumerate(plans):
@@ -197,17 +214,15 @@ def _run_trials(
     return trials, reports
 
 
-def _exit(sweep: SweepReport, *, report_only: bool) -> Exit:
-    """Return the exit code: an interruption or a failed run comes before the verdict."""
-    if sweep.reports[-1].interrupted:
+def _find_failure(reports: Sequence[TrialReport]) -> Exit | None:
+    """Return the exit code of an interruption or a failed run, which comes before the verdict."""
+    if reports[-1].interrupted:
         return Exit.INTERRUPTED
-    for report in sweep.reports:
+    for report in reports:
         # A candidate whose jobs never end has the verdict "worse".
         if any(not failure.never_ends or report.plan.is_baseline(failure.arm) for failure in report.failures):
             return Exit.INVALID
-    if report_only:
-        return Exit.OK
-    return {WORSE: Exit.ERROR, INCONCLUSIVE: Exit.INCONCLUSIVE}.get(sweep.verdict, Exit.OK)
+    return None
 
 
 def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[Trial]) -> str:

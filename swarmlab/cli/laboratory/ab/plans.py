@@ -9,16 +9,22 @@ from swarmlab.cli.output.formats import print_line
 from swarmlab.cli.parser import call_with_flags, limits_of
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import labels
+from swarmlab.laboratory.ab.existing_code import ExistingCodeTest, plan_existing_code
 from swarmlab.laboratory.ab.planning import Experiment, plan_experiment
 from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings, ExperimentInputs
 from swarmlab.laboratory.experiment.runs import Arm
 
 
-def create_plans(options: argparse.Namespace, workloads: Sequence[SweptWorkload]) -> Experiment:
-    """Return a plan for each workload. Invalid arms and inputs raise now, before any run."""
+def create_plans(
+    options: argparse.Namespace, workloads: Sequence[SweptWorkload]
+) -> tuple[Experiment, ExistingCodeTest | None]:
+    """Return a plan for each workload, and the further test of --allow-new. Invalid arms and inputs raise now."""
+    say = partial(print_line, error=True)
     try:
-        return plan_experiment(_to_request(options, workloads), partial(print_line, error=True))
+        request = _to_request(options, workloads)
+        experiment = plan_experiment(request, say)
+        return experiment, plan_existing_code(request, experiment, say)
     except ConflictingSettings as error:
         raise UsageError(str(error), "swarmlab ab") from error
 
