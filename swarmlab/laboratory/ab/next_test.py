@@ -48,7 +48,7 @@ def _with_next_test(comparison: Comparison, plan: TrialPlan, write: CommandWrite
         return replace(comparison, next_step=f"{start}, {advice}")
     if first.code == NO_EVENTS:
         step, inputs = f"{start}, let the nodes reboot for a few hours:", _add_reboots(plan)
-    elif plan.is_about_power or any(arm.queue for arm in plan.arms):  # A scenario can run neither.
+    elif plan.needs_trace or any(arm.queue for arm in plan.arms):  # A scenario can run neither.
         return replace(comparison, next_step=f"{start}, pass a trace or generator in which it acts as --workload.")
     elif scenario and _can_load(scenario) and not _is_same_file(scenario, setting.workload):
         step, inputs = f"{start}, run its scenario:", {**_NO_INPUTS, "workload": str(scenario), "move-time": ""}

@@ -73,7 +73,7 @@ def _describe_rare_hooks(runs: RunPairs, untested: Collection[str]) -> Iterator[
         if 2 * counts[plugin, hook] < len(runs) and hook != "swarmlab_measure" and plugin not in untested:
             yield (
                 f"In the old version, {hook} of {plugin} acts at {counts[plugin, hook]} of {len(runs)} seeds, so a "
-                "regression can go unnoticed. Pass a scenario in which it acts, as --workload FILE.yml."
+                "regression can go unnoticed. Pass a scenario or trace in which it acts, as --workload FILE."
             )
 
 

@@ -45,6 +45,8 @@ class LoadedArm(NamedTuple):
     mover: str = ""
     switches_machines: bool = False
     has_speeds: bool = False
+    #: Whether it has a hook that scenarios refuse.
+    needs_trace: bool = False
     #: Whether its strategy searches for a plan of all waiting tasks.
     plans_batches: bool = False
     #: Settings of the rebalancer.
@@ -154,6 +156,7 @@ def read_arm(arm: Arm, run: Run, host: Host) -> LoadedArm:
         mover=mover.name if (mover := host.registry.rebalance_strategy) else "",
         switches_machines=bool(host.hooks.powers),
         has_speeds=bool(host.hooks.speeds),
+        needs_trace=bool(host.hooks.powers or host.hooks.speeds or host.hooks.start_delays),
         plans_batches=type(host.strategy).plan_in_background is not Strategy.plan_in_background,
         settings=settings,
         moving_plugins=host.registry.moving_plugins,
