@@ -4,9 +4,14 @@ Each story ends on a cluster in which its rule can hold entirely, so the right n
 """
 
 import random
+import shutil
+import textwrap
 from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
+
+import swarmlab_strategies
 
 from swarmlab.plugin.hosting.loading import load_installed
 
@@ -65,7 +70,7 @@ class Own(Strategy):
     def place(self, task, nodes):
         return nodes[0]
 """,
-    # A mover that reads no rule.
+    # Movers that read no rule. The last one does not even read its targets.
     "refill.py": """
 @hookimpl
 def swarmlab_rebalance(cluster):
@@ -74,8 +79,70 @@ def swarmlab_rebalance(cluster):
             if node.count(task.service) <= task.node.count(task.service) - 2 or node.name == "new":
                 return task.move_to(node)
 """,
+    "gather.py": """
+aim = "none"
+
+@hookimpl
+def swarmlab_rebalance(cluster):
+    for task in cluster.movable_tasks:
+        first = min(task.targets, key=lambda node: node.name, default=task.node)
+        if first.name < task.node.name:
+            yield task.move_to(first)
+""",
+    "blind.py": """
+aim = "none"
+
+@hookimpl
+def swarmlab_rebalance(cluster):
+    first = min(cluster.nodes, key=lambda node: node.name)
+    return [task.move_to(first) for task in cluster.movable_tasks if task.node != first]
+""",
 }
-HEAD = "from swarmlab.plugin import Strategy, apart, hookimpl, together\n"
+HEAD = "from swarmlab.plugin import *\n"
+#: The five ways to write a strategy, as {form: (base class, method)}. SIGN is -1 in a packer, and 1 in a spreader.
+FORMS = {
+    "score": ("Strategy", "def score(self, node):\n    return SIGN * node.free_cpus"),
+    "place": ("Strategy", "def place(self, task, nodes):\n    return max(nodes, key=lambda n: SIGN * n.free_cpus)"),
+    "sort": ("SortingStrategy", "def sort_keys(self, group, view):\n    return (-SIGN * view.nodes.cpu_free,)"),
+    "vector": ("Strategy", "def score(self, nodes):\n    return Scores(0.5 + SIGN * nodes.cpu_free / 64e9)"),
+    "batch": (
+        "Strategy",
+        """def place(self, groups, view):
+    placements = []
+    for group in groups:
+        room, nodes = view.capacity(group), view.nodes
+        packed = fill(nodes.cpu_free.argsort(kind="stable"), room, group.count)
+        spread = level(nodes.tasks.astype(int), room, group.count, (-nodes.cpu_free,))
+        placements.append(Placement.of(group.id, spread if SIGN > 0 else packed))
+        view = view.after(placements[-1])
+    return placements""",
+    ),
+}
+#: {name: source} of a packer and a spreader in each form. None reads a rule.
+NAIVE = {
+    f"{form}-{aim}": f"SIGN = {sign}\nclass Own({base}):\n    name, aim = '{form}-{aim}', '{aim}'\n"
+    + textwrap.indent(method, "    ")
+    for form, (base, method) in FORMS.items()
+    for aim, sign in (("pack", -1), ("spread", 1))
+}
+#: {built-in strategy: its file or directory}
+COPIED = {"spread": "spread.py", "binpack": "binpack.py", "random": "random_.py", "optimal": "optimal"}
+
+
+def write_files():
+    """Write all custom plugins and strategies into the working directory."""
+    for name, text in FILES.items():
+        Path(name).write_text(HEAD + text)
+    for name, text in NAIVE.items():
+        Path(f"{name}.py").write_text(HEAD + text)
+    for name, file in COPIED.items():
+        original, copy = Path(swarmlab_strategies.__file__).with_name(file), Path(f"copy_of_{file}")
+        if original.is_dir():
+            shutil.copytree(original, copy, ignore=shutil.ignore_patterns("__pycache__"))
+        else:
+            shutil.copy(original, copy)
+        source = copy / "strategy.py" if copy.is_dir() else copy
+        source.write_text(source.read_text().replace(f'name = "{name}"', f'name = "copy-of-{name}"'))
 
 
 class Node(NamedTuple):
@@ -136,6 +203,17 @@ def count_with_a_roomier_node(layout, replicas):
     return sum(free[node] + 1 < max(free.values()) for node in replicas)
 
 
+def count_above_two_on_a_node(_, replicas):
+    return sum(max(0, count - 2) for count in Counter(replicas).values())
+
+
+def count_by_zone_and_then_each_disk(layout, replicas):
+    """Two replicas in each zone: one on each kind of disk, if the zone has both."""
+    zones = {node.zone for node in layout.nodes if node.disk == "ssd"}
+    kinds = Counter((node.zone, node.disk) for node in replicas if node.zone in zones)
+    return count_above_two_in_a_zone(layout, replicas) + sum(count - 1 for count in kinds.values())
+
+
 def with_term(text):
     return {"labels": {"swarmlab.affinity.a": text}}
 
@@ -146,15 +224,24 @@ class Rule(NamedTuple):
     #: Keys of the service in a scenario.
     keys: dict = {}  # noqa: RUF012
     replicas: int = 6
+    #: The tasks of the service fail on the first node that gets one, unless that is alone in its zone.
+    breaks_a_node: bool = False
 
 
 LIMITED = {"labels": {"swarmlab.zone": "true"}}
 BY_ZONE = {"spread-over": ["node.labels.zone"]}
+BY_ZONE_AND_DISK = {"spread-over": ["node.labels.zone", "node.labels.disk"]}
 SSD_OR_ANY = with_term("node.labels.disk==ssd else any")
 RULES = {
     "filter": Rule(lambda layout, replicas: replicas.count(layout.home), ("./closed.py",)),
     "limit": Rule(count_above_two_in_a_zone, ("zone",), LIMITED),
     "preference": Rule(count_above_two_in_a_zone, keys=BY_ZONE),
+    "two-levels": Rule(
+        count_by_zone_and_then_each_disk, keys={"spread-over": ["node.labels.zone", "node.labels.disk"]}
+    ),
+    "max-per-node": Rule(count_above_two_on_a_node, keys={"max-replicas-per-node": 2}),
+    "failing": Rule(lambda *_: 0, breaks_a_node=True),
+    "preference+failing": Rule(count_above_two_in_a_zone, keys=BY_ZONE, breaks_a_node=True),
     "fallback": Rule(count_without_ssd, keys=SSD_OR_ANY),
     "apart-label": Rule(count_above_two_in_a_zone, keys=with_term("service!=self domain=zone decides=yes")),
     "apart-plugin": Rule(count_above_two_in_a_zone, ("./zones.py",)),
@@ -174,13 +261,25 @@ STRATEGIES = {name: (name, ()) for name in sorted(load_installed(shipped=True).s
     "own-score": ("./own_score.py", ()),
     "own-place": ("./own_place.py", ()),
     "own-mover": ("spread", ("./refill.py",)),
+    "gatherer": ("spread", ("./gather.py",)),
+    "blind-mover": ("spread", ("./blind.py",)),
 }
+STRATEGIES |= {name: (f"./{name}.py", ()) for name in NAIVE}
+STRATEGIES |= {f"copy-of-{name}": (f"./copy_of_{file}", ()) for name, file in COPIED.items()}
 #: (rule, story, strategy, why the judge does not apply). "*" is any.
 EXCEPTIONS = [
     ("room-score", "failure", "*", "the failed node has the most room"),
     ("room-score", "join", "*", "the new node has the most room, and a score starts no move"),
     ("room-score", "start-first", "*", "each new task is scored while the old one still takes its room"),
-    ("preference", "*", "own-mover", "the moves of a plugin may overrule a spread preference"),
+]
+EXCEPTIONS += [
+    (rule, story, "*", why)
+    for rule in ("failing", "preference+failing")
+    for story, why in (
+        ("update", "a failed task pauses the update"),
+        ("start-first", "a failed task pauses the update"),
+        ("failure", "the broken node and the stopped one may be all of a zone"),
+    )
 ]
 
 

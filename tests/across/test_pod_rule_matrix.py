@@ -6,7 +6,6 @@ spreading by node. The judge below applies it to the input, and reads nothing el
 
 import random
 from collections import Counter
-from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -15,7 +14,7 @@ from attached.kubernetes.placer_harness import PlacerHarness
 from attached.kubernetes.test_default_spread import nodes_of, replicas
 from attached.kubernetes.test_preferred_moves import HOST, ON_SPOT, ZONE, prefers, running, soft_spread
 from kubernetes_builders import node
-from rule_matrix import FILES, HEAD, STRATEGIES
+from rule_matrix import STRATEGIES, write_files
 
 from swarmlab.plugin import Host
 
@@ -90,8 +89,7 @@ def list_keys(rule, *, has_score, packs=False):
 @pytest.fixture(autouse=True)
 def files(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    for name, text in FILES.items():
-        Path(name).write_text(HEAD + text)
+    write_files()
 
 
 def check_placement(rule, strategy, seed, *, has_score, has_zones=True):
