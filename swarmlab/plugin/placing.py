@@ -10,6 +10,7 @@ from swarmlab.plugin.decisions import Counts, Floats, Ints, Placement, Plan, rea
 from swarmlab.plugin.filling import fill, first_node, first_nodes, level, spread_over
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import FAILURES
+from swarmlab.plugin.precedence import find_failing_nodes
 from swarmlab.plugin.views import ClusterView
 
 #: Columns with a number for each node. The lowest comes first, later columns break ties, and then the lower id wins.
@@ -56,8 +57,10 @@ def place_one_by_one(group: Group, view: ClusterView, sort: Callable[[Group, Clu
 
 
 def fill_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
-    """Return a placement that fills one node after the other. Spread preferences choose the branch first."""
+    """Return a placement that fills one node after the other, after spread preferences and recent failures."""
     nodes, capacity = view.nodes, view.capacity(group)
+    if (failing := find_failing_nodes(group, nodes)) is not None:
+        keys = (failing.astype(np.int64), *keys)
     if group.count == 1 and not group.preferences:
         return place_on_first_node(group, capacity, keys)
     order = np.lexsort(keys[::-1])

@@ -2,12 +2,12 @@
 
 kube-scheduler spreads the pods of a ReplicaSet, StatefulSet or ReplicationController by zone and by node. No pod states
 that. Here, among the nodes with room, these decide in turn: the pod's own preferences, the zone with the fewest pods of
-its controller, the scores that take precedence, and the node with the fewest. A spread constraint does not end the
-defaults, so a pod that asks to be spread never gets less than one that does not.
+its controller, recent failures, the scores that take precedence, and the node with the fewest. A spread constraint does
+not end the defaults, so a pod that asks to be spread never gets less than one that does not.
 
 | strategy | how |
 |---|---|
-| `pod_spreading = "own"` | by its own rules, unless a score takes precedence |
+| `pod_spreading = "own"` | by its own rules, unless a score takes precedence; recent failures never count |
 | "always", or "unscored" without scores | with the zone as a spread preference, unless the pod prefers otherwise |
 | "level_nodes" | as "always", and with the zones as `tie_domains` if the pod asks only to be spread by node |
 | all others | they get the pods one by one, in *marked* groups, for which a filter refuses all but the first nodes |
@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import HOSTNAME, ZONE, PodRules
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
-from swarmlab.plugin import Flags, Group, Host, Ints, Refusals, Strategy, parse_switch, read_only
+from swarmlab.plugin import Flags, Group, Host, Ints, Refusals, Strategy, find_failing_nodes, parse_switch, read_only
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.service_index import sibling_selector
 from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
@@ -197,13 +197,16 @@ def crowded_nodes(
     allowed = ~np.any([np.zeros(len(table), np.bool_), *(each.mask for each in others)], axis=0)
     if not allowed.any():
         return []
-    preferred = emptiest = _keep_lowest(allowed, list_preference_keys(pod, group.service, table))
-    if by_default:
-        before, after = list_default_keys(pod, table)
-        emptiest = _keep_lowest(preferred, before if is_marked_for_scores(group) else [*before, *after])
+    before, after = list_default_keys(pod, table) if by_default else ([], [])
+    failing = find_failing_nodes(group, table)
+    preferred = _keep_lowest(allowed, list_preference_keys(pod, group.service, table))
+    in_zone = _keep_lowest(preferred, before)
+    healthy = in_zone if failing is None else _keep_lowest(in_zone, [failing.astype(np.int64)])
+    emptiest = healthy if is_marked_for_scores(group) else _keep_lowest(healthy, after)
     refused = {
         "another node meets the pod's preferences better": allowed & ~preferred,
-        "another zone or node has fewer pods of its controller": preferred & ~emptiest,
+        "another zone or node has fewer pods of its controller": (preferred & ~in_zone) | (healthy & ~emptiest),
+        "its pods keep failing there": in_zone & ~healthy,
     }
     return [Refusals(read_only(mask), why, plugin=DEFAULT_SPREAD_FILTER) for why, mask in refused.items() if mask.any()]
 

@@ -42,6 +42,10 @@ class GroupRules:
         """Return whether the tasks keep the default spreading of Kubernetes."""
         return False
 
+    def avoids_failing(self, group: Group) -> bool:
+        """Return whether the host keeps the tasks from nodes on which their service keeps failing."""
+        return True
+
     def to_offered(self, group: Group, table: BranchNodeTable, *, is_scored: bool) -> Group:
         """Return the group in a form in which its strategy keeps the order of pods, such as with `last_refusals`.
 
@@ -101,6 +105,10 @@ class _PodGroupRules(GroupRules):
             and default_spread.wants_spreading(group, self._pod.rules)
             and not default_spread.gives_up_spreading(self._host.registry.select(group).strategy)
         )
+
+    def avoids_failing(self, group: Group) -> bool:
+        # kube-scheduler has no such rule, and a strategy that reproduces it must not get one.
+        return default_spread.read_pod_spreading(self._host.registry.select(group).strategy) != "own"
 
     def to_offered(self, group: Group, table: BranchNodeTable, *, is_scored: bool) -> Group:
         by_default = self.spreads_by_default(group)
