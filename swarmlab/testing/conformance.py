@@ -25,7 +25,8 @@ from swarmlab.plugin.hosting.hook_implementations import HookFunction, is_shippe
 from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path_text
-from swarmlab.plugin.hosting.shortcuts import find_changing
+from swarmlab.plugin.hosting.shortcuts import find_changing, places_singly
+from swarmlab.plugin.hosting.stepwise import CORRECTED
 from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.testing.check_report import UNUSUAL, Report, Result
 from swarmlab.testing.cluster_checks import CHECKS, ClusterCheck, StrategyUnderTest
@@ -240,7 +241,10 @@ class _Suite:
             self.moves = count_moves(subject.planned.values())
             self.needs_own_cluster |= not self.moves
             self.warnings += describe_refusals(list(subject.planned.items()))
-        if not any(result.broken for result in self.results) and not _decides(subject, tried):
+        if any(result.broken for result in self.results):
+            return
+        self.warnings += _find_correction(subject, tried)
+        if not _decides(subject, tried):
             self.warnings.append(
                 "score returned None for every task, so the node with the lowest id gets it; return Scores"
             )
@@ -326,6 +330,20 @@ def _describe_calls(subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> tup
             if group := next((each for each in groups if view.node_capacity(each).any()), None):
                 return tuple(describe_calls(subject.host(), group, view))
     return ()
+
+
+def _find_correction(subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> list[str]:
+    """Return the note about the first plan that the host has to correct, if there is one."""
+    host = subject.host()
+    cls = type(host.strategy)
+    for case in () if places_singly(cls) or is_shipped(cls) else tried:
+        with suppress(api.PluginError):  # The checks report faults.
+            groups, view = subject.find_groups(case)
+            if any(group.preferences for group in groups):
+                host.place(groups, view)
+        if notes := [text for _, text in host.list_notes() if text.startswith(CORRECTED)]:
+            return notes[:1]
+    return []
 
 
 def _decides(subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> bool:
