@@ -13,7 +13,9 @@ from test_scale_down import ZONE, Lab, on_node, on_nodes, shrink
 
 from swarmlab import api
 from swarmlab.plugin import Host, Limit, Scores, hookimpl
-from swarmlab.scheduling.orchestrator.services import choose_slots_to_keep
+from swarmlab.plugin.hosting import ladders
+from swarmlab.plugin.hosting.plain import plain_calls
+from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator, choose_slots_to_keep
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler import replica_scores, scale_down
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
@@ -144,6 +146,7 @@ def test_a_live_cluster_reports_a_score_that_fails_in_a_scale_down():
 
 @pytest.mark.search(20, quick=4)
 def test_a_rule_without_a_preference_leaves_dockers_order(seed):
+    """That holds among the running replicas. Unlike in Docker, all others go first, and count for no zone."""
     rng = random.Random(seed)
     names = [zone + str(number) for zone in "abc" for number in range(rng.randint(1, 3))]
     web = a_service("web", 1, preferences=rng.choice(([], ["node.labels.zone"])))
@@ -154,7 +157,16 @@ def test_a_rule_without_a_preference_leaves_dockers_order(seed):
     context, slots = ServiceContext(web, harness.view, harness.now), {task.slot: [task] for task in tasks}
     removals = scale_down.choose_removals(context, slots, count, harness.seen(host), host)
     kept = [slot for slot in slots if slot not in removals]
-    assert kept == choose_slots_to_keep(slots, count, context.find_branch, keeps_running=True)
+    running = {slot: own for slot, own in slots.items() if own[0].status.state is api.TaskState.RUNNING}
+    assert len(kept) == count
+    assert [slot for slot in kept if slot in running] == choose_slots_to_keep(running, count, context.find_branch)
+    assert ReplicatedOrchestrator(rng)._choose_slots(slots, count, context) == kept
+
+
+@pytest.mark.parametrize("busy", range(1, 5))
+def test_replicas_that_a_hook_spares_count_for_their_node(busy):
+    plugins = {"p": hooks(scale_down=lambda task: task.slot != busy)}
+    assert remove({"a1": 2, "a2": 2}, 2, plugins=plugins)[0] == {"a1": 1, "a2": 1}
 
 
 # Sizes
@@ -197,32 +209,53 @@ def prefer_one_on_the_first(tasks):
     return (np.arange(len(tasks)) == 0) == (tasks[0] == 0)
 
 
-def test_one_node_stands_for_all_with_its_score_in_a_large_cluster():
-    counts = {f"a{number:02}": 1 for number in range(replica_scores.MOST_COMPARED + 1)}
+def test_one_pair_decides_for_a_score_that_names_the_next_kind_of_node():
+    counts = {f"a{number:02}": 1 for number in range(20)}
     left, calls = count_calls(prefer_one_on_the_first, counts, len(counts) - 1, strategy=BinPack)
-    assert "a00" in left
-    assert calls == 3  # For `has_placement_rules`, for the estimates, and for the only pair.
+    assert ("a00" in left, calls) == (True, 3)
 
 
-def test_with_many_different_scores_those_of_the_next_task_decide():
-    counts = {f"a{number:02}": 1 for number in range(replica_scores.MOST_COMPARED + 1)}
-    left, calls = count_calls(lambda tasks: np.arange(len(tasks)), counts, len(counts) - 1)
-    assert ("a00" in left, calls) == (False, 2)
+def test_a_pair_corrects_an_order_on_which_both_other_calls_agree():
+    def prefer_a1_only_at_four(tasks):
+        return (np.arange(3) == 0) == (tasks.sum() == 4)
+
+    assert count_calls(prefer_a1_only_at_four, {"a1": 2, "a2": 2, "a3": 2}, 5)[0]["a1"] == 2
 
 
-def test_a_score_of_the_node_alone_takes_no_call_for_each_pair(monkeypatch):
-    monkeypatch.setattr(replica_scores.ReplicaScorer, "_compare_in_pairs", None)
-    plugins = {"p": hooks(score=lambda node: node.id == "a2")}
-    assert remove({"a1": 2, "a2": 2, "a3": 2}, 2, plugins=plugins)[0] == {"a2": 2}
+@pytest.mark.search(10, quick=3)
+@pytest.mark.parametrize("by_zone", [False, True])
+def test_an_impure_score_is_kept_with_three_calls_for_each_removal(by_zone, seed):
+    """The replicas that stay have the highest scores, each as it was when that replica came."""
+    rng = random.Random(seed)
+    counts = {zone + str(number): rng.randint(1, 5) for zone in "abcd" for number in range(rng.randint(1, 6))}
+    domains = np.unique([name[0] if by_zone else name for name in counts], return_inverse=True)[1]
+    sizes = np.array([1.0 if by_zone else rng.uniform(1, 30) for _ in range(domains.max() + 1)])
+
+    def list_scores(replicas):
+        held = np.bincount(domains, [replicas.get(name, 0) for name in counts]).astype(int)
+        return sorted(size / (1 + before) for size, count in zip(sizes, held, strict=True) for before in range(count))
+
+    keep = rng.randint(1, sum(counts.values()) - 1)
+    left, calls = count_calls(lambda tasks: (sizes / (1 + np.bincount(domains, tasks)))[domains], counts, keep)
+    assert list_scores(left) == list_scores(counts)[-keep:]
+    assert calls <= 3 * (sum(counts.values()) - keep)
 
 
-def test_a_live_manager_ends_slow_comparisons_after_a_second():
+def test_a_score_of_the_node_alone_takes_no_call_for_a_pair_however_slow_it_is(monkeypatch):
+    monkeypatch.setattr(replica_scores, "_find_deciding_pair", None)
+    for module in (ladders, plain_calls):
+        monkeypatch.setattr(module, "LONGEST_LADDER", -1)
+    for score in (lambda node: node.id == "a2", lambda nodes: Scores(nodes.label("zone") == "b", decides=True)):
+        assert remove({"a1": 2, "a2": 2, "b1": 2}, 2, plugins={"p": hooks(score=score)})[0] in ({"a2": 2}, {"b1": 2})
+
+
+def test_a_live_manager_ends_a_slow_scale_down_after_one_removal():
     runner = CallRunner()
 
     def score(tasks):
         runner.clock.go_on(90 * api.MILLISECOND)
         return np.arange(len(tasks))
 
-    counts = {f"a{number:02}": 1 for number in range(replica_scores.MOST_COMPARED)}
+    counts = {f"a{number:02}": 1 for number in range(16)}
     left, calls = count_calls(score, counts, 1, watch=runner)
-    assert ([*counts.keys() - left], calls) == (["a00"], 12)
+    assert ([*counts.keys() - left], calls) == (["a00"], 3)

@@ -52,7 +52,7 @@ def _climb(
     """Call a function over columns once for each level."""
     rows, forms, end = list[Floats](), list[dict[str, Any]](), time.monotonic() + LONGEST_LADDER
     for level in range(depths.max(initial=0) + 1):
-        if group.reservation.devices or time.monotonic() > end:
+        if group.reservation.devices or (level and time.monotonic() > end):  # A scale-down decides by the first row.
             return ResultLadder(doubt=_UNEVEN)
         branch = view.after(Placement.of(group.id, np.minimum(depths, level))) if level else view
         arguments = {"group": group, "nodes": branch.nodes, "view": branch, "options": options}

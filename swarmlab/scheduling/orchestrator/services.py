@@ -33,6 +33,7 @@ from swarmlab.scheduling.moves import (
 )
 from swarmlab.scheduling.orchestrator.move_tracker import MoveTracker
 from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
+from swarmlab.scheduling.orchestrator.removal_order import read_replicas, sort_replicas, sort_slot_nodes
 from swarmlab.scheduling.orchestrator.slot_reconciler import (
     SLOT_TAKEN,
     SlotChanges,
@@ -164,11 +165,17 @@ class ReplicatedOrchestrator(Orchestrator):
         return items
 
     def _choose_slots(self, slots: Mapping[int, Sequence[api.Task]], count: int, context: ServiceContext) -> list[int]:
-        """Return the slots that a scale-down keeps. Docker ignores affinity terms."""
+        """Return the slots that a scale-down keeps, ascending, if no policy has a preference."""
         if not context.prepares_first:
             return choose_slots_to_keep(slots, count, context.find_branch)
-        weights = self._weigh(context.service.id, find_slot_nodes(slots), self._removing, self._view, context.now)
-        return choose_slots_to_keep(slots, count, context.find_branch, keeps_running=True, weights=weights)
+        nodes = dict.fromkeys(tasks[0].node_id for tasks in slots.values())
+        indexes = {node: index for index, node in enumerate(nodes) if node}
+        replicas = read_replicas(slots, context.find_branch, indexes.get)
+        weights = self._weigh(
+            context.service.id, sort_slot_nodes(slots, replicas), self._removing, self._view, context.now
+        )
+        order = sort_replicas(replicas.with_weights(weights))
+        return sorted(replicas.slot[order[len(slots) - count :]].tolist())
 
     def _advance(self, context: ServiceContext, touched: set[SlotKey]) -> list[ProposalItem[SlotKey]]:
         return [] if context.service.id in self._postponed else super()._advance(context, touched)
@@ -367,21 +374,12 @@ def _without_new_move_task(tasks: Sequence[api.Task]) -> Sequence[api.Task]:
     return tasks if move is None else [move[1]]
 
 
-def find_slot_nodes(slots: Mapping[int, Sequence[api.Task]]) -> dict[int, api.NodeId]:
-    """Return {slot: its node}, the slots with a running task first."""
-    order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
-    return {number: task.node_id for number in order for task in slots[number] if task.node_id}
-
-
 def choose_slots_to_keep(
     slots: Mapping[int, Sequence[api.Task]],
     count: int,
     find_branch: Callable[[api.NodeId], tuple[str, ...]] = lambda _: (),
-    *,
-    keeps_running: bool = False,
-    weights: Mapping[int, int] = {},
 ) -> list[int]:
-    """Return the numbers of the `count` slots that stay, ascending.
+    """Return the numbers of the `count` slots that stay in a simulation of Docker, ascending.
 
     Slots with a running task come before others, low numbers before high ones. In that order, each slot is the n-th
     copy on its node; then all first copies come before all second ones, and so on. A slot without a node, or with more
@@ -389,11 +387,8 @@ def choose_slots_to_keep(
     Unlike there, the same is then done for the branches of each placement preference, the outermost last.
 
     `slots`: {number: active tasks of the slot}, at least `count` of them.
-    `keeps_running`: a running task takes precedence over balance. In Docker, it does not.
-    `weights`: after that, so does a higher weight. The default is 0.
     """
-    precedence = {number: (not _runs(tasks), -weights.get(number, 0)) for number, tasks in slots.items()}
-    order = sorted(sorted(slots), key=precedence.__getitem__)
+    order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
     nodes = {number: slots[number][0].node_id for number in order if len(slots[number]) == 1}
     paths = {number: (*find_branch(node), node) for number, node in nodes.items() if node}
     placed = list(paths)
@@ -405,8 +400,6 @@ def choose_slots_to_keep(
             rank[number] = copies[branch] = copies.get(branch, 0) + 1
         placed.sort(key=rank.__getitem__)
     ranking = [*placed, *(number for number in order if number not in paths)]
-    if keeps_running:
-        ranking.sort(key=precedence.__getitem__)
     return sorted(ranking[:count])
 
 

@@ -4,63 +4,25 @@
 would score without it, and that is another branch of the cluster for each node.
 
 **The idea.** Most rules read only one node or one domain. One branch then serves all replicas: it has one replica less
-in each domain. Any other score compares two nodes at a time, on the branch that lacks a replica of both. The node that
-it would fill first keeps its replica.
+in each domain. A score of which that is not known takes three calls. The present cluster has the right order if the
+score counts replicas by domain, and the thinned one if it reads only its node. One pair of nodes decides between the
+two: on the branch that lacks a replica of both, the node that the score would fill first keeps its replica.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import cache, cmp_to_key, partial
-from itertools import pairwise
-from typing import NamedTuple
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache, partial
 
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import Flags, Floats, Group, Host, Ints, Placement, ResolvedTerm, Scores, format_term, merge_scores
+from swarmlab.plugin import Floats, Group, Host, Ints, Placement, ResolvedTerm, Scores, format_term, merge_scores
 from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.shortcuts import find_changing
 from swarmlab.plugin.placing import rank_nodes
 from swarmlab.plugin.running_problem import count_followers
+from swarmlab.scheduling.orchestrator.removal_order import NamedColumn, ReplicaScores
 from swarmlab.scheduling.scheduler import affinity
 from swarmlab.scheduling.scheduler.view import SchedulerView
-
-#: Most nodes that a score compares in pairs for one removal. Each pair takes a call.
-MOST_COMPARED = 16
-#: The name of a rule, and its value for each replica or node.
-NamedColumn = tuple[str, Floats]
-
-
-class ReplicaScores(NamedTuple):
-    """A value of each kind of rule for each replica. The highest is removed first."""
-
-    #: Which choice of the hard terms `A else B` the replica has.
-    fallback: Floats
-    #: By how many tasks its domains exceed their limits.
-    excess: Floats
-    #: The sum of the plugins' `swarmlab_scale_down`.
-    hook: Floats
-    #: The rank of its node by the scores and soft terms that take precedence; 0 is best.
-    dislike: Floats
-    #: The result of `Strategy.score_removals`.
-    strategy: Floats
-    #: The values of single rules, for the log. They have no rows for the slots without a score.
-    by_rule: Sequence[NamedColumn] = ()
-    #: For each rule that may count replicas, the domain of each node.
-    domains: Sequence[Ints] = ()
-
-    def to_rows(self, is_scored: Flags) -> "ReplicaScores":
-        """Return the scores with a row of zeros for each slot that has none."""
-        table = np.zeros((5, len(is_scored)))
-        table[:, is_scored] = self.fallback, self.excess, self.hook, self.dislike, self.strategy
-        fallback, excess, hook, dislike, strategy = table
-        return ReplicaScores(fallback, excess, hook, dislike, strategy, self.by_rule, self.domains)
-
-
-def has_placement_rules(group: Group, view: SchedulerView, host: Host) -> bool:
-    """Return whether a limit, a score or a term ranks the group's nodes before its strategy does."""
-    if any(each.is_plain for each in host.hooks.scorers):  # These always take precedence, so a call is needless.
-        return True
-    return bool(_list_ranking_terms(group, view) or view.limits(group) or _call_deciders(group, view, host))
 
 
 def _list_ranking_terms(group: Group, view: SchedulerView) -> list[ResolvedTerm]:
@@ -68,32 +30,30 @@ def _list_ranking_terms(group: Group, view: SchedulerView) -> list[ResolvedTerm]
     return [each for each in view.binding_terms(group) if each.term.decides or (each.term.hard and each.choices)]
 
 
-def _call_deciders(group: Group, view: SchedulerView, host: Host) -> list[Scores]:
-    return [part for part in host.score_by_plugins(group, view) if part.decides]
-
-
 class ReplicaScorer:
-    """Scores the replicas of one scale-down.
+    """Scores the replicas of one scale-down, which begins with `view`. `group`: a task of the service."""
 
-    Args:
-        group: A task of the service.
-        host: Plugins and strategies.
-        has_rules: The result of `has_placement_rules`.
-        is_overdue: Returns whether there is no time for further comparisons in pairs.
-    """
+    def __init__(self, group: Group, view: SchedulerView, host: Host) -> None:
+        self._group, self._host = group, host
+        self._call_deciders = lru_cache(maxsize=1)(self._call_scores)
+        has_plain_score = any(each.is_plain for each in host.hooks.scorers)  # It always takes precedence.
+        #: Whether a limit, a score or a term ranks the group's nodes before its strategy does.
+        self.has_rules = bool(
+            has_plain_score or _list_ranking_terms(group, view) or view.limits(group) or self._call_deciders(view)
+        )
 
-    def __init__(self, group: Group, host: Host, *, has_rules: bool, is_overdue: Callable[[], bool]) -> None:
-        self._group, self._host, self._has_rules, self._is_overdue = group, host, has_rules, is_overdue
+    def _call_scores(self, view: SchedulerView) -> list[Scores]:
+        return [part for part in self._host.score_by_plugins(self._group, view) if part.decides]
 
     def score(self, tasks: Sequence[api.TaskId], nodes: Ints, view: SchedulerView) -> ReplicaScores:
         """Return the scores of these running replicas. `nodes`: the index of each one's node."""
-        zeros = np.zeros(len(tasks))
         if not tasks:
-            return ReplicaScores(zeros, zeros, zeros, zeros, zeros)
+            return ReplicaScores.of_ties(0)
+        zeros = np.zeros(len(tasks))
         parts = self._host.scale_down(self._group, tasks, nodes, view)
         hooks, own = [part for part in parts if part.decides], [part for part in parts if not part.decides]
         hook, strategy = merge_scores(hooks, len(tasks)), merge_scores(own, len(tasks))
-        if not self._has_rules:
+        if not self.has_rules:
             return ReplicaScores(zeros, zeros, hook, zeros, strategy, _to_columns(parts))
 
         holders, firsts = np.unique(nodes, return_index=True)
@@ -138,17 +98,9 @@ class ReplicaScorer:
         group, holders = self._group, np.array([*samples])
         soft = [each for each in _list_ranking_terms(group, view) if not each.term.hard]
         terms = [self._score_term(each, holders, view) for each in soft]
-        parts = _call_deciders(group, view, self._host)
-        names = _name_uneven(terms, holders)
-
-        thinned = view.without_tasks(samples.values(), group.service) if parts else view
-        if self._are_local([part.plugin for part in parts], thinned):
-            parts = _call_deciders(group, thinned, self._host) if parts else []
-            totals = merge_scores([*parts, *terms], len(view.nodes))[holders]
-            names += _name_uneven(parts, holders)
-        else:
-            totals, plugins = self._compare_in_pairs(samples, terms, parts, view)
-            names += plugins
+        parts = self._call_without_each(samples, terms, view)
+        totals = merge_scores([*parts, *terms], len(view.nodes))[holders]
+        names = _name_uneven([*terms, *parts], holders)
 
         # One partner is enough for a soft term, so it has the same score beside the last one and beside several.
         followers = count_followers(view, group, partners=1)[holders]
@@ -178,42 +130,41 @@ class ReplicaScorer:
                     return False
         return True
 
-    def _compare_in_pairs(
-        self, samples: Mapping[int, api.TaskId], terms: Sequence[Scores], parts: Sequence[Scores], view: SchedulerView
-    ) -> tuple[Floats, list[str]]:
-        """Return a total for each node of `samples`, of which only the order counts; and the plugins with a preference.
+    def _call_without_each(
+        self, samples: Mapping[int, api.TaskId], terms: Sequence[Scores], view: SchedulerView
+    ) -> Sequence[Scores]:
+        """Return scores of the plugins that order the nodes of `samples` as if each one lacked its replica."""
+        service, holders = self._group.service, np.array([*samples])
+        if not (present := self._call_deciders(view)):
+            return present
+        branch = view.without_tasks(samples.values(), service)
+        thinned = self._call_deciders(branch)
+        if self._are_local([part.plugin for part in present], branch):
+            return thinned
 
-        `parts` are the plugins' scores for the next task. If there are many nodes, one stands for all that are equal
-        by those and by the terms.
-        """
-        holders, estimates = np.array([*samples]), merge_scores([*parts, *terms], len(view.nodes))
-        kinds = holders if len(holders) <= MOST_COMPARED else estimates[holders]
-        _, firsts, kind_of_holder = np.unique(kinds, return_index=True, return_inverse=True)
-        if len(firsts) > MOST_COMPARED:
-            return estimates[holders], _name_uneven(parts, holders)
-        plugins: list[str] = []
+        def add_up(parts: Sequence[Scores]) -> Floats:
+            return merge_scores([*parts, *terms], len(view.nodes))
 
-        @cache
-        def score_without(one: int, other: int) -> Floats:
-            found = parts
-            if not self._is_overdue():
-                branch = view.without_tasks((samples[one], samples[other]), self._group.service)
-                found = _call_deciders(self._group, branch, self._host)
-            plugins.extend(_name_uneven(found, np.array([one, other])))
-            return merge_scores([*found, *terms], len(estimates))
+        rows = _find_deciding_pair(add_up(present)[holders], add_up(thinned)[holders])
+        if rows is None:
+            return thinned
+        one, other = holders[[*rows]].tolist()
+        paired = self._call_deciders(view.without_tasks((samples[one], samples[other]), service))
 
-        def compare(one: int, other: int) -> int:
-            totals = score_without(*sorted((one, other)))
-            return int(np.sign(totals[one] - totals[other]))
+        def compare(parts: Sequence[Scores]) -> float:
+            totals = add_up(parts)
+            return float(np.sign(totals[one] - totals[other]))
 
-        # The estimates usually have the right order already. The sort then compares only neighbors.
-        compared = holders[firsts]
-        order = sorted(compared.tolist(), key=estimates.item)
-        order.sort(key=cmp_to_key(compare))
-        ranks = np.zeros(len(estimates))
-        for worse, better in pairwise(order):
-            ranks[better] = ranks[worse] + abs(compare(worse, better))
-        return ranks[compared[kind_of_holder]], [*dict.fromkeys(plugins)]
+        return next(parts for parts in (thinned, present, paired) if compare(parts) == compare(paired))
+
+
+def _find_deciding_pair(present: Floats, thinned: Floats) -> tuple[int, int] | None:
+    """Return the worst two rows that the scores order differently, or else that differ at all; None if all tie."""
+    by_present, by_thinned = np.lexsort((-thinned, present)), np.lexsort((-present, thinned))
+    if (differs := by_present != by_thinned).any():
+        return by_present.item(differs.argmax()), by_thinned.item(differs.argmax())
+    better = by_present[present[by_present] > present.min()]
+    return (by_present.item(0), better.item(0)) if len(better) else None
 
 
 def _name_uneven(parts: Sequence[Scores], nodes: Ints) -> list[str]:

@@ -56,7 +56,7 @@ from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, follow_plugin_state
 from swarmlab.scheduling.scheduler.queue.job_plans import reserved_nodes
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
-from swarmlab.scheduling.scheduler.replica_scores import has_placement_rules
+from swarmlab.scheduling.scheduler.replica_scores import ReplicaScorer
 from swarmlab.scheduling.scheduler.round import SchedulingRound
 from swarmlab.scheduling.scheduler.scale_down import RemovalPace, choose_removals
 from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
@@ -330,7 +330,10 @@ class Scheduler:
     def _has_removal_rules(self, context: ServiceContext, view: Snapshot) -> bool:
         """Return whether more than Docker's rule applies. The orchestrator may be a commit ahead of `view`."""
         host, group = self._host, group_of_service(context.service, 1)
-        if host.has_scale_down_policy(group) or has_placement_rules(group, self.current_view(view, context.now), host):
+        if (
+            host.has_scale_down_policy(group)
+            or ReplicaScorer(group, self.current_view(view, context.now), host).has_rules
+        ):
             return True
         # A rule that has just failed stays blocked until its fault is reported, which `choose_removals` does.
         return host.caller.has_news
