@@ -54,5 +54,6 @@ def _count_room(batch: TaskBatch, view: SchedulerView) -> int:
 
 def order_by_arrival(batches: Iterable[TaskBatch], view: SchedulerView) -> list[TaskBatch]:
     """Return the batches as `split_by_arrival` divides them, the one with the oldest task first."""
-    parts = [part for batch in batches for part in split_by_arrival(batch, view)]
+    oldest_first = sorted(batches, key=lambda batch: age_key(batch.tasks[0]))  # A filter may draw random numbers.
+    parts = [part for batch in oldest_first for part in split_by_arrival(batch, view)]
     return sorted(parts, key=lambda part: age_key(part.tasks[0]))

@@ -185,16 +185,18 @@ class Backlog:
         if shortcuts is None or self._shapeless or (self._services and not shortcuts.spares_scorers):
             yield _batches_of(self._order, view())
         elif self._can_split(shortcuts):
-            yield from self._offer_each(view, is_stateless=shortcuts.is_stateless)
+            yield from self._offer_each(view, shortcuts)
         else:
             refusals = ShapeRefusals(view().table, is_stateless=shortcuts.is_stateless)
             has_room = any(_may_fit(entry, refusals) for entry in self._order)
             yield _batches_of((entry for entry in self._order if has_room or entry.is_new), view())
 
-    def _offer_each(self, view: Callable[[], SchedulerView], *, is_stateless: bool) -> Iterator[list[TaskBatch]]:
+    def _offer_each(self, view: Callable[[], SchedulerView], shortcuts: PlanShortcuts) -> Iterator[list[TaskBatch]]:
         """Yield each entry that has room in a plan of its own, after the new entries before it."""
-        start = view()
+        start, is_stateless = view(), shortcuts.is_stateless
         refusals = at_start = ShapeRefusals(start.table, is_stateless=is_stateless)
+        # A split calls filters. Those with a state must get all these calls first, as in a round without a backlog.
+        early = self._split_all(start, at_start) if shortcuts.has_filters and not is_stateless else {}
         offered: list[TaskBatch] = []
         #: Heap of the parts of entries that were split by arrival.
         parts: list[tuple[tuple[int, int, str], BacklogEntry]] = []
@@ -207,7 +209,7 @@ class Backlog:
                 entry, place = self._order[place], next(places, None)
                 # The parts follow from the room at the start, as in a round without a backlog.
                 if has_several_arrivals(entry.batches[0]) and _may_fit(entry, at_start):
-                    for part in _split_entry(entry, start):
+                    for part in early.get(entry.first) or _split_entry(entry, start):
                         heappush(parts, (part.first, part))
                     continue
             if entry.is_new:
@@ -219,6 +221,15 @@ class Backlog:
                     places = self._find_promising(place, refusals.table)
                     place = next(places, None)
         yield offered
+
+    def _split_all(
+        self, view: SchedulerView, refusals: ShapeRefusals
+    ) -> dict[tuple[int, int, str], list[BacklogEntry]]:
+        """Return {`first` of an entry with several arrivals and with room: its parts}, split from the oldest on."""
+        entries = map(self._order.__getitem__, self._find_promising(0, view.table))
+        several = [entry for entry in entries if has_several_arrivals(entry.batches[0]) and _may_fit(entry, refusals)]
+        several.sort(key=lambda entry: age_key(entry.batches[0].tasks[0]))
+        return {entry.first: [*_split_entry(entry, view)] for entry in several}
 
     def _find_promising(self, first: int, table: BranchNodeTable) -> Iterator[int]:
         """Return the places of the entries from `first` on, without most of those that are too large for each node."""

@@ -305,9 +305,19 @@ def test_random_hooks_draw_the_same_without_shortcuts(kind, queue, strategy, see
     head, rows = HEAD, random_jobs(rng := random.Random(seed))
     if kind != "job":
         head = f"{kind},arrival,lifetime,cpus"
-        rows = [f"s{at % 9},{at // 3},{rng.randint(20, 90)},{2 + at % 9 / 2}" for at in range(24)]
+        sizes, count = rng.choice((([2 + at / 2 for at in range(9)], 24), ([0.5, 1, 4], 48)))
+        rows = [f"s{at % len(sizes)},{at // 3},{rng.randint(20, 90)},{sizes[at % len(sizes)]}" for at in range(count)]
     plugin = table(RANDOM_HOOKS, name="chance.py")
     assert compare(table(head, *rows), CLUSTER, strategy, plugins=[plugin], queue=queue) <= 1
+
+
+@pytest.mark.search(3)
+def test_random_hooks_draw_the_same_if_a_backlog_is_split(seed, table, compare):
+    """With few kinds of small tasks, a round splits the backlog by arrival, which calls the filter."""
+    rng = random.Random(seed)
+    rows = [f"s{at % 3},{at // 3},{rng.randint(20, 90)},{(0.5, 1, 4)[at % 3]}" for at in range(48)]
+    plugins = [table(RANDOM_HOOKS, name="chance.py")]
+    assert compare(table("name,arrival,lifetime,cpus", *rows), CLUSTER, plugins=plugins, skip_estimates=True) <= 1
 
 
 def test_a_queue_and_a_strategy_from_files(table, planned):
