@@ -56,8 +56,8 @@ class Day:
     #: {(service, slot): (from, to)} of the last move of each slot, unless a node or its service changed since.
     last: dict[tuple[str, int], tuple[str, str]] = field(default_factory=dict)
     returned: int = 0
-    #: Whether the last plan has moved `pair` to a node without tasks, which `queue` could have used.
-    has_closed_empty_node: bool = False
+    #: The services that the last plan has moved.
+    moved: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.rng = random.Random(self.seed)
@@ -137,8 +137,7 @@ class Day:
 
     def carry_out(self, moves: VettedPlan) -> None:
         assert PlanChecker(self.harness.view).objections(moves.moves) == [], f"seed {self.seed}"
-        closed = (move.to for move in moves.moves if move.service == "pair")
-        self.has_closed_empty_node = any(not self.harness.view.tasks_on(node) for node in closed)
+        self.moved = {move.service for move in moves.moves}
         changes: list[Action] = []
         for move in moves.moves:
             old = self.harness.task(move.task)
@@ -166,18 +165,19 @@ def live(day: Day) -> Iterator[int]:
 
 @pytest.mark.search(1)
 def test_a_second_run_moves_nothing(seed: int) -> None:
-    """A plan takes the nodes' targets from its start, and they depend on the nodes that accept each service.
+    """That holds unless the first one has moved a service of a hard anti-affinity.
 
-    So if it closes a node to `queue` by moving `pair` there, the next plan has other targets, and may add one move.
+    A plan takes the nodes' targets from its start, and they depend on the nodes that accept each service. After such a
+    move, the next plan has other targets. Such plans must end.
     """
     day = Day(seed)
     for event in live(day):
-        second = day.plan(Trigger("drift"))
-        if len(second.moves) == 1 and day.has_closed_empty_node:
-            day.carry_out(second)
-            second = day.plan(Trigger("drift"))
-        again = second.moves
-        assert again == (), f"seed {seed}, event {event}: the second run moves {again}"
+        for _ in range(3):
+            if not (again := day.plan(Trigger("drift"))).moves:
+                break
+            assert day.moved & {"pair", "queue"}, f"seed {seed}, event {event}: the second run moves {again.moves}"
+            day.carry_out(again)
+        assert not again.moves, f"seed {seed}, event {event}: the runs do not end"
 
 
 @pytest.mark.parametrize("seed", range(2))
