@@ -9,7 +9,8 @@ without this plugin's result.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from functools import partial
+from typing import Any, cast
 
 import pluggy
 
@@ -18,6 +19,7 @@ from swarmlab.plugin.decisions import Decision, Floats, Ints, Limit, Move, Moves
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import NodeTable, Samples
+from swarmlab.plugin.plain_cluster import with_followed_moves
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob, TaskStart
 from swarmlab.plugin.strategy import Strategy
@@ -37,8 +39,18 @@ class Option(api.Value, frozen=True):
 
 
 hookspec = pluggy.HookspecMarker("swarmlab")
+_mark = pluggy.HookimplMarker("swarmlab")
+
+
+def _mark_implementation(function: Any = None, **options: Any) -> Any:
+    if function is None:
+        return partial(_mark_implementation, **options)
+    is_rebalancer = (options.get("specname") or getattr(function, "__name__", "")) == "swarmlab_rebalance"
+    return _mark(with_followed_moves(function) if is_rebalancer else function, **options)
+
+
 #: Decorator that marks a function as the implementation of the hook with the same name.
-hookimpl = pluggy.HookimplMarker("swarmlab")
+hookimpl = cast("pluggy.HookimplMarker", _mark_implementation)
 
 
 @hookspec

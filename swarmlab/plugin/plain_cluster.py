@@ -1,14 +1,18 @@
 """The `cluster` argument of the object API."""
 
+import inspect
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Protocol, cast
+from functools import wraps
+from typing import Any, Protocol, TypeVar, cast
 
 from swarmlab import api
 from swarmlab.plugin.names import ServiceName, record_name, to_only_service
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 from swarmlab.plugin.views import ClusterView
+
+_F = TypeVar("_F", bound=Callable[..., Any])
 
 
 class ClusterReader(Protocol):
@@ -109,3 +113,21 @@ class PlainCluster:
     def view(self) -> ClusterView:
         """The same cluster as a `ClusterView` of the vectorized API."""
         return self._reader.view
+
+    def _follow(self, moves: Iterator[Any]) -> Iterator[Any]:
+        """Return the generator of a rebalancer. The host follows its moves; the cluster of a unit test has no host."""
+        return moves
+
+
+def with_followed_moves(function: _F) -> _F:
+    """Return a rebalancer that passes its generator to its `cluster`, whoever calls it. Other functions stay."""
+    if not (inspect.isgeneratorfunction(function) and "cluster" in inspect.signature(function).parameters):
+        return function
+
+    @wraps(function)
+    def call(*arguments: Any, **named: Any) -> Iterator[Any]:
+        moves = function(*arguments, **named)
+        clusters = [each for each in (*arguments, *named.values()) if isinstance(each, PlainCluster)]
+        return clusters[0]._follow(moves) if clusters else moves
+
+    return cast("_F", call)

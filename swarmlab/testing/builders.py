@@ -163,5 +163,5 @@ def a_history(*ended: tuple[api.Task, Iterable[api.Duration]]) -> list[api.Store
 
 
 def a_view(*objects: api.StoreObject, at: api.Instant = START) -> Snapshot:
-    """Return a snapshot with these objects, created at that time."""
+    """Return a store snapshot with these objects. For the `view` of a hook, use `a_cluster(...).view` instead."""
     return apply(EMPTY, api.Changes.each(map(api.Create, objects)).groups, at, 1).snapshot

@@ -126,6 +126,7 @@ class SchedulerHarness(VirtualManager):
         return outcomes[0] if outcomes else ProposalResult()
 
     def create(self, *objects: api.StoreObject) -> None:
+        """Add nodes, services or tasks. The scheduler places new tasks at once."""
         self.propose(*map(api.Create, objects))
 
     def change(self, kind: type[Any], key: str, **fields: Any) -> None:
@@ -135,6 +136,7 @@ class SchedulerHarness(VirtualManager):
         self.propose(api.Update(replace(found, **fields)))
 
     def remove(self, kind: type[Any], key: str) -> None:
+        """Delete the object with that id. `kind` is a class of `swarmlab.api`, such as `Node`."""
         self.propose(api.Delete(kind, key))
 
     def report(self, task: str, state: api.TaskState, **fields: Any) -> None:
@@ -143,10 +145,11 @@ class SchedulerHarness(VirtualManager):
         self.change(api.Task, task, status=replace(found.status, state=state, **fields))
 
     def pass_time(self, span: int) -> None:
-        """Advance the time and fire the timers that are due."""
+        """Advance the time by these nanoseconds, and fire the timers that are due."""
         self.events.run_until(api.after(self.now, span))
 
     def task(self, name: str) -> api.Task:
+        """Return the stored task with that id."""
         found = self.view.task(api.TaskId(name))
         assert found is not None
         return found

@@ -1,20 +1,25 @@
 """The arguments of the object API for unit tests. They are the objects that a real cluster passes to a hook."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from numbers import Real
+from typing import Any
 
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.dispatcher import UNMEASURED
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import Host, NodeView, PlainCluster, ServiceView, TaskView, Trigger
+from swarmlab.plugin import WINDOW, Host, Move, NodeView, PlainCluster, ServiceView, TaskView, Trigger
+from swarmlab.plugin.hosting.plain.plain_calls import follow_yields
 from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
 from swarmlab.plugin.hosting.plain.view_reader import ViewReader
+from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.scheduling.scheduler.columns.demand import reservation_of
-from swarmlab.testing.builders import a_task, a_view
+from swarmlab.testing.builders import CPU, a_task, a_view
 from swarmlab.testing.clock import START
 from swarmlab.testing.desk import SchedulerHarness
 
@@ -40,20 +45,29 @@ class FakeCluster(PlainCluster):
             raise api.NotFound(f"service {name} not found, wanted: one of {[each.name for each in self.services]}")
         return found
 
+    def _follow(self, moves: Iterator[Any]) -> Iterator[Move]:
+        return follow_yields(self._first, moves)
+
 
 def a_cluster(
-    *objects: api.StoreObject, running: Mapping[str, Sequence[str]] | None = None, uptime_seconds: float = 3600
+    *objects: api.StoreObject,
+    running: Mapping[str, Sequence[str]] | None = None,
+    usage: Mapping[str, Mapping[str, float]] | None = None,
+    uptime_seconds: float = 3600,
 ) -> FakeCluster:
-    """Return a static cluster for a unit test, from the results of `a_node` and `a_service`.
+    """Return a cluster for a unit test, from the results of `a_node` and `a_service`.
+
+    It follows each move that a rebalancer yields. Its attribute `view` is the argument of the vectorized API.
 
     Args:
         objects: Results of `a_node`, `a_service` and `a_task`.
         running: {service: the node of each running replica}. The service gets at least that many replicas.
+        usage: {service, or one replica such as "web.2": {"cpus": cores, "memory": bytes}}, as measured for each task.
         uptime_seconds: How long ago all objects were created, and the tasks began to run.
 
     Raises:
-        NotFound: `running` names a service or a node that `objects` lacks.
-        InvalidSpec: A node lacks the generic resources of its replicas.
+        NotFound: `running` or `usage` names something that `objects` lacks.
+        InvalidSpec: A node lacks the generic resources of its replicas, or `usage` has other amounts.
     """
     stored = [_with_plain_name(each) if isinstance(each, api.Node) else each for each in objects]
     services = {api.name_of(each): each for each in stored if isinstance(each, api.Service)}
@@ -68,9 +82,34 @@ def a_cluster(
     now = api.after(START, api.seconds(uptime_seconds))
     context = VettingContext(_start_tasks(stored), RebalancerState(), Trigger("manual"), (), now)
     rules = ProposerRules(context, MoveChecks(context), {})
-    view = create_view(context, Host.load("spread", strict=True), rules)
+    host = Host.load("spread", strict=True)
+    host.usage_history = _to_history(usage, context.snapshot, now) if usage else None
+    view = create_view(context, host, rules)
     view.set_move_rules(rules, rules.find_targets)
     return FakeCluster(ViewReader(PlainObjects[ViewReader](), view))
+
+
+def _to_history(usage: Mapping[str, Mapping[str, float]], snapshot: Snapshot, now: api.Instant) -> UsageHistory:
+    """Return samples of a constant usage. The entry of a replica overrides that of its service."""
+    names: dict[str, tuple[str, str]] = {}
+    for task in snapshot.tasks():
+        names[slot_key(task)] = task.service_annotations.name, f"{task.service_annotations.name}.{task.slot}"
+    known = sorted({name for own in names.values() for name in own})
+    for name, amounts in usage.items():
+        if name not in known:
+            raise api.NotFound(f"usage has {name!r}, wanted: a service with running replicas or a replica, of {known}")
+        is_mapping = isinstance(amounts, Mapping) and amounts.keys() <= {"cpus", "memory"}
+        if not (is_mapping and all(isinstance(each, Real) and not each < 0 for each in amounts.values())):
+            raise api.InvalidSpec(f'usage has {amounts!r} for {name}, wanted: {{"cpus": cores, "memory": bytes}}')
+    cpus, memory = list[int](), list[int]()
+    for service, replica in names.values():
+        own = {**usage.get(service, {}), **usage.get(replica, {})}
+        cpus.append(round(own["cpus"] * CPU) if "cpus" in own else UNMEASURED)
+        memory.append(round(own.get("memory", UNMEASURED)))
+    history = UsageHistory()
+    for at in range(now - WINDOW, now + 1, history.interval):
+        history.add(api.Instant(at), [*names], (cpus, memory))
+    return history
 
 
 def _with_plain_name(node: api.Node) -> api.Node:

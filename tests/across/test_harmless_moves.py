@@ -262,7 +262,7 @@ def on_second_worker(cluster):
 def test_single_replicas_move_with_a_flag_in_the_order_of_their_updates(swarm, tmp_path):
     cluster = single_replicas(swarm)
     plain = cluster.type("rebalance plan")
-    assert "0 moves, lower bound 0, imbalance 0.64 before" in plain
+    assert "strategy rebalance: 0 moves, imbalance 0.64" in plain
     assert "  a, b, c, web: the service has one replica; --allow one-replica" in plain
     assert "with --allow one-replica, 2 moves would lower the imbalance to 0\n" in plain
     assert "away for a moment, since the only replica stops first: a" in cluster.type(

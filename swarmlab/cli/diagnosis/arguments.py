@@ -38,11 +38,11 @@ def events_arguments(parser: Parser) -> None:
 
 def explain_arguments(parser: Parser) -> None:
     """The output begins with a verdict:
-      forbidden  no node can take the task
-      throttled  the task waits for a delay or a limit to end
-      pending    the task waits for its turn
-      placed     the task has a node
-      ended      the task has ended
+      unschedulable  no node can take the task (in JSON: forbidden)
+      throttled      the task waits for a delay or a limit to end
+      pending        the task waits for its turn
+      placed         the task has a node
+      ended          the task has ended
 
     -o wide adds the formula by which the strategy orders nodes.
 

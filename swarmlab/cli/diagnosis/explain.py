@@ -157,7 +157,7 @@ def service_text(found: api.ServiceExplanation, nodes: int = NODES, *, wide: boo
     """Return the explanation of a service as text: running and pending tasks, nodes, strategy; `wide`: its formula."""
     lines = [f"{found.service_name} {found.service_id}: {found.mode}", f"  {found.summary}"]
     for one in found.waiting:
-        lines.append(f"  {one.tasks} {one.verdict}, for example {one.task_id}: {one.summary}")
+        lines.append(f"  {one.tasks} {_to_word(one.verdict)}, for example {one.task_id}: {one.summary}")
         lines += [f"    {text}" for text in one.suggestions]
     if found.placement:
         rows = _aligned([(one.hostname or one.node_id, str(one.tasks)) for one in found.placement])
@@ -180,6 +180,11 @@ def _aligned(rows: Sequence[tuple[str | int, str]]) -> list[str]:
     return [f"    {first:{width}}  {text}" for first, text in rows]
 
 
+def _to_word(verdict: str) -> str:
+    """Return a verdict as text. Nothing forbids a task that only lacks CPUs, but JSON keeps that released name."""
+    return "unschedulable" if verdict == "forbidden" else verdict
+
+
 def _refused_lines(refused: Sequence[api.RefusedNodes]) -> list[str]:
     rows = _aligned([(one.nodes, " and ".join(one.filters)) for one in refused])
     return ["  refused nodes, by their filters:", *rows] if rows else []
@@ -191,7 +196,8 @@ def explanation_text(
     """Return the explanation of a task as text: verdict, reasons, fixes, nodes, history; `wide`: the formula too."""
     mark = {"forbidden": "31", "throttled": "33", "pending": "33", "placed": "32", "ended": "2"}
     code = mark.get(explanation.verdict, "0")
-    verdict = f"\033[{code}m{explanation.verdict}\033[0m" if colour else explanation.verdict
+    word = _to_word(explanation.verdict)
+    verdict = f"\033[{code}m{word}\033[0m" if colour else word
     state = f"{explanation.state.name.lower()}, desired state {explanation.desired_state.name.lower()}"
     lines = [f"{name} {explanation.task_id}: {verdict} ({state})", f"  {explanation.summary}"]
     if explanation.shortages:

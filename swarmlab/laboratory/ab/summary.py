@@ -17,6 +17,7 @@ from swarmlab.laboratory.experiment.meters.measures import (
     EXPOSED_ZONE,
     has_jobs,
 )
+from swarmlab.plugin.hosting.loading import load_installed
 
 #: Maximum number of metrics in the sentence. The tables have the others.
 _METRICS = 2
@@ -93,7 +94,9 @@ def with_aim_summary(comparison: Comparison) -> Comparison:
     if aim is None or aim.source == "named":
         return comparison
     words = join_texts([_describe_wanted(name) for name in aim.names])
-    if aim.source == "assumed":
+    # An author who has declared the aim of a strategy that both arms use needs no advice on how to declare one.
+    is_authors = bool(aim.owners) and load_installed(shipped=True).strategies.keys().isdisjoint(aim.owners)
+    if aim.source == "assumed" and not is_authors:
         origin = f", which is that of {join_texts(aim.owners)}" if aim.owners else ""
         first, other = f"The assumed objective is {words}{origin}", "spread" if "pack" in aim.names else "pack"
         if has_jobs([effect.metric for effect in comparison.effects]):

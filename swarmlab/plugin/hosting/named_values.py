@@ -71,7 +71,7 @@ def _is_unseeded(value: Any) -> bool:
 def list_keys(function: Any) -> set[str]:
     """Return the texts that the function, or one that it calls, may have as keys of sets and dictionaries."""
     values = [each.value for each in _walk([function], getattr(function, "__self__", None))]
-    codes = [getattr(each, "__code__", None) for each in (function, *values) if inspect.isroutine(each)]
+    codes = [getattr(_to_function(each), "__code__", None) for each in (function, *values) if inspect.isroutine(each)]
     for code in filter(None, codes):
         codes += [each for each in code.co_consts if isinstance(each, types.CodeType)]  # The loop goes on with them.
         values += code.co_consts

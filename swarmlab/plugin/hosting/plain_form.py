@@ -28,7 +28,7 @@ PLAIN_ARGUMENTS = {
     "rebalance": ("cluster",),
 }
 #: {hook or method: the argument without which its plain form has no meaning}
-_NEEDED = {"swarmlab_score": "node", "score": "node", "place": "task"}
+_NEEDED = {"swarmlab_score": "node", "score": "node"}
 
 
 def list_arguments(function: Callable[..., Any]) -> tuple[str, ...]:

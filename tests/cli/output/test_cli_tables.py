@@ -202,7 +202,7 @@ def test_explain(ground: CliHarness) -> None:
     assert ground.cli("explain", "web").lines == [
         f"web {web.id}: replicated",
         "  0 of 1 run",
-        "  1 forbidden, for example t: no node fits",
+        "  1 unschedulable, for example t: no node fits",
         "  strategy: spread",
     ]
     assert json.loads(ground.cli("explain", "web", "-o", "json").out)[0]["waiting"][0]["verdict"] == "forbidden"

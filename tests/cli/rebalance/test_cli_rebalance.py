@@ -127,9 +127,7 @@ def test_a_plan_as_json_has_all_its_fields_even_when_they_are_empty(planned: Cli
     assert "planned by strategy rebalance" in answer.err
     planned.served.lab.planned = RebalancePlan(strategy="rebalance", check_index=8)
     assert json.loads(planned.cli("rebalance", "plan", "-o", "json").out)["moves"] == []
-    assert planned.cli("rebalance", "plan").lines == [
-        "strategy rebalance, check index 8: 0 moves, lower bound 0, imbalance 0 before, 0 after"
-    ]
+    assert planned.cli("rebalance", "plan").lines == ["strategy rebalance: 0 moves"]
 
 
 def test_objects_are_found_by_name(planned: CliHarness) -> None:

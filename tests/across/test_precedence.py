@@ -1,0 +1,290 @@
+"""The rules of a service under each form of strategy, and in moves. The oracles read only the placement."""
+
+import random
+from collections import Counter
+from pathlib import Path
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+from plugin.hosting.test_plugin_faults import CallRunner, Plain, plugin
+from rule_matrix import HEAD, NAIVE
+
+from swarmlab import api
+from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, to_label
+from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
+from swarmlab.plugin import FAILURES, Host, Limit, Placement, Strategy, fill, fill_nodes, hookimpl, place_in_turn
+from swarmlab.sim import run_scenario
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, conformance, plan_rebalance, tasks_of
+
+ZONE, RACK = "node.labels.zone", "node.labels.rack"
+
+
+def to_node(name, cpus=64):
+    """The first letter of the name is the zone, and the second one the rack."""
+    return a_node(name, cpus=cpus, labels={"zone": name[0], "rack": name[1]})
+
+
+def load(tmp_path, name, *plugins):
+    if name in NAIVE:
+        (file := tmp_path / "own.py").write_text(HEAD + NAIVE[name])
+    return Host.load(str(file) if name in NAIVE else name, plugins, strict=True)
+
+
+def break_node(harness, service, node):
+    for number in range(FAILURES):
+        name = f"failed-{node}-{number}"
+        harness.create(a_task(name, service, node=node, slot=900 + number, state=api.TaskState.RUNNING))
+        harness.report(name, api.TaskState.FAILED)
+
+
+def run_on(service, nodes):
+    state = api.TaskState.RUNNING
+    return [a_task(f"old-{slot}", service, node=node, slot=slot, state=state) for slot, node in enumerate(nodes, 500)]
+
+
+def count_zones(harness, service="web"):
+    return Counter(name[0] for name in Counter(harness.on(service)).elements())
+
+
+class Tight(Strategy):
+    """A batch planner that reads no rule. Each call takes 50 ms of its `runner`."""
+
+    name, aim = "tight", "pack"
+    runner = None
+
+    def place(self, groups, view):
+        if self.runner:
+            self.runner.clock.go_on(50 * api.MILLISECOND)
+        return place_in_turn(groups, view, self.place_group)
+
+    def place_group(self, group, view):
+        return Placement.of(
+            group.id, fill(view.nodes.cpu_free.argsort(kind="stable"), view.capacity(group), group.count)
+        )
+
+
+class Filling(Tight):
+    def place_group(self, group, view):
+        return fill_nodes(group, view, (view.nodes.cpu_free,))
+
+
+@pytest.mark.search(6, quick=2)
+@pytest.mark.parametrize("strategy", [*NAIVE, "spread", "random", "kube"])
+def test_no_new_task_has_a_better_node_with_room(strategy, seed, tmp_path):
+    rng = random.Random(seed)
+    sizes = {
+        f"{rng.choice('abc')}{rng.choice('12')}-{number}": rng.randint(1, 6) for number in range(rng.randint(2, 9))
+    }
+    levels = rng.randint(0, 2)
+    web = a_service("web", cpus=1, preferences=(ZONE, RACK)[:levels])
+    old, failing = rng.sample([*sizes], 2), rng.sample([*sizes], rng.randint(0, 2))
+    plugins = [tmp_path / "open.py"] if rng.random() < 0.3 else []  # With a filter, each task takes a step.
+    for file in plugins:
+        file.write_text(f"{HEAD}@hookimpl\ndef swarmlab_filter(node): return True")
+    host = load(tmp_path, strategy, *map(str, plugins))
+    harness = SchedulerHarness([*map(to_node, sizes, sizes.values())], web, run_on(web, old), host=host)
+    for name in failing:
+        break_node(harness, web, name)
+    harness.create(*tasks_of(web, count := rng.randint(1, 12)))
+
+    held = harness.on("web")
+    assert sum(held.values()) == min(2 + count, sum(sizes.values()))
+    for source in Counter(held) - Counter(old):
+
+        def rank(node, source=source):
+            """The tasks in the node's domains without the judged one, down to the level where they part."""
+            depths = range(1, min(levels, 1 + (node[0] == source[0])) + 1)
+            return [
+                sum(n for name, n in held.items() if name[:d] == node[:d]) - (node[:d] == source[:d]) for d in depths
+            ]
+
+        for target in (name for name in sizes if held[name] < sizes[name] and name not in failing):
+            there = rank(target)
+            here = rank(source)[: len(there)]
+            assert (here, source in failing) <= (there, False), f"{source} for {target}: {held}, {failing}, {levels}"
+
+
+def test_a_corrected_plan_packs_as_tightly_as_fill_nodes_and_only_it_gets_a_note():
+    web, found = a_service("web", cpus=1, preferences=[ZONE]), []
+    for strategy in (Tight(), Filling()):
+        nodes = [to_node(f"{zone}{number}", 4) for zone in "abc" for number in range(3)]
+        harness = SchedulerHarness(nodes, web, tasks_of(web, 12), host=Host(strategy, strict=True))
+        found.append((harness.on(), [text for _, text in harness.host.list_notes()]))
+    (corrected, [note]), (filled, no_notes) = found
+    assert (+Counter(corrected), corrected, no_notes) == ({"a0": 4, "b0": 4, "c0": 4}, filled, [])
+    assert "(spread=node.labels.zone)" in note
+    assert "fill_nodes(" in note
+
+
+@pytest.mark.parametrize(("strategy", "notes"), [(Tight, 1), (Filling, 0)])
+def test_fill_nodes_avoids_a_failing_node_without_a_correction(strategy, notes):
+    web = a_service("web", cpus=1)
+    harness = SchedulerHarness([to_node("a1", 2), to_node("a2")], web, host=Host(strategy(), strict=True))
+    break_node(harness, web, "a1")
+    harness.create(*tasks_of(web, 2))
+    assert harness.on() == {"a1": 0, "a2": 2}
+    assert ["(recent failures)" in text for _, text in harness.host.list_notes()] == [True] * notes
+
+
+@pytest.mark.parametrize(("strategy", "is_reported"), [("batch-pack", True), ("sort-pack", False)])
+def test_plugin_check_reports_a_correction(strategy, is_reported, tmp_path):
+    (file := tmp_path / "own.py").write_text(HEAD + NAIVE[strategy])
+    report = conformance(str(file), cases=20, checks=["contract"])
+    assert (report.passed, "fill_nodes(" in report.warning) == (True, is_reported)
+
+
+def test_a_later_group_is_checked_again_in_the_room_that_a_correction_leaves():
+    """The plan fills a1 with web. So zed on b1 is right, until two tasks of web leave a1."""
+    web, other = (a_service(name, cpus=1, preferences=[ZONE]) for name in ("web", "zed"))
+    harness = SchedulerHarness([to_node("a1", 4), to_node("b1", 8)], web, other, host=Host(Tight(), strict=True))
+    harness.create(*tasks_of(web, 4), *tasks_of(other, 4))
+    assert count_zones(harness) == count_zones(harness, "zed") == {"a": 2, "b": 2}
+
+
+@pytest.mark.parametrize(("trades", "zones"), [(False, {"a": 1, "b": 1}), (True, {"b": 2})])
+def test_only_a_strategy_that_trades_may_leave_the_emptiest_domain_to_a_later_group(trades, zones):
+    class Reserving(Tight):
+        trades_preferences = trades
+
+        def place_group(self, group, view):
+            order = np.array([1, 0] if group.service == "web" else [0, 1])
+            return Placement.of(group.id, fill(order, view.capacity(group), group.count))
+
+    web, other = a_service("web", cpus=1, preferences=[ZONE]), a_service("zed", cpus=1)
+    harness = SchedulerHarness([to_node("a1", 1), to_node("b1")], web, other, host=Host(Reserving(), strict=True))
+    harness.create(*tasks_of(web, 2), *tasks_of(other, 1))
+    assert count_zones(harness) == zones
+
+
+@pytest.mark.parametrize(("services", "replicas"), [(1, 60), (20, 3)])
+def test_a_live_round_pauses_its_corrections(services, replicas):
+    strategy = Tight()
+    strategy.runner = CallRunner()
+    all_ = [a_service(f"s{number}", cpus=0.1, preferences=[ZONE]) for number in range(services)]
+    host = Host(strategy, fallback=Plain(), watch=strategy.runner)
+    harness = SchedulerHarness([to_node(f"{zone}1") for zone in "abc"], all_, host=host, hurried=True)
+    harness.create(*(task for service in all_ for task in tasks_of(service, replicas)))
+    assert 0 < sum(harness.on().values()) < 10
+    harness.pass_time(api.MINUTE)
+    assert [count_zones(harness, each.id) for each in all_] == [dict.fromkeys("abc", replicas // 3)] * services
+    assert {record.fields["strategy"] for record in harness.records if record.name == "placed"} == {"tight"}
+
+
+@pytest.mark.parametrize("hook", ["swarmlab_filter", "swarmlab_limit"])
+def test_a_rule_that_fails_in_a_correction_places_nothing_without_it(hook):
+    def fails_beside_zone_b(group, nodes):
+        if group.service_name == "web" and nodes.tasks_of(group.service)[1]:
+            raise KeyError("tier")
+
+    web, shop = a_service("web", cpus=1, preferences=[ZONE]), a_service("shop")
+    host = Host(Tight(), {"rule": plugin(hook, fails_beside_zone_b)}, fallback=Plain(), watch=CallRunner())
+    harness = SchedulerHarness([to_node(f"{zone}1") for zone in "abc"], web, shop, host=host, hurried=True)
+    harness.create(*tasks_of(web, 6), *tasks_of(shop, 2))
+    assert (count_zones(harness), sum(harness.on("shop").values())) == ({"a": 1, "b": 1}, 2)
+    assert {record.fields["plugin"] for record in harness.records if record.name == "plugin-failed"} == {"rule"}
+
+
+@pytest.mark.parametrize("strategy", ["kube", "spread", "score-spread", "batch-spread", "place-pack", "optimal"])
+def test_pods_leave_a_failing_node_except_under_the_rules_of_kube_scheduler(strategy, tmp_path):
+    labels = {POD_LABEL: to_label(PodRules(controller="ReplicaSet/web")), DEFAULT_SPREAD: "true"}
+    web = a_service("web", 4, cpus=1, labels=labels)
+    harness = SchedulerHarness([to_node("a1", 4), to_node("a2", 8)], web, host=load(tmp_path, strategy))
+    break_node(harness, web, "a1")
+    harness.create(*tasks_of(web, 4))
+    assert (harness.on()["a1"] > 0) == (strategy == "kube")
+
+
+# Moves
+
+
+def plan(before, moves, plugins=None, **asks):
+    """Return the plan for these (source, target), which a plugin proposes without reading any rule."""
+
+    def propose(cluster):
+        tasks = {node.id: node.tasks for node in cluster.nodes}
+        return [tasks[source].pop().move_to(target) for source, target in moves]
+
+    web = a_service("web", sum(before.values()), **asks)
+    mover = SimpleNamespace(swarmlab_rebalance=hookimpl(propose, specname="swarmlab_rebalance"), aim="none")
+    for name, function in (plugins or {}).items():
+        setattr(mover, name, hookimpl(function))
+    host = Host(Host.load("spread").strategy, {"mover": mover}, strict=True)
+    harness = SchedulerHarness([*map(to_node, before)], web, run_on(web, Counter(before).elements()), host=host)
+    harness.pass_time(api.HOUR)
+    return plan_rebalance(harness)
+
+
+@pytest.mark.parametrize(
+    ("before", "target", "is_made"),
+    [
+        ({"a1": 2, "b1": 1}, "b1", True),
+        ({"a1": 1, "b1": 1}, "b1", False),
+        ({"a1": 1, "a2": 1, "b1": 1}, "a2", False),
+        ({"a1": 2, "a2": 1, "b1": 1}, "a2", True),
+        ({"a1": 1, "a2": 1, "b1": 1, "b2": 0}, "b1", False),
+        ({"a1": 1, "a2": 1, "b1": 1, "b2": 0}, "b2", True),
+    ],
+)
+@pytest.mark.parametrize("plugins", [{}, {"swarmlab_score": lambda node: node.id == "a1"}], ids=["", "own-score"])
+def test_a_move_may_overrule_the_score_of_its_author_but_no_spread_preference(plugins, before, target, is_made):
+    found = plan(before, [("a1", target)], plugins, preferences=[ZONE, RACK])
+    refusal = f"the target is less preferred, by spread={ZONE}, spread={RACK}"
+    assert (len(found.moves), [str(move.why) for move in found.refused]) == ((1, []) if is_made else (0, [refusal]))
+
+
+def test_a_task_that_must_leave_may_worsen_a_spread_preference():
+    found = plan({"a1": 1, "b1": 1}, [("a1", "b1")], preferences=[ZONE], constraints=[f"{ZONE}==b"])
+    assert len(found.moves) == 1
+
+
+def two_in_a_zone(group, nodes):
+    zones, names = nodes.domain("zone")
+    return Limit(zones, 2 - np.bincount(zones, nodes.tasks_of(group.service), len(names)).astype(int), "two")
+
+
+@pytest.mark.parametrize("rule", [{"max_replicas": 2}, {"plugins": {"swarmlab_limit": two_in_a_zone}}], ids=str)
+def test_a_task_that_leaves_frees_its_place_under_a_limit_only_for_the_next_round(rule):
+    found = plan({"a1": 0, "b1": 1, "c1": 1, "d1": 1}, [("b1", "a1"), ("c1", "b1"), ("d1", "b1")], **rule)
+    assert [move.round for move in found.moves] == [1, 1, 2]
+
+
+def test_a_move_within_the_domain_of_a_limit_takes_none_of_its_room():
+    found = plan({"a1": 1, "a2": 0, "b1": 1, "b2": 0}, [("a1", "a2"), ("b1", "a2")], {"swarmlab_limit": two_in_a_zone})
+    assert [move.round for move in found.moves] == [1, 1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mover", ["rebalance", "optimal-moves"])
+def test_the_score_of_a_strategy_that_only_places_holds_back_no_move(mover, tmp_path):
+    """It prefers a1 by far."""
+    text = "class Own(Strategy):\n    name = 'own'\n    def score(self, node): return 1000 * (node.id == 'a1')"
+    (file := tmp_path / "own.py").write_text(HEAD + text)
+    services = [a_service(name, 2, cpus=cpus) for name, cpus in (("big", 16), ("web", 16))]
+    state = api.TaskState.RUNNING
+    tasks = [
+        a_task(f"{each.id}{slot}", each, node=node, slot=slot, state=state)
+        for each in services
+        for slot, node in enumerate(("a1", "a2"), 1)
+    ]
+    host = Host.load(str(file), mover=mover, strict=True)
+    host.strategy.aim = "none"
+    harness = SchedulerHarness([*map(to_node, ("a1", "a2", "a3", "a4"))], services, tasks, host=host)
+    harness.pass_time(api.HOUR)
+    assert sorted(move.source for move in plan_rebalance(harness).moves) == ["a1", "a2"]
+
+
+def test_the_note_about_a_hidden_move_names_the_preference(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("gather.py").write_text(f"""{HEAD}
+@hookimpl
+def swarmlab_rebalance(cluster):
+    return [task.move_to(node) for task in cluster.movable_tasks for node in task.targets if node.name == "a"]
+""")
+    Path("s.yml").write_text("""
+nodes: [{name: a, labels: {zone: a}}, {name: b, labels: {zone: b}}]
+services: {web: {replicas: 2, labels: {swarmlab.affinity.a: "service!=self domain=zone decides=yes"}}}
+until: 5m
+""")
+    [note] = run_scenario("s.yml", "spread", plugins=["./gather.py"]).held_back.to_notes()
+    assert "but the target is less preferred, by affinity: service!=self" in note
