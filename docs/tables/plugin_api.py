@@ -36,26 +36,26 @@ UNLISTED = "NodeTable", "usage"
 
 
 def hooks() -> str:
-    """Return all hooks, with the rules that both APIs share."""
-    return _describe("hook", _list_hooks())
-
-
-def object_hooks() -> str:
-    """Return the signatures and results of the object API."""
-    found = {each.name: each for each in _list_hooks() + _find("Strategy").list_members()}
+    """Return all hooks, and the methods of a strategy that have both APIs, with the rules that these share."""
+    methods = [each for each in _find("Strategy").list_members() if each.name in PLAIN_ARGUMENTS]
     rows = []
-    for name, arguments in PLAIN_ARGUMENTS.items():
-        if not (result := _find_result(found[name], OBJECT)):
-            raise ValueError(f"{name} is in the object API; wanted a paragraph {OBJECT!r} in its docstring")
-        rows.append((_qualify(f"{name}({', '.join(one for one in arguments if one != 'options')})"), result))
-    return table(("hook or method", "returns"), rows)
+    for each in (*_list_hooks(), *methods):
+        description = each.paragraphs[0] + (f" Since {each.since}." if each.since else "")
+        arguments = [name for name in re.findall(r"\w+", each.signature)[1:] if name != "options"]
+        vectorized = f"`({', '.join(arguments)})` {_find_result(each, VECTORIZED)}".rstrip()
+        rows.append((_qualify(each.name), description, _describe_object_form(each), vectorized))
+    details = "\n".join(line for each in _list_hooks() for line in _list_details(each))
+    titles = "hook or method", "description", "object API", "vectorized API, or the only form"
+    return f"{table(titles, rows)}\n\n{details}"
 
 
-def vectorized_hooks() -> str:
-    """Return the signatures and results of the vectorized API."""
-    found = _list_hooks() + _find("Strategy").list_members()
-    rows = [(_qualify(each.signature), result) for each in found if (result := _find_result(each, VECTORIZED))]
-    return table(("hook or method", "returns"), rows)
+def _describe_object_form(hook: Definition) -> str:
+    """Return the arguments and the result of a hook in the object API; empty if it is no part of that."""
+    if hook.name not in PLAIN_ARGUMENTS:
+        return ""
+    if not (result := _find_result(hook, OBJECT)):
+        raise ValueError(f"{hook.name} is in the object API; wanted a paragraph {OBJECT!r} in its docstring")
+    return f"`({', '.join(name for name in PLAIN_ARGUMENTS[hook.name] if name != 'options')})` {result}"
 
 
 def attributes(path: str, *names: str) -> str:

@@ -90,7 +90,7 @@ def test_affinity(with_plugin):
 
 
 def from_manual(file):
-    page = (Path(__file__).parents[2] / "docs/guides/plugins.md").read_text()
+    page = "".join(path.read_text() for path in sorted(Path(__file__).parents[2].glob("docs/guides/*.md")))
     return page.split(f"```python {file}\n")[1].partition("```")[0]
 
 

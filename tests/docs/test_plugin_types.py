@@ -1,4 +1,4 @@
-"""The plugins of the manual pass `mypy --strict` once their arguments are annotated, and its unit test passes."""
+"""The plugins of the manual pass `mypy --strict` once their arguments are annotated, and its unit tests pass."""
 
 import ast
 import re
@@ -52,7 +52,7 @@ def test_annotated_plugins_pass_mypy_and_pytest(tmp_path):
                 (tmp_path / unique).write_text(annotate(source))
     for command, directory in (
         (["mypy", "--strict", str(tmp_path)], ROOT),
-        (["pytest", "test_night_shift.py"], tmp_path),
+        (["pytest", "test_night_shift.py", "test_cool_down.py"], tmp_path),
     ):
         done = subprocess.run([sys.executable, "-m", *command], cwd=directory, capture_output=True, text=True)
         assert done.returncode == 0, done.stdout + done.stderr

@@ -1,4 +1,4 @@
-"""The samples of docs/guides/plugins.md and docs/reference/vectorized-api.md work as described."""
+"""The samples of the plugin guides and of docs/reference/vectorized-api.md work as described."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,8 @@ from swarmlab.plugin import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
 DOCS = Path(__file__).parents[2] / "docs"
-TEXT = (DOCS / "guides/plugins.md").read_text() + (DOCS / "reference/vectorized-api.md").read_text()
+PAGES = "guides/plugins", "guides/custom-strategies", "guides/custom-rebalancers", "reference/vectorized-api"
+TEXT = "".join((DOCS / f"{page}.md").read_text() for page in PAGES)
 SAMPLES = dict(re.findall(r"```python (\w+)\.py\n(.*?)```", TEXT, re.DOTALL))
 
 
