@@ -8,13 +8,13 @@ from swarmlab import api
 from swarmlab.api.logins import has_login, hide_logins
 from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
-from swarmlab.laboratory.ab.comparison import KUBERNETES, Comparison
+from swarmlab.laboratory.ab.comparison import KUBERNETES, UNTESTED, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.summary import describe_change, format_amount, with_headline
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.ab.untested import lacks_occasion_to_move
+from swarmlab.laboratory.ab.untested import IDLE_MOVER, lacks_occasion_to_move
 from swarmlab.laboratory.ab.verdict_rule import TRADE_OFF
 from swarmlab.laboratory.experiment.meters.measures import EXPOSED_NODE
 from swarmlab.laboratory.experiment.runs import Arm, RunResult, fill_seed
@@ -130,9 +130,15 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
 def _with_blocked_moves(comparison: Comparison, arm: Arm, runs: Sequence[RunResult]) -> Comparison:
     """Return the comparison whose headline says so if no task has moved, although a node has stayed underloaded."""
     has_moved = any(run.metrics.get("moves") != 0 or run.run.warmup for run in runs)
-    if has_moved or not any(run.held_back.list_standstill() for run in runs):
+    notes = [note for run in runs for note in run.held_back.list_standstill()]
+    if has_moved or not notes:
         return comparison
     sentence = f"{arm.label} made no move, so this compares only its placements; a note says why."
+    if comparison.basis == UNTESTED:
+        sentence = "A note says why."
+        # A setting holds back its moves, not the workload.
+        if comparison.untested[0].code == IDLE_MOVER and any(map(_has_remedy, notes)):
+            comparison = replace(comparison, next_step="To test the moves, follow that note.", next_command="")
     return with_headline(comparison, f"{comparison.headline} {sentence}")
 
 

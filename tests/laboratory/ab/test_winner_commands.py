@@ -236,9 +236,8 @@ def test_the_flag_of_a_standstill_ends_it(service, flag):
     words = ["--workload", "app.yml + node-1.txt + node-2.txt", "--cluster", "2x1cpu/1GiB", "--seeds", "1"]
     done = run_ab(*words)
     assert f"rebalance moved no task. At the end of seed 1, node-2 stays empty: {flag} would move" in done.out
-    assert "rebalance made no move, so this compares only its placements; a note says why." in " ".join(
-        done.out.split()
-    )
+    assert "it made none at any seed. A note says why." in done.out
+    assert done.out.endswith("To test the moves, follow that note.\n")
     assert done.out.count("stays empty") == 1
     assert "rebalance moves " in run_ab(*words, *flag.split(), "-owide").out.replace(f" {flag.split()[1]}", "")
 
@@ -278,10 +277,20 @@ def test_an_arm_that_has_moved_names_the_step_with_the_most_settings():
 
 
 @pytest.mark.slow
+def test_a_threshold_that_passes_without_a_move_says_so():
+    Path("app.yml").write_text("services: {web: {image: web}}")
+    done = run_ab("--workload=app.yml | usage:cpu=3,daily=0,span=30m", "--cluster=2x2cpu/4GiB", "--gate=unplaced<=+0")
+    assert "rebalance made no move, so this compares only its placements; a note says why." in done.out
+
+
+@pytest.mark.slow
 def test_an_overloaded_node_is_named_although_none_has_failed():
     Path("app.yml").write_text("services: {web: {image: web}}")
-    text = compare("app.yml | usage:cpu=3,daily=0,span=30m", "2x2cpu/4GiB", candidate="rebalance", seeds=2).summary
-    assert ("stays overloaded" in text, "not tested" in text) == (True, False), text
+    result = compare("app.yml | usage:cpu=3,daily=0,span=30m", "2x2cpu/4GiB", candidate="rebalance", seeds=2)
+    text = result.summary
+    assert "were not tested, because it made none at any seed. A note says why." in text
+    assert "stays overloaded" in text
+    assert "write a scenario" in "".join(result.notes)
 
 
 def test_a_verdict_same_says_why():

@@ -111,7 +111,8 @@ def test_a_comparison_refills_the_empty_node_of_an_inventory():
     result = compare("all.json", baseline=None, candidate="rebalance", seeds=2)
     assert result.verdict == "better"
     assert "rebalance at seed 1: Tasks on each node at the end: a 2, b 2, c 2." in result.notes
-    assert compare("all.json", candidate="rebalance", seeds=2).verdict == "same", "the rollout of spread refills it too"
+    summary = compare("all.json", candidate="rebalance", seeds=2).summary
+    assert "moves of rebalance were not tested" in summary, "the rollout of spread refills it too"
 
 
 def test_a_comparison_of_moves_says_if_it_lacks_the_placement():
