@@ -151,7 +151,9 @@ def _explain_idle_mover(mover: str, runs: Sequence[RunResult]) -> UntestedCode:
     for run in runs:
         refusals = {**(run.reasons.movers.get(mover, {}) if run.reasons else {}), **refusals}
     if refusals:
-        guards = join_texts([f"the guard {code!r} ({reason})" for code, reason in sorted(refusals.items())])
+        # The rest of a reason is a remedy with the flags of a live cluster.
+        causes = {code: reason.partition("; ")[0] for code, reason in sorted(refusals.items())}
+        guards = join_texts([f"the guard {code!r} ({cause})" for code, cause in causes.items()])
         return UntestedCode(code=REFUSED_MOVES, owner=mover, reason=f"they were refused by {guards}")
     if code := _explain_no_moves(runs):
         return UntestedCode(code=code, owner=mover, reason=_NO_MOVES[code])

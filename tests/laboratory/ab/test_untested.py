@@ -323,7 +323,7 @@ def test_moves_are_untested_until_one_of_its_own_is_made(form, action, code, has
     [moves] = [one for one in found["effects"] if one["metric"] == "moves"]
     assert bool(moves.get("candidate")) == has_other_mover
     assert (exit_code, [(one["owner"], one["code"]) for one in found["untested"]]) == (3, [("mine", code)])
-    assert ("refused by the guard 'policy' (" in found["summary"]) == (action == "refused")
+    assert ("refused by the guard 'policy' (the service has one replica)" in found["summary"]) == (action == "refused")
     assert ("rebalancing-rules" in found["next_step"]) == (action == "refused")
 
 
