@@ -17,7 +17,7 @@ PLUGIN = """
 from swarmlab.plugin import Option, hookimpl
 @hookimpl
 def swarmlab_add_options():
-    return [Option("url", "")]
+    return [Option("url", ""), Option("team", "")]
 @hookimpl
 def swarmlab_filter(node, options):
     if options["mine.url"].endswith("/broken"):
@@ -25,7 +25,7 @@ def swarmlab_filter(node, options):
     assert "*" not in options["mine.url"]
     return True
 """
-RUN = ["--workload=poisson:tasks=5", "--cluster=2x4cpu/16GiB", "--plugin=./mine.py"]
+RUN = ["--workload=poisson:tasks=5", "--cluster=2x4cpu/16GiB", "--plugin=./mine.py", "--set=mine.team=web"]
 REPORTS = [f"--{kind}=report.{kind}" for kind in ("markdown", "html", "junit", "json", "csv", "openmetrics")]
 
 

@@ -100,8 +100,9 @@ def test_a_pod_without_room_is_held_until_an_allowed_node_has_some(start, abroad
     assert why.startswith("held by the plugin region; ")
     assert (why.count("data stays at home"), why.count("no suitable node (")) == (1, 1)
     assert cluster.events == [("db", "FailedScheduling", why)]
-    writes = len(cluster.answered)
+    writes, version = len(cluster.answered), cluster.core.view.version
     cluster.settle(100)
+    assert cluster.core.view.version == version, "it is not offered again and again"
     assert (cluster.gated(), len(cluster.answered), cluster.status.late_gates) == (["db"], writes, 0)
     assert (cluster.status.held, cluster.status.held_count) == ({"default/db": "region"}, 1)
     cluster.create(node("second"))

@@ -300,6 +300,17 @@ def test_a_binding_that_times_out_keeps_its_room():
     assert cluster.task("web").node_id == "n1"
 
 
+def test_a_late_reason_does_not_reach_a_pod_whose_binding_is_under_way():
+    cluster = PlacerHarness(*nodes(1), pod("big", 5, **BINDING))
+    cluster.failing["condition"] = 500
+    cluster.settle()
+    cluster.failing = {"bind": 408}
+    cluster.create(node("large", 8))
+    cluster.settle()
+    cluster.settle(5)
+    assert (cluster.task("big").node_id, cluster.pods["big"]["status"].get("conditions")) == ("large", None)
+
+
 def test_a_rejected_binding_frees_its_room_and_is_tried_again():
     cluster = PlacerHarness(*nodes(1), pod("web", 4, **BINDING))
     cluster.failing["bind"] = 403

@@ -282,13 +282,20 @@ def test_a_hook_that_fails_for_several_services_is_one_finding(state: str, level
     faults = (
         HookFaults(hook="swarmlab_filter", state="closed", faults=2, error="for pay", at=NOW),
         HookFaults(hook="swarmlab_filter", state=state, faults=3, error="for shop", at=Instant(NOW - 1)),
+        HookFaults(hook="swarmlab_filter", state="closed", faults=1, error="without a time"),
         HookFaults(hook="swarmlab_score", state="closed", faults=1, error="for pay"),
     )
     plugins = (PluginInfo(name="mine", kind="plugin", in_use=True, faults=faults),)
     first, second = [each for each in run_checks(ClusterFacts(now=NOW, plugins=plugins)) if each.check == "plugins"]
-    assert first.text.startswith("mine: swarmlab_filter failed 5 times, last error: for pay")
+    assert first.text.startswith("mine: swarmlab_filter failed 6 times, last error: for pay")
     assert (first.level, "'swarmlab plugin disable mine'" in first.remedy) == (level, True)
     assert second.text == "mine: swarmlab_score failed once, last error: for pay"
+
+
+def test_healthy_plugins_are_counted_if_they_are_in_use() -> None:
+    plugins = PluginInfo(name="mine", kind="plugin", in_use=True), PluginInfo(name="other", kind="plugin")
+    found = [each for each in run_checks(ClusterFacts(now=NOW, plugins=plugins)) if each.check == "plugins"]
+    assert [(each.level, each.text) for each in found] == [(Level.OK, "1 in use, no errors")]
 
 
 @pytest.mark.parametrize(("host", "shown"), [("127.0.0.1", "127.0.0.1"), ("::1", "[::1]")])

@@ -73,8 +73,12 @@ def test_labels_of_machines_count():
     ("own", "of_volume", "wanted"), [({}, {}, 0o644), ({"a": "b"}, {}, 0o600), ({}, {"a": "b"}, 0o600)]
 )
 def test_labels_of_containers_and_volumes_count(own, of_volume, wanted):
-    mounts = api.Mount(target="/a", volume_options=api.VolumeOptions(labels=of_volume)), api.Mount(target="/b")
+    mounts = (
+        api.Mount(target="/a", volume_options=api.VolumeOptions(labels=of_volume)),
+        api.Mount(target="/b"),
+        api.Mount(target="/c", volume_options=api.VolumeOptions()),
+    )
     rules = api.ServiceSpec(task=api.TaskSpec(container=api.ContainerSpec(labels=own, mounts=mounts)))
     trace = open_trace("poisson:tasks=1")
-    write_json(replace(trace, kinds=(replace(trace.kinds[0], rules=rules),)), Path("a.json"))
+    write_json(replace(trace, kinds=(replace(trace.kinds[0], rules=rules), *trace.kinds)), Path("a.json"))
     assert mode("a.json") == wanted

@@ -154,6 +154,16 @@ def test_only_new_terms_of_custom_plugins_are_stored():
     assert harness.stored == {"pairs": {"web": ("cache",)}}
 
 
+def test_a_commit_without_a_new_term_does_not_read_all_services(monkeypatch):
+    harness, scans = TermsHarness(), []
+    harness.give("pairs", "db", "web")
+    monkeypatch.setattr(harness.host.hard_terms, "keep_services", scans.append)
+    harness.commit(api.Changes.atomic(api.Create(a_service("cache"))))
+    assert scans == []
+    harness.give("pairs", "db", "cache")
+    assert scans[0] == {"db", "web", "cache"}
+
+
 def test_the_terms_are_stored_again_after_a_failed_proposal_and_after_a_client_has_overwritten_them():
     harness = TermsHarness()
     harness.commit(save_plugin_state(harness.view, PluginState(disabled={"night": "ann"}, hard_terms={"old": {}})))

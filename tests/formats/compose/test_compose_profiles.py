@@ -131,7 +131,10 @@ def test_a_simulation_has_the_enabled_services(tmp_path, monkeypatch):
         read_workload(tmp_path / "tools.yml", {})
 
 
-def test_a_simulation_of_only_jobs_does_not_blame_the_profiles(tmp_path):
+def test_a_simulation_of_only_jobs_blames_the_profiles_only_if_a_stack_has_skipped_services(tmp_path):
     (tmp_path / "jobs.yml").write_text("services: {once: {image: x, deploy: {mode: replicated-job}}}")
     with pytest.raises(api.InvalidSpec, match="its services have 0 replicas"):
         read_workload(tmp_path / "jobs.yml", {})
+    (tmp_path / "tools.yml").write_text("services: {reset: {image: x, profiles: [tools]}}")
+    with pytest.raises(api.InvalidSpec, match="name one in COMPOSE_PROFILES"):
+        read_workload(tmp_path, {})

@@ -236,13 +236,13 @@ def test_a_disabled_plugin_lets_the_tasks_start_and_stops_moves_until_it_is_enab
 
 def test_a_rule_that_the_leader_lacks_holds_all_tasks_until_it_is_disabled_also_in_a_replay():
     harness = start({}, PAY)
-    harness.host.lacking_rules = harness.host.absent_rules = ("night",)
+    harness.host.lacking_rules, harness.host.absent_rules = ("night", "rare"), ("night",)
     harness.create(*tasks_of(PAY, 2))
     assert "plugin night: most managers have it, but not the leader; fix" in min(harness.pending().values())
     replaying = Host.load("spread")
     replaying.block_hooks(harness.host.missing_hooks)
     assert (replaying.lacking_rules, replaying.absent_rules, replaying.caller.has_blocks) == (
-        ("night",),
+        ("night", "rare"),
         ("night",),
         False,
     )
@@ -331,6 +331,17 @@ def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has
     services.run_for(280)
     assert len(services.calls) <= most_calls, "the manager waits for a tenth of the time, or a fifth"
     assert {*services.calls} == {*names}
+    services.hanging.clear()
+    services.run_for(15)
+    assert services.pending == []
+
+
+@pytest.mark.quick
+def test_one_result_lets_all_services_start_also_against_the_order_of_their_turns():
+    names = [f"cad{number}" for number in range(30)]
+    services = SlowlyFailingServices(names, names)
+    services.run_for(200)
+    services.pending.reverse()
     services.hanging.clear()
     services.run_for(15)
     assert services.pending == []
@@ -443,3 +454,21 @@ def test_the_fallback_places_tasks_while_the_score_of_the_strategy_is_paused():
         harness.create(task)
     assert [(each.hook, each.state) for each in harness.host.caller.breakers] == [("score", "open")]
     assert [record.fields["strategy"] for record in harness.records if record.name == "placed"] == [Plain.name] * 8
+
+
+def test_a_trial_call_fails_if_the_second_implementation_of_the_hook_does():
+    class House:
+        @hookimpl(tryfirst=True)
+        def swarmlab_score(self):
+            return None
+
+        @hookimpl(specname="swarmlab_score")
+        def swarmlab_score_price(self):
+            raise KeyError("price")
+
+    harness = start({"house": House()}, PAY)
+    for task in tasks_of(PAY, 3):
+        harness.create(task)
+    harness.pass_time(11 * api.SECOND)
+    harness.create(a_task("later", PAY))
+    assert [(each.faults, each.state) for each in harness.host.caller.breakers] == [(4, "open")]

@@ -24,6 +24,20 @@ def swarmlab_filter(task, node):
     time.sleep(60 * task.service.startswith("cad"))
     return True
 """
+#: Its import moves the clock of the test, which is the size of a file.
+TIMED_IMPORT = """
+import time
+from pathlib import Path
+from swarmlab.plugin import hookimpl
+
+with open({clock!r}, "a") as clock:
+    clock.write(Path({seconds!r}).read_text())
+time.sleep(0.3)
+
+@hookimpl
+def swarmlab_filter():
+    return None
+"""
 
 
 @pytest.mark.parametrize(
@@ -82,6 +96,26 @@ def test_a_round_ends_after_two_hanging_calls_and_the_next_one_places_the_health
         harness.pass_time(2 * api.SECOND)
         harness.pass_time(2 * api.SECOND)
         assert harness.on("shop", "web") == {"n0": 2}
+    finally:
+        process.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("first", "second"), [(0, 4), (20, 39)])
+def test_a_new_process_has_five_seconds_for_an_import_or_twice_the_time_of_the_first(tmp_path, first, second):
+    clock, seconds, path = (tmp_path / name for name in ("clock", "seconds", "licence.py"))
+    path.write_text(TIMED_IMPORT.format(clock=str(clock), seconds=str(seconds)))
+    clock.touch()
+    seconds.write_text("." * first)
+    process, web = PluginProcess(lambda: api.seconds(clock.stat().st_size)), a_service("web")
+    try:
+        limits = FaultPolicy(hook=100 * api.MILLISECOND)
+        host = Host.load("spread", [str(path)], watch=process, limits=limits)
+        harness = SchedulerHarness([a_node("n0")], [web], host=host, hurried=True)
+        process.close()
+        seconds.write_text("." * second)
+        harness.create(*tasks_of(web, 1))
+        assert harness.on("web") == {"n0": 1}
     finally:
         process.close()
 
