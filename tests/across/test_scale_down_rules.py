@@ -215,6 +215,10 @@ def test_one_pair_decides_for_a_score_that_names_the_next_kind_of_node():
     assert ("a00" in left, calls) == (True, 3)
 
 
+def test_a_score_that_keeps_its_order_with_fewer_replicas_needs_no_pair():
+    assert count_calls(lambda tasks: -tasks, {"a1": 4, "a2": 2, "a3": 1}, 5) == ({"a1": 2, "a2": 2, "a3": 1}, 4)
+
+
 def test_a_pair_corrects_an_order_on_which_both_other_calls_agree():
     def prefer_a1_only_at_four(tasks):
         return (np.arange(3) == 0) == (tasks.sum() == 4)

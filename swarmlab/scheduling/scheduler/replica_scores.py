@@ -4,9 +4,9 @@
 would score without it, and that is another branch of the cluster for each node.
 
 **The idea.** Most rules read only one node or one domain. One branch then serves all replicas: it has one replica less
-in each domain. A score of which that is not known takes three calls. The present cluster has the right order if the
-score counts replicas by domain, and the thinned one if it reads only its node. One pair of nodes decides between the
-two: on the branch that lacks a replica of both, the node that the score would fill first keeps its replica.
+in each domain. A score of which that is not known takes up to three calls. The present cluster has the right order
+if the score counts replicas by domain, and the thinned one if it reads only its node. One pair of nodes decides between
+the two: on the branch that lacks a replica of both, the node that the score would fill first keeps its replica.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -159,11 +159,13 @@ class ReplicaScorer:
 
 
 def _find_deciding_pair(present: Floats, thinned: Floats) -> tuple[int, int] | None:
-    """Return the worst two rows that the scores order differently, or else that differ at all; None if all tie."""
+    """Return the two rows that a further call compares, such as the worst that these scores order differently."""
     by_present, by_thinned = np.lexsort((-thinned, present)), np.lexsort((-present, thinned))
     if (differs := by_present != by_thinned).any():
         return by_present.item(differs.argmax()), by_thinned.item(differs.argmax())
-    better = by_present[present[by_present] > present.min()]
+    if (present != thinned).any():  # The score follows the counts, and has one order before and after.
+        return None
+    better = by_present[present[by_present] > present.min()]  # It may turn at a count between the two.
     return (by_present.item(0), better.item(0)) if len(better) else None
 
 
