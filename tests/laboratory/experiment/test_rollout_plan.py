@@ -145,6 +145,7 @@ def test_single_replicas_bring_a_gain_only_with_the_permission_that_the_report_n
     export(*(each for name in ("db", "mail", "wiki", "git") for each in running(name, 1)))
     command = ["ab", "--workload=app.json", f"--candidate={strategy}", "--seeds=2", "--jobs=1"]
     out = " ".join(run_command(command).out.split())
-    assert ("verdict: same" in out, "the data in its container" in out) == (True, True), out
+    verdict = "inconclusive (untested: rebalance)" if strategy == "rebalance" else "same"
+    assert (f"verdict: {verdict}" in out, "the data in its container" in out) == (True, True), out
     permission = re.search(r"--set \S+one-replica", out)[0].split()
     assert "verdict: better" in run_command([*command, *permission]).out
