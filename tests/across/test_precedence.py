@@ -1,9 +1,11 @@
 """The rules of a service under each form of strategy, and in moves. The oracles read only the placement."""
 
+import itertools
 import random
 from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
+from typing import NamedTuple
 
 import numpy as np
 import pytest
@@ -69,9 +71,48 @@ class Filling(Tight):
         return fill_nodes(group, view, (view.nodes.cpu_free,))
 
 
+class Oracle(NamedTuple):
+    """Judges placements, each as {node: tasks}. `levels`: the number of spread preferences."""
+
+    sizes: dict[str, int]
+    levels: int
+    failing: list[str]
+
+    def count(self, held, domain):
+        return sum(tasks for name, tasks in held.items() if name.startswith(domain))
+
+    def list_best(self, held):
+        """Return the nodes that the order of the manual leaves for the next task."""
+        best = [name for name, size in self.sizes.items() if held[name] < size]
+        for depth in range(1, self.levels + 1):
+            counts = {name[:depth]: self.count(held, name[:depth]) for name in best}
+            least = {own: min(counts[other] for other in counts if other[:-1] == own[:-1]) for own in counts}
+            best = [name for name in best if counts[name[:depth]] == least[name[:depth]]]
+        return [name for name in best if name not in self.failing] or best
+
+    def can_reach(self, start, end):
+        """Return whether tasks that each take one of the best nodes lead from `start` to `end`."""
+        states = [start]
+        for _ in range(end.total() - start.total()):
+            grown = [held + Counter([name]) for held in states for name in self.list_best(held)]
+            states = [*{frozenset(held.items()): held for held in grown if held <= end}.values()]
+        return bool(states)
+
+    def can_improve(self, start, end):
+        """Return whether a new task has a better healthy node with room."""
+        targets = [name for name, size in self.sizes.items() if end[name] < size and name not in self.failing]
+        for source, target in itertools.product(end - start, targets):
+            rest = end - Counter([source])
+            depths = range(1, min(self.levels, 2 if source[0] == target[0] else 1) + 1)
+            here, there = ([self.count(rest, name[:depth]) for depth in depths] for name in (source, target))
+            if (here, source in self.failing) > (there, False):
+                return True
+        return False
+
+
 @pytest.mark.search(6, quick=2)
 @pytest.mark.parametrize("strategy", [*NAIVE, "spread", "random", "kube"])
-def test_no_new_task_has_a_better_node_with_room(strategy, seed, tmp_path):
+def test_new_tasks_keep_the_order_of_the_rules(strategy, seed, tmp_path):
     rng = random.Random(seed)
     sizes = {
         f"{rng.choice('abc')}{rng.choice('12')}-{number}": rng.randint(1, 6) for number in range(rng.randint(2, 9))
@@ -90,19 +131,9 @@ def test_no_new_task_has_a_better_node_with_room(strategy, seed, tmp_path):
 
     held = harness.on("web")
     assert sum(held.values()) == min(2 + count, sum(sizes.values()))
-    for source in Counter(held) - Counter(old):
-
-        def rank(node, source=source):
-            """The tasks in the node's domains without the judged one, down to the level where they part."""
-            depths = range(1, min(levels, 1 + (node[0] == source[0])) + 1)
-            return [
-                sum(n for name, n in held.items() if name[:d] == node[:d]) - (node[:d] == source[:d]) for d in depths
-            ]
-
-        for target in (name for name in sizes if held[name] < sizes[name] and name not in failing):
-            there = rank(target)
-            here = rank(source)[: len(there)]
-            assert (here, source in failing) <= (there, False), f"{source} for {target}: {held}, {failing}, {levels}"
+    oracle = Oracle(sizes, levels, failing)
+    start, end = Counter(old), +Counter(held)
+    assert not oracle.can_improve(start, end) or oracle.can_reach(start, end), f"{start} to {end} for {oracle}"
 
 
 def test_a_corrected_plan_packs_as_tightly_as_fill_nodes_and_only_it_gets_a_note():
