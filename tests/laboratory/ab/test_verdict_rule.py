@@ -271,6 +271,12 @@ def test_the_first_sentence_names_the_gain_beside_the_price():
     )
 
 
+def test_the_aim_of_a_custom_strategy_in_both_arms_is_named_as_declared():
+    mine = ArmAims(strategies={"mine": "pack"})
+    text = describe_aim(compare(PACKED, candidate=mine, baseline=mine))
+    assert text.startswith("The objective is dense packing, as declared by mine. Name another with --metric")
+
+
 def test_an_assumed_aim_is_named_with_the_flag_for_a_great_gain():
     text = describe_aim(compare(PACKED))
     assert text.startswith("The assumed objective is load balance, which is that of spread. Name another with --metric")

@@ -10,7 +10,7 @@ from size_limits import SHORTCUTS, with_tiny
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Host, Scores, Strategy
 from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
-from swarmlab.scheduling.scheduler import backlog
+from swarmlab.scheduling.scheduler import arrival_order, backlog
 from swarmlab.scheduling.scheduler import round as scheduling_round
 from swarmlab.scheduling.scheduler.room import find_small_enough
 from swarmlab.scheduling.scheduler.round_changes import RoundChanges
@@ -312,9 +312,10 @@ def test_random_hooks_draw_the_same_without_shortcuts(kind, queue, strategy, see
 
 
 @pytest.mark.search(3)
-def test_random_hooks_draw_the_same_if_a_backlog_is_split(seed, table, compare):
+def test_random_hooks_draw_the_same_if_a_backlog_is_split(seed, table, compare, monkeypatch):
     """With few kinds of small tasks, a round splits the backlog by arrival, which calls the filter."""
     rng = random.Random(seed)
+    monkeypatch.setattr(arrival_order, "_FEW_TASKS", rng.choice((0, 3)))
     rows = [f"s{at % 3},{at // 3},{rng.randint(20, 90)},{(0.5, 1, 4)[at % 3]}" for at in range(48)]
     plugins = [table(RANDOM_HOOKS, name="chance.py")]
     assert compare(table("name,arrival,lifetime,cpus", *rows), CLUSTER, plugins=plugins, skip_estimates=True) <= 1
