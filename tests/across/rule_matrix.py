@@ -271,6 +271,7 @@ EXCEPTIONS = [
     ("room-score", "failure", "*", "the failed node has the most room"),
     ("room-score", "join", "*", "the new node has the most room, and a score starts no move"),
     ("room-score", "start-first", "*", "each new task is scored while the old one still takes its room"),
+    ("fallback+preference", "start-first", "*", "old tasks still take their room, so the SSD of a zone may be full"),
 ]
 EXCEPTIONS += [
     (rule, story, "*", why)
