@@ -45,6 +45,7 @@ def plan_rebalance(harness: SchedulerHarness, trigger: Trigger | None = None) ->
     """
     state = RebalancerState(settings=load_state(harness.view).settings)
     context = VettingContext(harness.view, state, trigger or Trigger("manual"), (), harness.now)
+    context = context._replace(history=harness.columns.failure_history())
     return plan_moves(context, harness.host, harness.host.registry.find_proposers())
 
 

@@ -15,7 +15,19 @@ from rule_matrix import HEAD, NAIVE
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, to_label
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
-from swarmlab.plugin import FAILURES, Host, Limit, Placement, Strategy, fill, fill_nodes, hookimpl, place_in_turn
+from swarmlab.plugin import (
+    FAILURES,
+    Host,
+    Limit,
+    Placement,
+    Scores,
+    SortingStrategy,
+    Strategy,
+    fill,
+    fill_nodes,
+    hookimpl,
+    place_in_turn,
+)
 from swarmlab.sim import run_scenario
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, conformance, plan_rebalance, tasks_of
 
@@ -165,6 +177,32 @@ def test_plugin_check_reports_a_correction(strategy, is_reported, tmp_path):
     assert (report.passed, "fill_nodes(" in report.warning) == (True, is_reported)
 
 
+def test_the_shortcut_for_a_single_task_avoids_a_failing_node():
+    class First(SortingStrategy):
+        name, is_stateless = "first", True
+
+        def sort_keys(self, group, view):
+            return (view.nodes.cpu_free,)
+
+    web = a_service("web")
+    harness = SchedulerHarness([to_node("a1"), to_node("a2")], web, host=Host(First(), strict=True))
+    break_node(harness, web, "a1")
+    view = harness.seen()
+    [placement] = harness.host.place_alone(harness.host.strategy, view.group_of("web"), view)
+    assert placement.nodes.tolist() == [1]
+
+
+def test_the_plan_for_the_tasks_that_a_corrected_one_has_left_is_checked_too():
+    class Modest(Tight):
+        def place_group(self, group, view):
+            return Placement.of(group.id, fill(np.arange(3), view.capacity(group), min(3, group.count)))
+
+    web = a_service("web", preferences=[ZONE])
+    nodes = [to_node(f"{zone}1") for zone in "abc"]
+    harness = SchedulerHarness(nodes, web, tasks_of(web, 6), host=Host(Modest(), strict=True))
+    assert count_zones(harness) == dict.fromkeys("abc", 2)
+
+
 def test_a_later_group_is_checked_again_in_the_room_that_a_correction_leaves():
     """The plan fills a1 with web. So zed on b1 is right, until two tasks of web leave a1."""
     web, other = (a_service(name, cpus=1, preferences=[ZONE]) for name in ("web", "zed"))
@@ -202,6 +240,20 @@ def test_a_live_round_pauses_its_corrections(services, replicas):
     assert {record.fields["strategy"] for record in harness.records if record.name == "placed"} == {"tight"}
 
 
+@pytest.mark.parametrize(("preferences", "is_paused"), [([ZONE], True), ([], False)])
+def test_steps_that_follow_a_plan_pause_only_after_a_correction(preferences, is_paused):
+    runner = CallRunner()
+
+    def slow_for_zed(group):
+        runner.clock.go_on(50 * api.MILLISECOND * (group.service_name == "zed"))
+
+    web, other = a_service("web", preferences=preferences), a_service("zed")
+    host = Host(Tight(), {"rule": plugin("swarmlab_filter", slow_for_zed)}, fallback=Plain(), watch=runner)
+    harness = SchedulerHarness([to_node("a1"), to_node("b1")], web, other, host=host, hurried=True)
+    harness.create(*tasks_of(web, 2), *tasks_of(other, 20))
+    assert (sum(harness.on("web").values()), sum(harness.on("zed").values()) < 20) == (2, is_paused)
+
+
 @pytest.mark.parametrize("hook", ["swarmlab_filter", "swarmlab_limit"])
 def test_a_rule_that_fails_in_a_correction_places_nothing_without_it(hook):
     def fails_beside_zone_b(group, nodes):
@@ -229,7 +281,7 @@ def test_pods_leave_a_failing_node_except_under_the_rules_of_kube_scheduler(stra
 # Moves
 
 
-def plan(before, moves, plugins=None, **asks):
+def plan(before, moves, plugins=None, failing=(), **asks):
     """Return the plan for these (source, target), which a plugin proposes without reading any rule."""
 
     def propose(cluster):
@@ -243,6 +295,8 @@ def plan(before, moves, plugins=None, **asks):
     host = Host(Host.load("spread").strategy, {"mover": mover}, strict=True)
     harness = SchedulerHarness([*map(to_node, before)], web, run_on(web, Counter(before).elements()), host=host)
     harness.pass_time(api.HOUR)
+    for name in failing:
+        break_node(harness, web, name)
     return plan_rebalance(harness)
 
 
@@ -262,6 +316,27 @@ def test_a_move_may_overrule_the_score_of_its_author_but_no_spread_preference(pl
     found = plan(before, [("a1", target)], plugins, preferences=[ZONE, RACK])
     refusal = f"the target is less preferred, by spread={ZONE}, spread={RACK}"
     assert (len(found.moves), [str(move.why) for move in found.refused]) == ((1, []) if is_made else (0, [refusal]))
+
+
+@pytest.mark.parametrize(("failing", "refusals"), [("a1", []), ("a2", ["its tasks have failed there repeatedly"])])
+def test_no_move_goes_to_a_failing_node(failing, refusals):
+    found = plan({"a1": 3, "a2": 0}, [("a1", "a2")], failing=[failing])
+    assert (len(found.moves), [str(move.why) for move in found.refused]) == (1 - len(refusals), refusals)
+
+
+def test_the_score_of_a_strategy_that_also_moves_is_not_marked():
+    class Moving(Strategy):
+        name = "moving"
+
+        def score(self, nodes):
+            return Scores(np.zeros(len(nodes)))
+
+        def rebalance(self, view, trigger):
+            return None
+
+    harness = SchedulerHarness([to_node("a1")], a_service("web"), host=Host(Moving(), strict=True))
+    view = harness.seen()
+    assert [part.only_places for part in view.score_parts(view.group_of("web"))] == [False]
 
 
 def test_a_task_that_must_leave_may_worsen_a_spread_preference():
