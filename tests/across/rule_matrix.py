@@ -266,6 +266,8 @@ STRATEGIES = {name: (name, ()) for name in sorted(load_installed(shipped=True).s
 }
 STRATEGIES |= {name: (f"./{name}.py", ()) for name in NAIVE}
 STRATEGIES |= {f"copy-of-{name}": (f"./copy_of_{file}", ()) for name, file in COPIED.items()}
+#: Each load of this copy starts a solver process of its own, so it plays only a few cells.
+FEW_CELLS = "copy-of-optimal"
 #: (rule, story, strategy, why the judge does not apply). "*" is any.
 EXCEPTIONS = [
     ("room-score", "failure", "*", "the failed node has the most room"),

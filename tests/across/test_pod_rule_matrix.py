@@ -14,7 +14,7 @@ from attached.kubernetes.placer_harness import PlacerHarness
 from attached.kubernetes.test_default_spread import nodes_of, replicas
 from attached.kubernetes.test_preferred_moves import HOST, ON_SPOT, ZONE, prefers, running, soft_spread
 from kubernetes_builders import node
-from rule_matrix import STRATEGIES, write_files
+from rule_matrix import FEW_CELLS, STRATEGIES, write_files
 
 from swarmlab.plugin import Host
 
@@ -120,7 +120,7 @@ def test_each_strategy_keeps_that_order(strategy):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("strategy", PLACING)
+@pytest.mark.parametrize("strategy", [name for name in PLACING if name != FEW_CELLS])
 def test_all_cells_of_placements(strategy):
     for seed, rule in enumerate([*RULES] * 4):
         check_placement(rule, strategy, seed, has_score=seed % 2 == 0, has_zones=seed % 4 < 2)

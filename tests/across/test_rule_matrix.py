@@ -13,6 +13,7 @@ import pytest
 from rule_matrix import (
     COPIED,
     EXCEPTIONS,
+    FEW_CELLS,
     FORMS,
     RULES,
     STORIES,
@@ -141,7 +142,7 @@ def test_a_random_cell_of_the_matrix(seed):
 
 
 @pytest.mark.long(anywhere=True)
-@pytest.mark.parametrize("strategy", STRATEGIES)
+@pytest.mark.parametrize("strategy", [name for name in STRATEGIES if name != FEW_CELLS])
 def test_all_cells_of_the_matrix(strategy):
     for seed, (rule, story) in enumerate(itertools.product(RULES, STORIES)):
         check_cell(rule, story, strategy, seed)
