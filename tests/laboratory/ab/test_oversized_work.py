@@ -1,5 +1,6 @@
 """Jobs that fit on no machine are stated as a share of the work, and no verdict rests on less than half of it."""
 
+import json
 from pathlib import Path
 
 import pytest
@@ -38,12 +39,12 @@ def compare(workload: str, *flags: str) -> int:
         ((JOBS, "a,0,900,1,0", "b,0,100,1,3"), SMALL, "10 %"),
         ((JOBS, "a,0,900,1,0", "b,0,100,0,3"), SMALL, "10 %"),
         (("job,arrival,lifetime,cpus,memory", "a,0,900,1,1GiB", "b,0,100,1,1TiB"), SMALL, "10 %"),
+        (("kind,arrival,lifetime,cpus", "a,0,100,4", "b,0,inf,12"), SMALL, "75 %"),
         ((JOBS, "a,0,100,4,0", "b,0,inf,12,0"), SMALL, "75 %"),
         ((JOBS, "a,0,100,1,0", "b,0,25,12,0", "late,9000,100,8,0"), SMALL, "75 %"),
         ((JOBS, "a,0,100000,8,0", "b,0,1,12,0"), SMALL, "under 0.1 %"),
-        # Replicas and endless tasks stay pending, which metrics count.
+        # Replicas stay pending, which metrics count.
         (("service,arrival,lifetime,cpus", "a,0,100,1", "b,0,25,12"), SMALL, ""),
-        (("kind,arrival,lifetime,cpus", "a,0,100,1", "b,0,inf,12"), SMALL, ""),
     ],
 )
 def test_a_note_states_the_share(lines: tuple[str, ...], cluster: str, share: str) -> None:
@@ -61,6 +62,27 @@ def test_a_baseline_must_run_half_of_the_work(
     assert (compare(file, *flags) == Exit.INVALID) == is_refused
     assert ("50.2 % of the work fits on no machine of the baseline" in capsys.readouterr().err) == is_refused
     assert compare(f"{file}?invalid=skip", *flags) != Exit.INVALID
+
+
+def test_a_generator_must_fit_too(capsys: pytest.CaptureFixture[str]) -> None:
+    workload = "poisson:tasks=20,cpu=1,lifetime=10s + poisson:tasks=4,cpu={},lifetime=1m"
+    flags = "--seeds", "2", "--cluster", SMALL, "--candidate-cluster", LARGE
+    assert compare(workload.format(16), *flags) == Exit.INVALID
+    assert "a generator with smaller sizes" in " ".join(capsys.readouterr().err.split())
+    assert compare(workload.format(8), *flags) != Exit.INVALID
+
+
+def test_an_endless_pod_has_no_share() -> None:
+    pod = {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": "big"},
+        "spec": {"containers": [{"name": "main", "image": "box", "resources": {"requests": {"cpu": "12"}}}]},
+    }
+    Path("pod.json").write_text(json.dumps(pod))
+    result = simulate(Run(workload="kubernetes:pod.json", cluster=SMALL, strategy="spread"))
+    assert result.metrics["rejected"] == 1
+    assert NoteCode.OVERSIZED not in [note.code for note in result.coded_notes]
 
 
 def test_a_saved_trace_needs_the_setting_again() -> None:

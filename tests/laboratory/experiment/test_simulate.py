@@ -94,7 +94,8 @@ def test_metrics_of_a_constant_load() -> None:
         "compaction": 0.6667,
         "inflation": 2.16,
     }
-    [note] = outcome.notes
+    [share, note] = outcome.notes
+    assert share.startswith("Tasks that fit on no machine: 1, ")
     assert note.startswith("1 task of huge fits on no machine: no suitable node (insufficient resources on 3 nodes")
     assert len(outcome.heat) == 3
     assert len(outcome.at) == len(outcome.heat[0]) == len(outcome.series["tasks"]) == 300

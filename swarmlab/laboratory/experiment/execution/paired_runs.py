@@ -37,8 +37,8 @@ def require_most_work(baseline: Collection[RunResult]) -> None:
         worst = max(notes, key=lambda note: note.missing_work)
         raise api.InvalidSpec(
             f"no comparison on this input: {format_work_share(share)} fits on no machine of the baseline, wanted: at "
-            f"most half. {worst.text}. Give the baseline larger machines, or add ?invalid=skip to the workload's file "
-            "to compare the rest"
+            f"most half. {worst.text}. Give the baseline larger machines, or use a generator with smaller sizes. "
+            "To compare the rest of a file, add ?invalid=skip to its name, or &invalid=skip to its settings"
         )
 
 

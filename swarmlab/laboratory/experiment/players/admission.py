@@ -165,10 +165,12 @@ def _find_oversized(
 
 
 def _describe_oversized_tasks(trace: Trace, arrives: NDArray[np.bool_], mask: NDArray[np.bool_]) -> list[Note]:
-    """Return a note about the tasks of a file that are like jobs: they end, and are no replicas."""
+    """Return a note about the tasks that are like jobs: they are no replicas, and no endless pods of a cluster."""
     is_replica = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
-    oversized = mask & (trace.job == NO_JOB) & (trace.lifetime != ENDLESS) & ~is_replica
-    if "file" not in trace.about or not oversized.any():
+    oversized = mask & (trace.job == NO_JOB) & ~is_replica
+    if trace.about.get("format") == "kubernetes":
+        oversized &= trace.lifetime != ENDLESS
+    if not oversized.any():
         return []
     return [_note_share(trace, arrives, oversized, f"Tasks that fit on no machine: {oversized.sum():,}")]
 
