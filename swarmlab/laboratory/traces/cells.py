@@ -141,8 +141,8 @@ def parse_cpu(cell: str, unit: str = "") -> int:
 
 
 def parse_devices(cell: str, unit: str = "") -> int:
-    """Parse a number of devices, also as `8.0`. Return thousandths; empty cells are 0."""
-    if cell.lower() in EMPTY:
+    """Parse a number of devices, also as `8.0`. Return thousandths; empty cells and dashes are 0."""
+    if cell.lower() in EMPTY or cell in ("-", "--", "\u2013", "\u2014"):
         return 0
     found = Fraction(Decimal(cell)) * CPU_UNITS[unit or "cores"] * 1000
     if found < 0:

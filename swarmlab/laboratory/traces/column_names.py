@@ -290,8 +290,20 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
             constants[name] = value[1:]
         else:
             columns[name] = _parse_column(name, value)
-    found = TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled, ignored, own, constants)
-    return found._replace(skips_invalid=skips_invalid)
+    return TableSettings(
+        text=text,
+        columns=columns,
+        skip=skip,
+        split=split,
+        share=part_read,
+        join=join,
+        begin=begin,
+        keeps_cancelled=keeps_cancelled,
+        ignored=ignored,
+        options=own,
+        constants=constants,
+        skips_invalid=skips_invalid,
+    )
 
 
 def _parse_beginning(text: str) -> int:

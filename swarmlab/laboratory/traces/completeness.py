@@ -6,9 +6,12 @@ from collections.abc import Sequence
 from itertools import compress
 from pathlib import Path
 
+import numpy as np
+from numpy.typing import NDArray
+
 from swarmlab import api
 from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, BadRow
+from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, MOST_LOST, BadRow
 
 #: A table with fewer rows must be read completely. A longer one is a log, which may lose `LONG_TABLE_LOSS` of its rows.
 LONG_TABLE = 1000
@@ -16,33 +19,50 @@ LONG_TABLE_LOSS = 0.01
 #: Labels of the rows below a table that are no tasks or machines.
 TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
 #: Unlike `sum` or `mean`, this is not the name of a task in any row.
-_TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?", re.IGNORECASE)
+_TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?( ?\(.*\):?| [0-9]+ [a-z]+)?", re.IGNORECASE)
 #: A line of another form: a total such as `Total: 30 jobs`, the footer of a database, or a mark of the end.
 _FOOTER = re.compile(
     rf"((grand |sub)?totals?|({'|'.join(sorted(TOTALS))}):)( .*|:.*)?|\(?[0-9]+ rows?\b[^,;|]*|eof|end", re.IGNORECASE
 )
-_RULE = re.compile(r"[-=+_: ]*")
+#: A remark on the origin of a table, in a row without other cells.
+_ORIGIN = re.compile(
+    r"((last )?(updated|modified|created|generated|exported)|as of|source:|notes?:):? .*", re.IGNORECASE
+)
+#: Or the Ctrl-Z with which DOS ends a file.
+_RULE = re.compile(r"[-=+_: \x1a]*")
 #: `#N/A`, `#REF!` and `####` are cells that a spreadsheet could not compute or show.
 _COMMENT = re.compile(r"(?!#(N/A|[A-Z/0]+[!?]|#+)$)(#|//).*", re.DOTALL)
 #: The id of a step, in a row of `sacct` whose other cells are damaged.
 _STEP = re.compile(r"[0-9_+]+\.\w+")
 
 
-def require_complete(table: TextTable) -> None:
-    """After `report`, raise InvalidSpec if more rows are lost than the table may lose, unless the user allows that."""
-    settings = table.settings
-    losses = sorted([*list_lost_rows(table), *table.incomplete_rows], key=lambda row: (row.file, row.line))
+def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, is_csv: bool = True) -> None:
+    """After `report`, raise InvalidSpec if more is lost than the table may lose, unless the user allows that.
+
+    `counts` has the tasks or machines of each row; 0 if that is unknown.
+    """
+    settings, lost_rows = table.settings, list_lost_rows(table)
+    losses = sorted([*lost_rows, *table.incomplete_rows], key=lambda row: (row.file, row.line))
     if settings.skips_invalid or not losses:
         return
     # The setting thin samples only the rows that have all their cells.
     lost = sum(settings.share if row.line in table.ragged_rows else 1 for row in losses)
     wanted = lost + int(table.good.sum()) - len(table.incomplete_rows)
     is_long = len(table) / settings.share + len(table.ragged_rows) >= LONG_TABLE
+    weight = ""
     if is_long and lost <= LONG_TABLE_LOSS * wanted:
-        return
+        is_lost = ~table.good & np.isin(table.lines, [row.line for row in lost_rows])
+        further_copies = np.maximum(counts, 1) - 1
+        all_lost = lost + int(np.sum(further_copies * is_lost))
+        all_wanted = wanted + int(np.sum(further_copies * (is_lost | table.good)))
+        if all_lost <= LONG_TABLE_LOSS * all_wanted:
+            return
+        weight = f", with a count of {math.ceil(all_lost):,} of {math.ceil(all_wanted):,}"
     limit = f", wanted: at most {100 * LONG_TABLE_LOSS:g} %" if is_long else ""
-    text = f"{table.path}: {math.ceil(lost):,} of {math.ceil(wanted):,} rows cannot be read{limit}. "
+    text = f"{table.path}: {math.ceil(lost):,} of {math.ceil(wanted):,} rows cannot be read{weight}{limit}. "
     text += f"{_describe_rows(table, losses)}. {_describe_remedies(table)}"
+    if is_csv and table.is_other_input(lost_rows):
+        text += f". Even then, ab and evaluate refuse a table that loses over {100 * MOST_LOST:g} % of its rows"
     if not settings.is_inspected:
         raise api.InvalidSpec(text)
     table.left_out.note(f"a simulation refuses {text}")
@@ -80,7 +100,8 @@ def _find_harmless_lines(table: TextTable) -> set[int]:
     for line, cells in (invalid | table.ragged_rows).items():
         is_comment = has_comments and any(map(_COMMENT.fullmatch, cells[:1]))
         is_header = table.has_header and [cell.lower() for cell in cells] == titles
-        if is_comment or is_header or all(map(_RULE.fullmatch, cells)):
+        is_origin = not any(cells[1:]) and any(map(_ORIGIN.fullmatch, cells[:1]))
+        if is_comment or is_header or is_origin or all(map(_RULE.fullmatch, cells)):
             lines.add(line)
     has_steps = next(iter(table.headers), "") == "jobid"
     for line, (first, *_) in table.ragged_rows.items():

@@ -72,7 +72,9 @@ def _check_number(least: int, most: int, cell: str, _unit: str) -> None:
 def check_guessed_columns(table: TextTable) -> None:
     """In a user's table, drop the rarer columns that do not fit their meaning here, and state the effect of others."""
     chosen = table.settings.columns
-    table.drop_unreadable("dependencies", lambda cell, _: parse_dependencies(cell), DEPENDENCIES_WANTED)
+    table.drop_unreadable(
+        "dependencies", lambda cell, _: parse_dependencies(cell), DEPENDENCIES_WANTED, refuses_only_typos=True
+    )
     for column in ("exclusive", "is_earlier"):
         table.drop_unreadable(column, lambda cell, _: _SWITCHES.index(cell.lower()), "yes or no")
     sizes = [column for column in SIZE_COLUMNS if column in table]

@@ -19,8 +19,10 @@ LATEST_START = api.Duration(365 * 24 * api.HOUR)
 NOT_STARTED = "jobs that have not started"
 #: Beginnings of the states of jobs that still wait, and of those that may have ended while they waited.
 _WAITING, _CANCELLED = ("pending", "queued", "waiting", "held"), ("cancel", "deleted", "revoked")
-#: Cell with a time other than 0, even if it cannot be read.
-_HAS_TIME = re.compile("[1-9]")
+#: Dashes, or a time of zeros such as `0000-00-00T00:00:00` or `0 days 00:00:00`.
+_BLANK_TIME = re.compile(r"([-\u2013\u2014?0:./+ ]|(?<=0)[TZsmh]|days)*")
+#: Further words for a missing time. The errors of a spreadsheet, such as `#REF!` and `#N/A`, may hide a real one.
+_NO_TIME = frozenset({"na", "n.a.", "nil", "(null)", "never", "not started", "pending"})
 
 
 class LogTimes(NamedTuple):
@@ -67,9 +69,19 @@ def leave_out_unstarted(table: TextTable, times: LogTimes, lifetime: NDArray[np.
         unstarted &= ~(np.array(list(map(bool, table.peek("cancel_after"))), np.bool_) & (lifetime > 0))
     # An invalid time reads as none. Only a placeholder such as "-" shows that the job never ran.
     arrivals, starts, lifetimes = map(table.peek, ("arrival", "start", "lifetime"))
+    if not table.is_public:
+        for row in np.flatnonzero(unstarted & (times.started == UNKNOWN)).tolist():
+            if not _is_placeholder(starts[row]):
+                table.skip_row(row, f"{table.quote_cell('start', starts[row])}, wanted: a time")
     for row in np.flatnonzero(unstarted & ~table.good).tolist():
-        unstarted[row] = arrivals[row][:1].isdecimal() and not _HAS_TIME.search(starts[row] + lifetimes[row])
+        has_no_times = _is_placeholder(starts[row]) and _is_placeholder(lifetimes[row])
+        unstarted[row] = arrivals[row][:1].isdecimal() and has_no_times
     table.leave_out(unstarted.tolist(), NOT_STARTED)
+
+
+def _is_placeholder(cell: str) -> bool:
+    """Return whether a cell states that there is no time, unlike a damaged one."""
+    return is_endless(cell) or cell.lower() in _NO_TIME or _BLANK_TIME.fullmatch(cell) is not None
 
 
 def keep_cancelled(table: TextTable, times: LogTimes, lifetime: NDArray[np.int64]) -> NDArray[np.int64]:
@@ -107,8 +119,7 @@ def _read_log_column(table: TextTable, column: str, parse: Callable[[str, str], 
     times = _read_optional(table, column, parse)
     cells = table.peek(column)
     unknown = np.flatnonzero((times == UNKNOWN) & table.good).tolist() if column in table else []
-    # A cell without a letter or digit, such as "-", is a placeholder.
-    bad = [row for row in unknown if not is_endless(cells[row]) and any(map(str.isalnum, cells[row]))]
+    bad = [row for row in unknown if not _is_placeholder(cells[row])]
     if not table.is_foreign(len(bad), len(bad) + int(np.count_nonzero((times != UNKNOWN) & table.good))):
         for row in bad:
             table.ignore_cell(row, f"{table.headers.get(column, column)} is {cells[row]!r:.60}, wanted: a time")

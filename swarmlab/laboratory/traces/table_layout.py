@@ -10,6 +10,7 @@ from typing import NamedTuple
 _SAMPLE = 40
 #: A number, in any notation, with or without a unit.
 NUMERIC = re.compile(r"-?\.?[0-9][0-9.,' \xa0\u202f]*([eE][+-]?[0-9]+)?(?i:[num]?s|sec|min|[mhd]|[kmgt]i?b)?")
+LINE_BREAK = re.compile(r"\r\n?|\n")
 
 
 class TableLayout(NamedTuple):
@@ -30,7 +31,7 @@ def find_layout(
     start: str, is_header: Callable[[Sequence[str]], bool], *, has_decimal_comma: bool
 ) -> TableLayout | None:
     """Return the layout of a file that begins with this text; None if it has neither known headers nor numbers."""
-    filled = [(number, line) for number, line in enumerate(re.split(r"\r\n?|\n", start)) if line.strip(' \t,;|"')]
+    filled = [(number, line) for number, line in enumerate(LINE_BREAK.split(start)) if line.strip(' \t,;|"')]
     lines = dict(filled[:_SAMPLE])
     if not lines or start.lstrip().startswith(("{", "[")):
         return None
@@ -69,6 +70,19 @@ def _find_delimiter(lines: Sequence[str]) -> tuple[str, int]:
         if width > 1 and count > most and not (most and sign == " "):
             best, most = (sign, width), count
     return best
+
+
+def find_merged_rows(row: Sequence[str], delimiter: str, width: int) -> dict[int, list[str]]:
+    """Return the rows that two stray quotes have merged into this one, by their distance from its first line.
+
+    In a real cell of several lines, few lines look like rows of the table: `width` cells, among them a number.
+    """
+    cells = (cell if LINE_BREAK.search(cell) else cell.replace(delimiter, "") for cell in row)
+    lines = LINE_BREAK.split(delimiter.join(cells))
+    parts = ([cell.strip() for cell in line.split(delimiter)] for line in lines)
+    rows = [(place, own) for place, own in enumerate(parts) if len(own) == width and any(map(NUMERIC.fullmatch, own))]
+    is_merged = 2 * len(rows) > sum(bool(line.strip()) for line in lines)
+    return dict(rows[1:]) if is_merged else {}
 
 
 def split_line(line: str, delimiter: str) -> list[str]:

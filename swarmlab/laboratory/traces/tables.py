@@ -25,7 +25,7 @@ from swarmlab.laboratory.traces.csv_cells import unescape_cell
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.table_layout import TableLayout
+from swarmlab.laboratory.traces.table_layout import LINE_BREAK, TableLayout, find_merged_rows
 from swarmlab.laboratory.traces.text_files import open_lines, read_text
 from swarmlab.laboratory.traces.trace import MOST_LOST, BadRow, SkippedRows
 
@@ -86,6 +86,8 @@ class TextTable:
         self.headers = dict(zip(columns, headers or columns, strict=True))
         #: The same, in the spelling of the file.
         self.titles = self.headers
+        #: {column that a reader has added: the column of the file with its cells}
+        self.origins: dict[str, str] = {}
         #: If not, the headers are the cells of the first row.
         self.has_header = True
         self._used: set[str] = set()
@@ -97,7 +99,7 @@ class TextTable:
         self.good = np.ones(len(lines), dtype=np.bool_)
         #: {row that was skipped: why}
         self.invalid_rows: dict[int, str] = {}
-        #: {line with too few or too many cells: its cells}. These are no rows of the table.
+        #: {line with too few or too many cells, or between stray quotes: its cells}. These are no rows of the table.
         self.ragged_rows: dict[int, list[str]] = {}
         #: For each row: it is left out even if it is valid, so an invalid cell loses nothing.
         self.is_unwanted = np.zeros(len(lines), dtype=np.bool_)
@@ -136,6 +138,12 @@ class TextTable:
         """Return what a setting calls a column of the file: its header, otherwise its number."""
         words = re.sub(r"[^a-z0-9%]+", "_", self.headers[column]).strip("_")
         return words if self.has_header and words[:1].isalpha() else str(list(self.headers).index(column) + 1)
+
+    def quote_cell(self, column: str, cell: str) -> str:
+        """Return a cell for an error. In a user's table, its column has the name that the file gives it."""
+        is_titled = self.has_header and not self.is_public
+        title = self.titles.get(self.origins.get(column, column)) if is_titled else ""
+        return f"{title or column} is {cell!r}"
 
     def to_source(self, *settings: str) -> str:
         """Return the file with the user's settings and these, quoted for a shell."""
@@ -205,7 +213,8 @@ class TextTable:
                 raise ValueError
             return found
 
-        wanted = f"a {'whole ' if whole else ''}number from {least:.12g}"
+        wanted = f"a {'whole ' if whole else ''}number"
+        wanted += f" from {least:.12g}" if least > -(2.0**53) else ""
         wanted += f" to {most:.12g}" if most < 2.0**53 else ""
         return np.array(self.read(column, number, wanted, 0.0), dtype=np.float64)
 
@@ -224,11 +233,16 @@ class TextTable:
         if bad:
             for row, text in enumerate(cells):
                 if text in bad:
-                    self.skip_row(row, f"{column} is {text!r}, wanted: {bad[text]}")
+                    self.skip_row(row, f"{self.quote_cell(column, text)}, wanted: {bad[text]}")
         return [*known.values()] * len(cells) if len(known) == 1 else list(map(known.__getitem__, cells))
 
-    def drop_unreadable(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> None:
-        """Skip the rows with a cell that `reader` refuses, or drop the column if it means something else."""
+    def drop_unreadable(
+        self, column: str, reader: Callable[[str, str], Any], wanted: str, *, refuses_only_typos: bool = False
+    ) -> None:
+        """Skip the rows with a cell that `reader` refuses, or drop the column if it means something else.
+
+        With `refuses_only_typos`, `reader` accepts other texts, so no number of refused cells shows another meaning.
+        """
         if column not in self:
             return
         if column in self.settings.columns:
@@ -236,7 +250,8 @@ class TextTable:
             return
         unit = self.units.get(column, ("", ""))[0]
         bad, filled = self.find_unreadable(column, lambda cell: reader(cell, unit))
-        if self.is_foreign(bad.total(), filled):
+        may_drop = self.settings.skips_invalid or not refuses_only_typos
+        if may_drop and self.is_foreign(bad.total(), filled):
             self.drop_column(column, f"it has {next(iter(bad))!r:.60}, wanted: {wanted}")
         elif bad:
             self.skip_cells(column, bad, wanted)
@@ -345,10 +360,15 @@ class TextTable:
         cells = self._invalid_cells.items()
         return [BadRow(str(self.path), self._lines[row], why) for row, why in cells if self.good[row]]
 
-    def doubt_skipped(self, rows: Sequence[BadRow]) -> None:
-        """After `report`, add a doubt if these invalid rows are so many that the rest is another input."""
+    def is_other_input(self, rows: Sequence[BadRow]) -> bool:
+        """Return whether these invalid rows are so many that the rest is another input."""
         # A single row is often a total, or the cut end of a log.
-        if len(rows) > max(MOST_LOST * (total := len(rows) + int(self.good.sum())), 1):
+        return len(rows) > max(MOST_LOST * (len(rows) + int(self.good.sum())), 1)
+
+    def doubt_skipped(self, rows: Sequence[BadRow]) -> None:
+        """After `report`, add a doubt if these invalid rows leave another input."""
+        if self.is_other_input(rows):
+            total = len(rows) + int(self.good.sum())
             self.left_out.doubt(
                 f"{self.path}: {len(rows):,} of {total:,} rows cannot be read; correct or remove them. "
                 f"The first is line {rows[0].line}: {rows[0].why}"
@@ -448,7 +468,13 @@ def read_table(
     kept: list[int] = []
     ragged: dict[int, list[str]] = {}
     may_be_escaped = share < 1 or "'" in text
+    may_be_quoted = share < 1 or '"' in text
     for some, numbers in itertools.chain([(rows[start:], lines[start:])], chunks):
+        if may_be_quoted:
+            for opening, line, row in _find_lines_in_quotes(some, numbers, delimiter, len(columns)):
+                why = f"inside the quote that opens in line {opening}, wanted: a closing quote there"
+                left_out.add(path, line, why)
+                ragged[line] = row
         if any(len(row) != len(columns) for row in some):
             for row, line in zip(some, numbers, strict=True):
                 if layout and len(row) == layout.width and not "".join(row[len(columns) :]).strip():
@@ -476,6 +502,23 @@ def read_table(
     if start and len(rows[start - 1]) == len(unique):
         table.titles = dict(zip(unique, map(str.strip, rows[start - 1]), strict=True))
     return table
+
+
+def _find_lines_in_quotes(
+    rows: Sequence[Sequence[str]], last_lines: Sequence[int], delimiter: str, width: int
+) -> Iterator[tuple[int, int, list[str]]]:
+    """Yield (line of the opening quote, line, cells) for each row that stray quotes have made a part of a cell."""
+    text = "".join(map("".join, rows))
+    if "\n" not in text and "\r" not in text:
+        return
+    for row, last in zip(rows, last_lines, strict=True):
+        opening = last + 1 - _count_lines(row)
+        for distance, cells in find_merged_rows(row, delimiter, width).items():
+            yield opening, opening + distance, cells
+
+
+def _count_lines(row: Sequence[str]) -> int:
+    return 1 + len(LINE_BREAK.findall(" ".join(row)))
 
 
 def is_in_share(key: str, share: float) -> bool:
@@ -523,17 +566,19 @@ def _chunks(path: Path, reader: Any) -> Iterator[tuple[list[list[str]], list[int
     """Yield the rows that are not blank, with their last lines, in chunks: long lists of lists are slow."""
     line = 0
     while True:
+        rows: list[list[str]] = []
         try:
-            rows = list(itertools.islice(reader, CHUNK))
+            rows.extend(itertools.islice(reader, CHUNK))
         except csv.Error as error:
-            raise api.InvalidSpec(f"{path}:{reader.line_num}: invalid CSV: {error}") from error
+            first = line + sum(map(_count_lines, rows)) + 1
+            quote = f"; a quote opens in line {first}" if first < reader.line_num else ""
+            raise api.InvalidSpec(f"{path}:{reader.line_num}: invalid CSV: {error}{quote}") from error
         if not rows:
             return
         lines = list(range(line + 1, reader.line_num + 1))
         if len(lines) != len(rows):
             # Some cells have several lines.
-            heights = (1 + sum(cell.count("\n") for cell in row) for row in rows)
-            lines = list(itertools.accumulate(heights, initial=line))[1:]
+            lines = list(itertools.accumulate(map(_count_lines, rows), initial=line))[1:]
         line = reader.line_num
         if not all(row and row[0] and not row[0].isspace() for row in rows):
             kept = [place for place, row in enumerate(rows) if any(cell.strip() for cell in row)]

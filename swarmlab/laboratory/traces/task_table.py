@@ -131,7 +131,7 @@ def read_tasks(
             f"wanted: cpus, memory or gpu, or their names as in csv:{table.path}?cpus=COLUMN; cpus==1 gives each one"
         )
     if form in _OWN_FORMATS:
-        require_complete(table)
+        require_complete(table, count, is_csv=form == "csv")
     number, different = factorize(zip(*columns, strict=True))
     #: {name, resources and the other properties of a kind: its index}
     kinds: dict[tuple[Any, ...], int] = {}
@@ -279,7 +279,7 @@ def _lifetimes(table: TextTable, times: LogTimes) -> NDArray[np.int64]:
         cells = table.texts("start")
         for row in np.flatnonzero(times.started == UNKNOWN).tolist():
             if not is_endless(cells[row]):
-                table.skip_row(row, f"start is {cells[row]!r}, wanted: {TIME_WANTED}, or a date")
+                table.skip_row(row, f"{table.quote_cell('start', cells[row])}, wanted: {TIME_WANTED}, or a date")
     elif (
         {"arrival", "end"} <= table.headers.keys()
         and (table.unused_columns or "eligible" in table)
@@ -297,7 +297,7 @@ def _lifetimes(table: TextTable, times: LogTimes) -> NDArray[np.int64]:
             return lifetime
         table.left_out.note(f"{table.path}: {header} includes the wait, so lifetimes are the times from start to end")
     for row in np.flatnonzero((end != ENDLESS) & (end < start)).tolist():
-        table.skip_row(row, f"end is {table.texts('end')[row]!r}, wanted: a time after the start")
+        table.skip_row(row, f"{table.quote_cell('end', table.texts('end')[row])}, wanted: a time after the start")
     return np.where(end == ENDLESS, ENDLESS, end - start)
 
 

@@ -14,6 +14,7 @@ from swarmlab.laboratory.traces.sources import open_cluster, open_trace
 JOBS = "job,arrival,lifetime,cpus"
 NODES = "name,cpus,memory"
 SACCT = "JobID|State|Submit|Start|End|Elapsed|AllocCPUS|ReqMem"
+PBS_END = "03/31/2025 10:59:35;E;7.pbs;user=ann ctime=1743440355 start=1743440360 exec_host=a/0 end="
 TIMES = "2026-01-05T08:00:00|2026-01-05T08:00:00|2026-01-05T09:00:00|01:00:00"
 
 
@@ -65,6 +66,120 @@ def test_only_a_long_table_may_lose_one_row_in_a_hundred(rows: int, bad: int, is
         assert ("wanted: at most 1 %" in refusal(file)) == (rows >= 1000)
 
 
+@pytest.mark.parametrize(("header", "row"), [("arrival,lifetime,cpus", "0,5,{}"), ("memory,cpus", "8GiB,{}")])
+def test_a_row_weighs_as_much_as_its_count(header: str, row: str) -> None:
+    def save_counts(good: int, bad: int, bad_rows: int = 1) -> str:
+        rows = [f"{row.format(1)},{good}"] * 1000 + [f"{row.format('x')},{bad}"] * bad_rows
+        return save(f"{header},count", *rows)
+
+    assert "1 of 1,001 rows cannot be read, with a count of 21 of 2,021, wanted: at" in refusal(save_counts(2, 21))
+    assert open_trace(save_counts(2, 20)).about["left_out"] == 1
+    assert "11 of 1,011 rows cannot be read, wanted: at" in refusal(save_counts(9, 1, 11))
+
+
+@pytest.mark.parametrize(("bad", "is_compared"), [(2, True), (3, False)])
+def test_the_remedy_works_or_states_its_limit(bad: int, is_compared: bool) -> None:
+    file = save(JOBS, *list_jobs(20, range(1, bad + 1)))
+    assert ("Even then, ab and evaluate refuse" in refusal(file)) != is_compared
+    command = f"ab --jobs 1 --seeds 2 --candidate binpack --cluster 2x4cpu/8GiB --workload {file}?invalid=skip"
+    assert (main(command.split()) != Exit.INVALID) == is_compared
+
+
+def test_the_remedy_has_no_limit_for_a_log_of_slurm() -> None:
+    file = save(SACCT, *(f"{k}|COMPLETED|{TIMES}|1|{'some' if k % 2 else '1G'}" for k in range(4)))
+    assert "Even then" not in refusal(file)
+    assert "doubts" not in open_trace(f"{file}?invalid=skip").about
+
+
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize(
+    ("lines", "lost"),
+    [
+        (('a,4,8GiB,"rack 1', "b,4,8GiB,x", 'c,4,8GiB,19"'), 2),
+        (('"a,4,8GiB,x', 'b",4,8GiB,"left, top"'), 1),
+        (('a,4,8GiB,"rack 1', "", "", "", "b,4,8GiB,x", 'c",4,8GiB,x'), 3),
+    ],
+)
+def test_rows_between_stray_quotes_are_lost(lines: tuple[str, ...], lost: int, end: str) -> None:
+    Path("t.csv").write_bytes(end.join([f"{NODES},note", "d,4,8GiB,x", *lines, ""]).encode())
+    error = refusal("t.csv")
+    assert error.startswith(f"t.csv: {lost} of ")
+    assert f"Line {2 + len(lines)}: inside the quote that opens in line 3," in error
+
+
+def test_stray_quotes_in_a_long_table() -> None:
+    rows = list_jobs(3000)
+    rows[1500] = f'"{rows[1500]}'
+    with pytest.raises(InvalidSpec, match="a quote opens in line 1502"):
+        open_trace(save(JOBS, *rows))
+    rows[2500] = rows[2500].replace(",", '",', 1)
+    assert "1,000 of 3,000 rows cannot be read" in refusal(save(JOBS, *rows))
+    assert "opens in line 1502" in refusal("t.csv?thin=0.5")
+    assert len(open_trace("t.csv?invalid=skip")) == 2000
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        'a,4,8GiB,"rack 1\nrow 2"',
+        '"a\nnew",4,8GiB,x',
+        'a,4,8GiB,"rack 1\nleft, top, red, old"',
+        'a,4,8GiB,"disks\nin the bays\n1,2,3,4\nare new"',
+    ],
+)
+def test_a_cell_may_have_several_lines(row: str) -> None:
+    cluster = open_cluster(save(f"{NODES},note", "b,4,8GiB,x", row, "c,4,8GiB,x"))
+    assert len(cluster.machines) == 3
+
+
+@pytest.mark.parametrize("cell", ["#REF!", "#VALUE!", "#N/A", "#DIV/0!", "####", "ten"])
+@pytest.mark.parametrize("row", ["{0},{0},done", ",{0},done", "{0},,done", "{0},5,cancelled"])
+def test_a_damaged_time_is_no_job_that_never_ran(cell: str, row: str) -> None:
+    damaged = (f"{k},{k},1,{row.format(cell)}" for k in range(2, 6))
+    assert "4 of 5 rows" in refusal(save("job,submit,cpus,start,duration,state", "1,0,1,1,5,done", *damaged))
+
+
+@pytest.mark.parametrize(
+    "cell",
+    ["", "-", "--:--", "\u2014", "?", "Unknown", "None", "NaT", "<NA>", "NA", "NULL", "Never", "0000-00-00T00:00:00Z"],
+)
+@pytest.mark.parametrize("duration", ["{}", "0 days 00:00:00", "0s"])
+def test_a_placeholder_is_a_job_that_never_ran(cell: str, duration: str) -> None:
+    file = save("job,submit,start,duration,cpus", "1,0,1,5,1", f"2,1,{cell},{duration.format(cell)},x")
+    assert names(open_trace(file)) == ["1"]
+
+
+def test_typos_drop_no_sparse_column_of_dependencies() -> None:
+    file = save(f"{JOBS},dependencies", "1,0,5,1,", "2,0,5,1,1", "3,0,5,1,afterko:1", "4,0,5,1,afterko:2")
+    assert "Line 4: dependencies is 'afterko:1'" in refusal(file)
+    assert len(open_trace(f"{file}?invalid=skip")) == 4
+
+
+@pytest.mark.parametrize(
+    ("lines", "words"),
+    [
+        ((NODES, "a,4,8GiB", "b,4,N/A"), "memory is 'N/A', wanted: more than 0"),
+        (("Name,Cores,Memory", "a,4,8GiB", "b,,8GiB"), "Cores is '', wanted: more than 0"),
+        ((SACCT, f"1|COMPLETED|{TIMES}|1|1G", f"2|FAILED|{TIMES[:-8]}INVALID|1|1G"), "Elapsed is 'INVALID'"),
+        ((f"{PBS_END}1743440400", f"{PBS_END}soon"), "end is 'soon'"),
+        ((f"{JOBS},priority", "a,0,5,1,1", "b,0,5,1,high"), "priority is 'high', wanted: a whole number. "),
+    ],
+)
+def test_the_error_quotes_the_file(lines: tuple[str, ...], words: str) -> None:
+    assert words in refusal(save(*lines))
+
+
+def test_a_dash_is_no_gpu() -> None:
+    machines = open_cluster(save(f"{NODES},gpus", "a,4,8GiB,-", "b,4,8GiB,2")).machines
+    assert [bool(machine.resources.generic) for machine in machines] == [False, True]
+
+
+@pytest.mark.parametrize("line", ["NodeNme=b", "Node=b CPUs=4", "CPUs=4 NodeName=b", "RealMemory=8000"])
+def test_a_node_of_slurm_needs_its_name(line: str) -> None:
+    with pytest.raises(InvalidSpec, match=r"slurm\.conf:2: a line about a node begins with \w+=, wanted: NodeName="):
+        open_cluster(save("NodeName=a CPUs=4", line, name="slurm.conf"))
+
+
 def test_steps_do_not_dilute_the_lost_jobs() -> None:
     def save_log(bad: int) -> str:
         rows = (
@@ -107,6 +222,7 @@ def test_a_sample_of_a_long_table_is_judged_like_the_whole() -> None:
         (NODES, "a,4,8GiB", "a,8,8GiB"),
         (NODES, "a,4,8GiB", "b,,8GiB"),
         (NODES, "a,4,8GiB", "b"),
+        (NODES, "a,4,8GiB", "updated node,four,8GiB"),
         (SACCT, f"1|COMPLETED|{TIMES}|1|1G", "2|COMPLETED|2026-01"),
         ('{"arrival": 0, "lifetime": 5, "cpus": 1}', '{"arrival": 1, "life'),
     ],
@@ -136,6 +252,9 @@ def test_each_table_of_a_directory_counts_by_itself() -> None:
         "Mean,50",
         "(2 rows)",
         "EOF",
+        "\x1a",
+        "Last updated 2026-03-01,,,",
+        "Source: the accounting database",
         "# exported on Monday",
         "# job, submit, run time, cores",
         "// end",
@@ -150,7 +269,17 @@ def test_totals_comments_and_rules_are_no_loss(line: str) -> None:
     assert (names(trace), trace.about.get("doubts")) == (["j0", "j1"], None)
 
 
-@pytest.mark.parametrize("last", ["Total,8,16GiB\nAverage,4,8GiB", "Total:,8,16GiB", ",8,16GiB", "sum,8,x\n# c,4"])
+@pytest.mark.parametrize(
+    "last",
+    [
+        "Total,8,16GiB\nAverage,4,8GiB",
+        "Total:,8,16GiB",
+        "Total (2 nodes),8,16GiB",
+        "Total: 2 nodes,8,16GiB",
+        ",8,16GiB",
+        "sum,8,x\n# c,4",
+    ],
+)
 def test_totals_are_no_machines(last: str) -> None:
     cluster = open_cluster(save(NODES, "a,4,8GiB", "b,4,8GiB", last))
     assert ([machine.name for machine in cluster.machines], list(cluster.doubts)) == (["a", "b"], [])

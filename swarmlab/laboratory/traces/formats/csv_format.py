@@ -134,11 +134,13 @@ def _use_allocated(table: TextTable) -> None:
             continue
         if size not in table and (request := _find_amounts(table, "req(?:uested)?", words, parse)):
             table.add_column(size, table.texts(request[0]), request[1])
+            table.origins[size] = request[0]
             table.remark(f"{request[0]} is read as {size}")
         if allocation := _find_amounts(table, "alloc(?:ated)?", words, parse):
             column, unit = allocation
             held = table.texts(column)
             table.add_column(HELD + size, held, unit)
+            table.origins[HELD + size] = column
             rest = [cell if own.lower() in EMPTY else "" for cell, own in zip(table.texts(size), held, strict=True)]
             table.add_column(size, rest, *table.units.get(size, ("", "")))
             if size in table.headers:
@@ -288,16 +290,16 @@ def _machines(table: TextTable) -> list[TraceMachine]:
         if is_total or name.lower() in TOTALS:
             table.skip_row(row, f"name is {name!r}, wanted: a machine")
             table.is_unwanted[row] = True
-        if not size.nano_cpus or not size.memory_bytes:
-            seen = f"{api.format_cpus(size.nano_cpus)} CPUs and {api.format_bytes(size.memory_bytes)} of memory"
-            table.skip_row(row, f"the machine has {seen}, wanted: more than 0")
+        for column, amount in (("cpus", size.nano_cpus), ("memory", size.memory_bytes)):
+            if not amount:
+                table.skip_row(row, f"{table.quote_cell(column, table.peek(column)[row])}, wanted: more than 0")
     counts = table.numbers("count", 1, MAX_MACHINES, empty=1, whole=True).astype(int) if is_list else 1
     if is_list:
         table.is_unwanted |= find_empty_counts(table)
     copies = counts * table.good
     columns = _read_further_columns(table)
     table.report()
-    require_complete(table)
+    require_complete(table, counts)
     if copies.sum() > MAX_MACHINES:
         raise api.InvalidSpec(f"{table.path}: {copies.sum():,} machines, wanted: at most {MAX_MACHINES:,}")
     rows = [(row, number) for row, count in enumerate(copies) for number in range(1, count + 1)]

@@ -140,7 +140,7 @@ def _read_runs(path: Path, share: float, left_out: SkippedRows) -> list[PbsRun]:
             continue
         runs, attributes = jobs.setdefault(record.job, {}), record.attributes
         try:
-            start, _, _ = (int(attributes.get(name) or 0) for name in ("start", "end", "etime"))
+            start, _, _ = (_read_time(attributes, name) for name in ("start", "end", "etime"))
             if start and kind in "SER" and ("exec_host" in attributes or int(attributes.get("end") or 0) != start):
                 before = runs.get(start, record)
                 runs[start] = record._replace(attributes=before.attributes | attributes, paused=before.paused)
@@ -166,6 +166,14 @@ def _read_runs(path: Path, share: float, left_out: SkippedRows) -> list[PbsRun]:
     if requeued := sum(len(runs) > 1 for runs in jobs.values()):
         left_out.note(f"{path}: {REQUEUED}: {requeued:,}")
     return [run for runs in jobs.values() for run in runs.values()]
+
+
+def _read_time(attributes: Mapping[str, str], name: str) -> int:
+    """Return a Unix time, or 0 if the record lacks it. Raises ValueError with the attribute."""
+    try:
+        return int(attributes.get(name) or 0)
+    except ValueError:
+        raise ValueError(f"{name} is {attributes[name]!r:.60}") from None
 
 
 def _to_seconds(written: str) -> int:

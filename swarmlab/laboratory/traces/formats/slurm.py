@@ -247,6 +247,7 @@ def _add_jobs(table: TextTable) -> list[Hashable]:
 def _add_run_times(table: TextTable) -> None:
     """Add the requested times, and the lifetimes if the log has `Elapsed`."""
     table.add_column("requested", [_with_hours(to_value(cell)) for cell in table.texts("timelimit")], "min")
+    table.origins |= {"requested": "timelimit", "lifetime": "elapsed"}
     elapsed, suspended = list(map(_with_hours, table.texts("elapsed"))), table.texts("suspended")
     was_suspended = any(cell.strip("0:.-") for cell in compress(suspended, table.good.tolist()))
     if all(compress(elapsed, table.good.tolist())):

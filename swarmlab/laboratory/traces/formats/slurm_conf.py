@@ -34,6 +34,8 @@ _SIGN = re.compile(
     re.IGNORECASE | re.MULTILINE,
 )
 _SIZES = {"cpus", "boards", "sockets", "socketsperboard", "corespersocket", "threadspercore"}
+#: Keys that only a node has.
+_NODE_KEYS = _SIZES | {"procs", "realmemory", "gres", "nodename", "nodeaddr", "nodehostname"}
 _OUT_OF_SERVICE = re.compile(r"(?<![A-Z_])(DOWN|DRAIN|FAIL)", re.IGNORECASE)
 
 
@@ -90,9 +92,20 @@ def list_unknown_keys(records: Iterable[ConfRecord]) -> Iterator[str]:
             yield key
 
 
+def _refuse_nameless_nodes(records: Iterable[ConfRecord]) -> None:
+    """Raise InvalidSpec for a line about a node that does not begin with its name, since that node would be lost."""
+    for record in (record for record in records if record.kind not in OBJECTS):
+        if not _NODE_KEYS.isdisjoint(record.values) or get_close_matches(record.kind, ["nodename"], 1, 0.8):
+            raise api.InvalidSpec(
+                f"{record.where}: a line about a node begins with {record.kind}=, "
+                "wanted: NodeName=, or a backslash at the end of the line before it"
+            )
+
+
 def read_site(path: Path) -> Trace:
     """Return the machines of a site. Raises NotFound and InvalidSpec."""
     records, remarks = read_records(path), SkippedRows()
+    _refuse_nameless_nodes(records)
     nodes = _read_objects(records, "nodename")
     if not nodes:
         raise api.InvalidSpec(
