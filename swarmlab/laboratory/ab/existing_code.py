@@ -1,23 +1,26 @@
 """With `--allow-new`, new code passes with any verdict. The code that the baseline has must pass by itself."""
 
-from collections.abc import Callable, Sequence
-from contextlib import suppress
-from typing import NamedTuple
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from swarmlab import api
 from swarmlab.laboratory.ab.metric_changes import BETTER, SAME
-from swarmlab.laboratory.ab.planning import Experiment, plan_experiment
-from swarmlab.laboratory.ab.request import ArmChoices, TrialRequest
+from swarmlab.laboratory.ab.planning import Experiment, find_platforms, list_existing_arms, plan_arms
+from swarmlab.laboratory.ab.removed_code import refuse_removed_code
+from swarmlab.laboratory.ab.request import TrialRequest
 from swarmlab.laboratory.ab.summary import with_headline
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.plugin.hosting.loading import is_file, split_member
+from swarmlab.laboratory.ab.trial_report import TrialReport
+from swarmlab.laboratory.experiment.loaded_arms import load_arms
+
+if TYPE_CHECKING:
+    from swarmlab.laboratory.experiment.execution.versions import CodeVersion
 
 
 class ExistingCodeTest(NamedTuple):
-    """The regression test of the code that the baseline has, without the new code."""
+    """The user's test without the new code in any arm."""
 
     experiment: Experiment
     #: As in the `TrialPlan` of the whole change.
@@ -39,55 +42,59 @@ class ExistingCodeTest(NamedTuple):
 
     def is_passed(self, report: TrialReport) -> bool:
         """Return whether the code passes, or is unchanged. Only its decisions show a change of its data files."""
-        is_unchanged = not self.has_changed_code and report.comparisons[0].identical
-        return is_unchanged or report.verdict in (BETTER, SAME)
+        return all(
+            (one.identical and not self.has_changed_code) or one.verdict in (BETTER, SAME) for one in report.comparisons
+        )
 
     def explain(self, report: TrialReport) -> TrialReport:
         """Return its report with a headline that says why the new code is left out."""
-        [comparison] = report.comparisons
         sentence = f"Both arms ran without the new code ({self.missing}), since the other changes must pass alone."
-        return replace(report, comparisons=(with_headline(comparison, f"{comparison.headline} {sentence}"),))
+        comparisons = tuple(with_headline(one, f"{one.headline} {sentence}") for one in report.comparisons)
+        return replace(report, comparisons=comparisons)
 
 
-def plan_existing_code(request: TrialRequest, whole: Experiment, say: Callable[[str], None]) -> ExistingCodeTest | None:
-    """Return the test that the experiment of this request needs beside it; None if no change could be excused."""
+def plan_existing_code(request: TrialRequest, whole: Experiment) -> ExistingCodeTest | None:
+    """Return the test that the experiment of this request needs beside it; None if no change could be excused.
+
+    Raises:
+        InvalidSpec: The new code may be a changed version of code that the change removes.
+    """
     plan = whole.plans[0]
     if not plan.missing:
         return None
-    version = whole.versions[plan.arms[0].name]
-    changed = version.list_changed_files(whole.versions.get(plan.candidates[0].name))
+    version, later = whole.versions[plan.arms[0].name], whole.versions.get(plan.candidates[0].name)
+    changed = version.list_changed_files(later)
     if not changed:
         return None
-    experiment = _plan_versions(request, whole.plans, say)
+    old, new = version.find_roots(later)
+    sources = {Path(path): code for path, code in whole.snapshot.sources.items()}
+    own = {
+        str(path.relative_to(new)): code
+        for path, code in sources.items()
+        if new in path.parents and old not in path.parents  # The cache may be inside the working copy.
+    }
+    refuse_removed_code(old, new, changed, own)
+    experiment = _plan_without_new_code(request, whole, version)
     files, is_package = experiment.snapshot.sources, bool(version.python)
     if not files and not is_package:
-        return None  # The baseline has only built-in code.
+        return None  # The arms have only built-in code.
+    has_changed_file = any(str(root / name) in files for name in changed for root in (old, new))
     # The modules that an installed package loads are unknown.
-    has_changed_code = any(path in files or (is_package and path.endswith(".py")) for path in changed)
-    return ExistingCodeTest(experiment, plan.missing, has_changed_code)
+    has_changed_package = is_package and any(name.endswith(".py") for name in changed)
+    return ExistingCodeTest(experiment, plan.missing, has_changed_file or has_changed_package)
 
 
-def _plan_versions(request: TrialRequest, plans: Sequence[TrialPlan], say: Callable[[str], None]) -> Experiment:
-    """Return the experiment that compares the baseline of these plans with its own later version."""
-    baseline = plans[0].arms[0]
+def _plan_without_new_code(request: TrialRequest, whole: Experiment, version: "CodeVersion") -> Experiment:
+    """Return the experiment of the request without the code that this commit lacks."""
     # The new code may have selected a default workload.
     inputs = [
         replace(one, workload=plan.setting.workload, cluster=plan.setting.cluster, horizon=plan.setting.horizon)
-        for one, plan in zip(request.inputs, plans, strict=True)
+        for one, plan in zip(request.inputs, whole.plans, strict=True)
     ]
     # Only runs show which metrics are new, so `with_rules_of` adds the rules. They may need the estimates.
-    common = request._replace(
-        inputs=inputs, allows_new=False, metrics=(), gates=(), has_estimates=not plans[0].setting.metrics
-    )
-
-    def plan_with(strategy: str) -> Experiment:
-        old = ArmChoices(strategies=[strategy], clusters=[baseline.cluster], ref=baseline.ref)
-        new = old._replace(ref=request.candidates.ref)
-        return plan_experiment(common._replace(shared=baseline, baselines=old, candidates=new), say)
-
-    for named in request.baselines.strategies:
-        if named != baseline.strategy and is_file(named):
-            # If both versions of its file have one strategy, the class is only renamed. Otherwise, it is new.
-            with suppress(api.NotFound, api.PluginError):
-                return plan_with(split_member(named)[0])
-    return plan_with(baseline.strategy)
+    request = request._replace(inputs=inputs, metrics=(), gates=(), has_estimates=not whole.plans[0].setting.metrics)
+    platforms = find_platforms(request)
+    arms = list_existing_arms(request, platforms, version)
+    versions = {one.ref: one for one in whole.versions.values()}
+    loaded = load_arms(arms, request.shared.parameters, inputs[0].limits, None, versions)
+    return plan_arms(request, platforms, loaded, 1)

@@ -177,8 +177,8 @@ def add_plugin(*flags, code=SPARSE):
     result = run_command([*words.split(), *flags])
     assert result.out, result.err
     report = json.loads(result.out)
-    has_new = "./new.py" in report["plan"]["arms"][1]["plugins"]
-    assert ("Both arms ran without the new code (file ./new.py" in report["comparisons"][0]["summary"]) != has_new
+    has_new = "./new.py" in report["plan"]["arms"][1].get("plugins", ())
+    assert ("Both arms ran without the new code (file ./" in report["comparisons"][0]["summary"]) != has_new
     return result.code, has_new
 
 
@@ -228,14 +228,76 @@ def test_the_output_directory_keeps_the_runs_with_the_new_plugin(pull_request, t
     assert add_plugin("--plugin=./tight.py", "--report-only") == (0, False)
 
 
+PACKER = STACKER.replace("New", "Old").replace("'new'", "'old'\n    aim = 'pack'")
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize(("is_added", "code"), [(False, 1), (True, 0)])
-def test_a_renamed_class_is_no_new_strategy(pull_request, is_added, code):
-    old = STACKER.replace("New", "Old").replace("'new'", "'old'\n    aim = 'pack'")
-    new = old.replace("Old", "New").replace("-node", "node").replace("'old'", "'new'")
-    pull_request({"four.yml": FOUR, "mine.py": old}, old, f"{old}\n{new}" if is_added else new)
-    words = "ab -q --jobs=1 --seeds=2 --baseline-ref=HEAD --allow-new --workload=four.yml --baseline=./mine.py:New"
-    assert run_command(words.split()).code == code
+@pytest.mark.parametrize(
+    ("change", "flags", "code"),
+    [
+        (("-node", "node"), "--baseline=binpack --candidate=./mine.py", 1),
+        (("-node", "1 - node"), "--baseline=binpack --candidate=./mine.py", 0),
+        (("+ 0", "+ 1"), "--baseline=./mine.py --candidate=./twin.py --gate=packing>=+5%", 1),
+        (("notes", "words"), "--baseline=./mine.py --candidate=./twin.py --gate=packing>=+5%", 0),
+        (("-node", "node"), "--baseline=binpack --candidate=binpack --candidate=./mine.py", 1),
+        (("-SIGN", "SIGN"), "--baseline=binpack --candidate-plugin=./tight.py", 1),
+        (("-node", "node"), "--baseline=./fresh.py --candidate=./mine.py", 1),
+        (("-node", "node"), "--baseline=./mine.py --candidate=./fresh.py --candidate-set=size=2", 1),
+        (("-node", "1 - node"), "--baseline=./mine.py --candidate=./fresh.py --candidate=./mine.py", 0),
+        (("-node", "size * node"), "--baseline=./mine.py --baseline-set=size=-1 --candidate=./fresh.py", 0),
+    ],
+)
+def test_a_new_plugin_excuses_no_change_that_only_one_arm_runs(pull_request, change, flags, code):
+    packer = PACKER.replace("pass", "self.size = size").replace("return -node", "size = self.size; return -node")
+    pull_request({**EXISTING, "mine.py": packer, "twin.py": f"{packer} + 0"}, *change)
+    Path("fresh.py").write_text(STACKER)
+    assert add_plugin(*flags.split()) == (code, not code)
+
+
+BASE = "\nclass Base(Strategy):\n    name = 'base'"
+RENAMED = PACKER.replace("Old", "New").replace("'old'", "'new'")
+DENSE = {"tight.py": None, "dense.py": TIGHT}
+HOOK_CLASS = HEAD + "class Old:\n    @hookimpl\n    def swarmlab_score(self, node): return 1"
+ROW = "import typing\nclass Row(typing.NamedTuple):\n    name: str\nclass Plain:\n    name = 'plain'"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("files", "flag", "removed"),
+    [
+        (DENSE | {"dense.py": f"{TIGHT}# A comment."}, "--plugin=./dense.py", ""),
+        (DENSE | {"idle.py": None, "lib/idle.py": EXISTING["idle.py"]}, "--plugin=./dense.py", ""),
+        (DENSE, "--plugin=./dense.py --plugin=./idle.py", ""),
+        (DENSE | {"dense.py": TIGHT.replace("-SIGN", "SIGN")}, "--plugin=./dense.py", "tight.py"),
+        ({"tight.py": "", "dense.py": TIGHT.replace("-SIGN", "SIGN")}, "--plugin=./dense.py", "tight.py"),
+        (DENSE | {"sign.json": "-1.0"}, "--plugin=./dense.py", "tight.py"),
+        (DENSE | {"new.py": SPARSE}, "--plugin=./dense.py --plugin=./new.py", "tight.py"),
+        ({"tight.py": None}, "--plugin=./row2.py", "tight.py"),
+        ({"hooks.py": "def ("}, "--plugin=./row2.py", "hooks.py:Old"),
+        ({"row.py": None, "idle.py": SPARSE}, "--plugin=./row2.py", ""),
+        ({"mine.py": RENAMED}, "--baseline=./mine.py:New", ""),
+        ({"mine.py": f"{PACKER}\n{RENAMED.replace('-node', 'node')}"}, "--baseline=./mine.py:New", ""),
+        ({"mine.py": RENAMED.replace("-node", "node")}, "--baseline=./mine.py:New", "mine.py:Old"),
+        ({"mine.py": RENAMED.replace("-node", "node") + BASE}, "--baseline=./mine.py:New", "mine.py:Old"),
+    ],
+)
+def test_renamed_code_is_exempt_only_if_it_is_unchanged(pull_request, files, flag, removed):
+    pull_request({**EXISTING, "mine.py": PACKER, "hooks.py": HOOK_CLASS, "row.py": ROW}, "notes", "words")
+    for name, text in {"row2.py": SPARSE, **files}.items():
+        Path(name).unlink() if text is None else Path(name).write_text(text)
+    words = f"ab -q --jobs=1 --seeds=2 --baseline-ref=HEAD --allow-new --workload=four.yml {flag}"
+    result = run_command(words.split())
+    assert result.code == (7 if removed else 0), result
+    assert (f"also removes {removed}, so" in " ".join(result.err.split())) == bool(removed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("sign", "code"), [("1 - SIGN", 0), ("SIGN", 1)])
+def test_both_names_test_a_renamed_plugin(pull_request, sign, code):
+    pull_request(EXISTING, "-SIGN", sign)
+    Path("tight.py").rename("dense.py")
+    words = "ab -q --jobs=1 --seeds=2 --baseline-ref=HEAD --allow-new --workload=four.yml"
+    assert run_command([*words.split(), "--baseline-plugin=./tight.py", "--candidate-plugin=./dense.py"]).code == code
 
 
 PACKAGE = {

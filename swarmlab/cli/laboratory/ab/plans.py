@@ -24,7 +24,7 @@ def create_plans(
     try:
         request = _to_request(options, workloads)
         experiment = plan_experiment(request, say)
-        return experiment, plan_existing_code(request, experiment, say)
+        return experiment, plan_existing_code(request, experiment)
     except ConflictingSettings as error:
         raise UsageError(str(error), "swarmlab ab") from error
 
