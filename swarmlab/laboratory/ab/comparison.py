@@ -110,6 +110,11 @@ class UntestedCode(api.Value, frozen=True, kw_only=True):
     #: The same as a clause.
     reason: str
 
+    @property
+    def can_move(self) -> bool:
+        """Whether moves are among what was not tested."""
+        return not self.hooks or "swarmlab_rebalance" in self.hooks
+
     def describe(self) -> str:
         """Return a clause that says what was not tested, and why."""
         subject = f"{self.owner} was" if self.hooks else f"the moves of {self.owner} were"

@@ -370,7 +370,9 @@ class Trial:
         doubts = list(self._describe_doubts(baseline, candidate, runs, is_identical=comparison.identical))
         if comparison.verdict == SAME or _needs_seeds(comparison):
             comparison = replace(comparison, untested=find_untested(self.plan, baseline, candidate, runs))
-        if comparison.gates:
+        # Thresholds may pass an idle hook, but no code whose moves never ran.
+        is_untested = any(one.can_move or not comparison.gates for one in comparison.untested)
+        if not is_untested:
             doubts += [one.describe() for one in comparison.untested]
         # Tasks without any size fit on one node.
         packs = any(effect.metric == "nodes_used" and effect.verdict == BETTER for effect in comparison.judged)
@@ -394,7 +396,7 @@ class Trial:
             comparison = overruled
         elif comparison.basis in (UNJUDGED, LOWER_BOUND):
             comparison = with_headline(comparison, describe_objection(comparison, baseline.label, ""))
-        elif comparison.untested and not comparison.gates:
+        elif is_untested:
             comparison = _to_untested(comparison, baseline.label)
         else:
             summary = verdict_sentence(

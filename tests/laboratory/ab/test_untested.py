@@ -334,6 +334,24 @@ def test_one_move_is_a_test_also_in_the_warm_up(form, warmup):
     assert (code, found["verdict"]) == (0, "same")
 
 
+@pytest.mark.parametrize("form", ["plugin", "only-hook", "strategy"])
+@pytest.mark.parametrize(
+    ("action", "gate", "code"), [("nothing", "unmet<=+0", 3), ("nothing", "moves>=+1", 1), ("refill", "unmet<=+0", 0)]
+)
+def test_a_threshold_passes_only_after_a_move(form, action, gate, code):
+    flags = write_mover(form.replace("only-hook", "plugin"), action)
+    if form == "only-hook":
+        write_plugin(f"swarmlab_rebalance(cluster): {MOVERS[action]}")
+    exit_code, found = run_ab("--workload=rejoin.yml", "--gate", gate, "--junit=report.xml", *flags)
+    assert (exit_code, found["summary"].count(" not tested, because")) == (code, code == 3)
+    assert ("<skipped" in Path("report.xml").read_text()) == (code == 3)
+
+
+def test_a_threshold_needs_no_move_of_shared_code():
+    flags = "--rebalance=rebalance", "--candidate-plugin", write_plugin(FEWEST)
+    assert run_ab(*SMALL, "--gate=unplaced<=+0", *flags)[0] == 0
+
+
 def test_moves_that_are_only_planned_are_untested():
     flags = "--workload=rejoin.yml", "--metric=unmet", "--candidate-set=rebalancer.mode=trial"
     _, found = run_ab(*flags, *write_mover("plugin", "refill"))
