@@ -21,7 +21,8 @@ compare-plugin:
     SWARMLAB: git+https://example.org/OWNER/swarmlab.git
   script:
     - pip install --quiet "swarmlab[plots] @ $SWARMLAB"
-    # - pip install --quiet --requirement requirements.txt # if mine.py needs other packages
+    # If mine.py needs other packages. The file may come from `pip freeze` or `uv export`.
+    # - python -P -m swarmlab.testing.install_requirements requirements.txt
     # The commit that the tested code is based on. Only merged results pipelines have the first variable.
     - base=${CI_MERGE_REQUEST_TARGET_BRANCH_SHA:-$CI_MERGE_REQUEST_DIFF_BASE_SHA}
     - echo "Testing $CI_COMMIT_SHA against its merge base $base."

@@ -85,7 +85,7 @@ runs:
         export LD_LIBRARY_PATH="${python%/*/*}/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
         "$python" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]"
         if [ -n "$AB_REQUIREMENTS" ]; then
-          "$python" "${GITHUB_ACTION_PATH}/install_requirements.py" "$python" "$AB_REQUIREMENTS"
+          "$python" -P -m swarmlab.testing.install_requirements "$AB_REQUIREMENTS"
         fi
       env:
         AB_REQUIREMENTS: ${{ inputs.requirements }}

@@ -1,6 +1,6 @@
 """Step of the action: runs `swarmlab ab`, and puts its report into the job summary and into a comment.
 
-A marker in the comment's first line finds the old comment, which is replaced. So a pull request has one comment,
+A marker in its first line finds the job's own old comment, which is replaced. So a pull request has one comment,
 however often it is updated. With the argument `withdraw`, it only replaces the verdict of an earlier run by a notice.
 Uses only the standard library.
 """
@@ -209,13 +209,13 @@ def comment(text: str, env: Mapping[str, str], *, may_create: bool = True) -> st
     number = _read_event(env).get("pull_request", {}).get("number")
     if number is None:
         return "This is not a pull request: the report is in the job summary."
-    base = f"{env.get('GITHUB_API_URL', 'https://api.github.com')}/repos/{env['GITHUB_REPOSITORY']}/issues"
+    base = f"{_find_api(env)}/repos/{env['GITHUB_REPOSITORY']}/issues"
     marker, run = text.partition("\n")[0], int(env["GITHUB_RUN_ID"])
     body = {"body": f"{text}\n<!-- run {run} -->"}
     try:
         for page in range(1, 31):
             found = _request("GET", f"{base}/{number}/comments?per_page=100&page={page}", env)
-            if old := next((each for each in found if each["body"].startswith(marker)), None):
+            if old := next((each for each in found if each["body"].startswith(marker) and _is_own(each, env)), None):
                 if (writer := _RUN.search(old["body"])) and int(writer[1]) > run:
                     return "The comment is from a later run, and stays."
                 _request("PATCH", f"{base}/comments/{old['id']}", env, body)
@@ -231,6 +231,23 @@ def comment(text: str, env: Mapping[str, str], *, may_create: bool = True) -> st
     except (URLError, TimeoutError) as error:
         return f"::warning title=swarmlab ab::The report is in the job summary alone: {error}."
     return "The comment was written."
+
+
+def _is_own(found: Mapping[str, Any], env: Mapping[str, str]) -> bool:
+    """Return whether a bot or the token's user wrote the comment. Anybody can copy its marker."""
+    author = found["user"] or {}  # A deleted account has none.
+    if author.get("type") == "Bot":
+        return True
+    try:
+        return bool(_request("GET", f"{_find_api(env)}/user", env)["login"] == author.get("login"))
+    except HTTPError as error:
+        if error.code != 403:
+            raise
+        return False  # The token of a workflow or an app has no user.
+
+
+def _find_api(env: Mapping[str, str]) -> str:
+    return env.get("GITHUB_API_URL", "https://api.github.com")
 
 
 def _request(method: str, url: str, env: Mapping[str, str], body: object = None) -> Any:

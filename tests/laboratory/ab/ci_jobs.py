@@ -23,6 +23,7 @@ import yaml
 
 ROOT = Path(__file__).resolve().parents[3]
 ACTION = ROOT / ".github/actions/swarmlab-ab"
+BOT = {"login": "github-actions[bot]", "type": "Bot"}
 _CALL = re.compile(r"(contains|format)\((.+), (.+)\)")
 
 
@@ -31,7 +32,9 @@ class FakeGitHub(HTTPServer):
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.comments: list[dict[str, Any]] = [{"id": 1, "body": "looks good"}]
+        self.comments: list[dict[str, Any]] = [{"id": 1, "user": {"login": "ann"}, "body": "looks good"}]
+        #: The owner of the token.
+        self.user = BOT
         self.read_only = False
         self.tokens: set[str | None] = set()
 
@@ -42,6 +45,9 @@ class _Handler(BaseHTTPRequestHandler):
     def _handle(self) -> None:
         self.server.tokens.add(self.headers["Authorization"])
         comments = self.server.comments
+        if self.path == "/user":
+            self._send(403 if self.server.user == BOT else 200, self.server.user)
+            return
         if self.command == "GET":
             assert self.path == "/repos/a/b/issues/7/comments?per_page=100&page=1"
             self._send(200, comments)
@@ -51,7 +57,7 @@ class _Handler(BaseHTTPRequestHandler):
             self._send(403, {"message": "Resource not accessible by integration"})
         elif self.command == "POST":
             assert self.path == "/repos/a/b/issues/7/comments"
-            comments.append({"id": len(comments) + 1, "body": body})
+            comments.append({"id": len(comments) + 1, "user": self.server.user, "body": body})
             self._send(201, comments[-1])
         else:
             [comment] = [each for each in comments if self.path == f"/repos/a/b/issues/comments/{each['id']}"]

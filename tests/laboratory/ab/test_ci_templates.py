@@ -7,8 +7,9 @@ import zipfile
 from xml.etree import ElementTree
 
 import pytest
-from laboratory.ab.ci_jobs import ACTION, ROOT, Forge, git, serve_comments
+from laboratory.ab.ci_jobs import BOT, ROOT, Forge, git, serve_comments
 
+from swarmlab.testing import install_requirements
 from swarmlab.testing.skeleton import KINDS, skeleton
 
 pytestmark = pytest.mark.slow
@@ -175,7 +176,7 @@ def test_a_new_objective_needs_its_label_only_before_the_merge_queue(forge):
 )
 def test_a_job_without_a_report_replaces_the_verdict(forge, change, inputs, words):
     forge.commit("main", SCORE)
-    forge.github.comments.append({"id": 2, "body": "<!-- swarmlab-ab -->\n### better"})
+    forge.github.comments.append({"id": 2, "user": BOT, "body": "<!-- swarmlab-ab -->\n### better"})
     job = forge.run_on_github(read_template("github", inputs=inputs), forge.push(change))
     assert (job.status, job.verdict) == ("failed", "")
     assert "No verdict" in read_comment(forge)
@@ -183,7 +184,7 @@ def test_a_job_without_a_report_replaces_the_verdict(forge, change, inputs, word
     assert "(https://example.org/a/b/actions/runs/1)" in read_comment(forge)
 
 
-@pytest.mark.parametrize("comments", [[], [{"id": 2, "body": "<!-- swarmlab-ab -->"}]])
+@pytest.mark.parametrize("comments", [[], [{"id": 2, "user": BOT, "body": "<!-- swarmlab-ab -->"}]])
 def test_the_first_step_writes_only_a_comment_that_exists_and_is_wanted(forge, comments):
     forge.commit("main", SCORE)
     forge.github.comments = [dict(each) for each in comments]
@@ -262,8 +263,7 @@ def test_the_usual_requirements_files_are_installed(forge, text, encoding, insta
     (project / "ci/base.txt").write_text("tariffs")
     (project / "pyproject.toml").write_text(PROJECT)
     (project / "own.py").touch()
-    python = forge.tools / "python"
-    words = [python, ACTION / "install_requirements.py", python, "ci/requirements.txt"]
+    words = [forge.tools / "python", "-P", install_requirements.__file__, "ci/requirements.txt"]
     assert bool(subprocess.run(words, cwd=project, env=forge.variables).returncode) == (not installed)
     found = sorted(path.name.partition("-")[0] for path in forge.tools.parent.glob("lib/*/site-packages/*.dist-info"))
     assert found == installed.split()
@@ -273,9 +273,11 @@ def test_the_usual_requirements_files_are_installed(forge, text, encoding, insta
 @pytest.mark.parametrize("host", ["github", "gitlab"])
 def test_a_job_installs_swarmlab_and_a_lock_file(forge, host):
     forge.copy_product()
-    lock = f"zones==1.0 --hash=sha256:{write_wheel(forge.use_real_pip(), 'zones')}"
-    forge.commit("main", SCORE | {"mine.py": f"{SCORE['mine.py']}import zones\n", "requirements.txt": lock})
-    template = re.sub("# (requirements: |- pip install)", r"\1", read_template(host))
+    digest = write_wheel(forge.use_real_pip(), "zones")
+    lock = f"-e ./own\nswarmlab==0.1.0\nzones==1.0 \\\n    --hash=sha256:{digest}"
+    forge.commit("main", {"own/pyproject.toml": PROJECT, "own/own.py": ""})
+    forge.commit("main", SCORE | {"mine.py": f"{SCORE['mine.py']}import own, zones\n", "requirements.txt": lock})
+    template = re.sub("# (requirements: |- python)", r"\1", read_template(host))
     job = (forge.run_on_github if host == "github" else forge.run_on_gitlab)(template, forge.push(README))
     assert (job.status, job.verdict) == ("passed", "same")
     assert (forge.tools / "swarmlab").is_file()

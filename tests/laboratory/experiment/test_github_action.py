@@ -13,7 +13,7 @@ from types import ModuleType
 
 import pytest
 import yaml
-from laboratory.ab.ci_jobs import ACTION, ROOT, FakeGitHub, serve_comments
+from laboratory.ab.ci_jobs import ACTION, BOT, ROOT, FakeGitHub, serve_comments
 from laboratory.ab.pull_requests import REBOOTS
 
 from swarmlab.cli.main import build_call, main
@@ -105,6 +105,17 @@ def test_each_push_replaces_the_comment(
         "<!-- swarmlab-ab packing -->\nother\n<!-- run 20 -->",
     ]
     capfd.readouterr()
+
+
+@pytest.mark.parametrize("owner", [BOT, {"login": "ci", "type": "User"}], ids=["workflow", "personal"])
+@pytest.mark.parametrize("author", [{"login": "ann", "type": "User"}, None], ids=["user", "deleted"])
+@pytest.mark.parametrize("run", [1, 99])
+def test_only_the_jobs_own_comment_counts(step, env, github, owner, author, run):
+    copied = {"id": 1, "user": author, "body": f"{step.MARKER}\nbetter\n<!-- run {run} -->"}
+    github.comments, github.user = [dict(copied)], owner
+    assert step.comment(f"{step.MARKER}\nsame", env) == "The comment was written."
+    assert step.comment(f"{step.MARKER}\nworse", env) == "The comment was replaced."
+    assert github.comments == [copied, {"id": 2, "user": owner, "body": f"{step.MARKER}\nworse\n<!-- run 20 -->"}]
 
 
 def test_read_only_token_writes_no_comment(step: ModuleType, env: dict[str, str], github: FakeGitHub) -> None:

@@ -1,10 +1,12 @@
-"""Step of the action: installs a requirements file, also a lock file or the output of `pip freeze`.
+"""Step of the CI templates: installs a requirements file, also a lock file or the output of `pip freeze`.
 
-    install_requirements.py PYTHON FILE
+    python -P -m swarmlab.testing.install_requirements FILE
 
 One hash makes pip demand hashes of everything in the same call, which a directory or a Git URL cannot have. So the
-requirements with hashes get a call of their own. Uses only the standard library.
+requirements with hashes get a call of their own.
 """
+
+# ruff: noqa: T201 - the output is the log of a CI job
 
 import codecs
 import re
@@ -27,15 +29,15 @@ def read_lines(file: Path) -> list[str]:
     return list(filter(None, map(str.strip, text.replace("\\\n", " ").splitlines())))
 
 
-def main(python: str, file: Path) -> int:
+def main(file: Path) -> int:
     """Return the exit code of the step."""
     if not file.is_file():
-        print(f"::error title=swarmlab ab::The input requirements is {str(file)!r}, wanted: a file in the repository.")
+        print(f"Error: the requirements are {str(file)!r}, wanted: a file in the repository", file=sys.stderr)
         return 2
     options, hashed, others = list[str](), list[str](), list[str]()
     for line in read_lines(file):
         if _SWARMLAB.match(line):
-            print(f"::notice title=swarmlab ab::The action runs its own version of swarmlab, not the one in {file}.")
+            print(f"The job runs its own version of swarmlab, not the one in {file}.")
         elif _OPTION.match(line):
             options.append(line)
         else:
@@ -46,11 +48,11 @@ def main(python: str, file: Path) -> int:
         # Beside the original, since it may name other files by relative paths.
         with tempfile.NamedTemporaryFile("w", encoding="utf-8", dir=file.parent, suffix=".txt") as part:
             print(*options, *lines, sep="\n", file=part, flush=True)
-            words = [python, "-m", "pip", "install", "--quiet", *flags, "--requirement", part.name]
+            words = [sys.executable, "-m", "pip", "install", "--quiet", *flags, "--requirement", part.name]
             if code := subprocess.run(words, check=False).returncode:  # noqa: S603
                 return code
     return 0
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1], Path(sys.argv[2])))
+    sys.exit(main(Path(sys.argv[1])))
