@@ -1,26 +1,33 @@
 """Finds the file of a module that `compare` takes. Each run imports it again, so that none inherits its variables."""
 
 import os
+import random
 import sys
 from collections.abc import Iterator
+from functools import cache, partial
 from importlib.util import module_from_spec
 from pathlib import Path
 from types import ModuleType
 
+import numpy as np
+
 from swarmlab import api
-from swarmlab.laboratory.object_digests import hash_object
+from swarmlab.laboratory.object_digests import find_variables, hash_object
 from swarmlab.plugin.hosting.file_import import INIT, read_sources
 
 #: Their modules have no state, and as files their names would be taken.
 _BUILT_IN_STRATEGIES = "swarmlab_strategies."
+#: The global generators belong to the caller's program. A module reaches them by `from random import random`.
+_GENERATORS = [getattr(function, "__self__", None) for function in (random.random, np.random.rand)]
+_hash_state = partial(hash_object, ignored=_GENERATORS)
 
 
 class ModuleFiles:
     """Replaces the caller's modules by their files, and refuses those whose files would give other results."""
 
     def __init__(self) -> None:
-        #: {module: its hash before the first run}
-        self._hashes: dict[ModuleType, str] = {}
+        #: {module: (its hash, {variable: its hash})} before the first run
+        self._hashes: dict[ModuleType, tuple[str, dict[str, str]]] = {}
 
     def to_file(self, given: object) -> object:
         """Return the path of a module, and any other object as it is. Raises InvalidSpec, PluginError."""
@@ -39,19 +46,26 @@ class ModuleFiles:
                     f"{module.__name__}.{name} differs from its file, which each run imports again, "
                     f"wanted: the path {str(path)!r}, with settings as parameters"
                 )
-        digest = hash_object(given)
-        if digest == hash_object(given):  # Some values have no hash.
-            self._hashes[given] = digest
+        digest = _hash_state(given)
+        if digest == _hash_state(given):  # Some values have no hash.
+            self._hashes[given] = digest, _hash_variables(given)
         return path
 
     def check_unchanged(self) -> None:
         """Raise InvalidSpec if a run has changed a module that the file shares with this program, such as a helper."""
-        for module, digest in self._hashes.items():
-            if hash_object(module) != digest:
-                raise api.InvalidSpec(
-                    f"{module.__name__} changes the variables of a module that it imports, and later runs would "
-                    f"inherit them, wanted: that state in {module.__file__} itself, or `swarmlab ab`"
-                )
+        for module, (digest, before) in self._hashes.items():
+            if _hash_state(module) == digest:
+                continue
+            changed = {name for name, _ in before.items() ^ _hash_variables(module).items()}
+            variable = min(changed, default="the state of a function that it imports")
+            raise api.InvalidSpec(
+                f"{module.__name__} changes {variable}, which later runs would inherit, "
+                f"wanted: that state in {module.__file__} itself, functools.cache for a cache, or `swarmlab ab`"
+            )
+
+
+def _hash_variables(module: ModuleType) -> dict[str, str]:
+    return {name: _hash_state(value) for name, value in find_variables(module).items()}
 
 
 def _find_file(module: ModuleType) -> Path | None:
@@ -73,6 +87,7 @@ def _list_own_modules(given: ModuleType, file: Path) -> Iterator[ModuleType]:
 def _find_changed_global(module: ModuleType) -> str:
     """Return a global name that an import of the module's file gives another value; empty if there is none."""
     members, fresh = vars(module), _execute_again(module)
+    execute_once_more = cache(partial(_execute_again, module))
     for name in {**fresh, **members}:
         is_submodule = name not in fresh and isinstance(members[name], ModuleType)
         if name.startswith("__") or is_submodule:
@@ -81,7 +96,7 @@ def _find_changed_global(module: ModuleType) -> str:
         if digest == hash_object(members.get(name)):
             continue
         # Some values differ in each import, such as the current time.
-        if digest == hash_object(_execute_again(module).get(name)):
+        if digest == hash_object(execute_once_more().get(name)):
             return name
     return ""
 

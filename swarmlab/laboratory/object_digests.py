@@ -28,11 +28,14 @@ _ADDED = frozenset(
 )
 
 
-def hash_object(given: object) -> str:
-    """Return a hash of the code of an object, and of the values that it has or names. Libraries count by name."""
+def hash_object(given: object, ignored: Iterable[object] = ()) -> str:
+    """Return a hash of the code of an object, and of the values that it has or names. Libraries count by name.
+
+    The state of the `ignored` objects does not count.
+    """
     digest, pending = hashlib.sha256(), [given]
     #: {id: (its number, the object)}. Keeping the object keeps the id unique.
-    seen: dict[int, tuple[int, object]] = {}
+    seen = {id(one): (number, one) for number, one in enumerate(ignored)}
     while pending:
         one = pending.pop()
         if type(one) in _PLAIN:
@@ -68,6 +71,28 @@ def _list_parts(one: object) -> Iterable[object]:
     if callable(one) and hasattr(one, "__wrapped__"):
         return type(one), one.__wrapped__, getattr(one, "__dict__", None), getattr(one, "__self__", None)
     return _list_values(one)
+
+
+def find_variables(module: object) -> dict[str, object]:
+    """Return {"module.name": value} for the global variables that a module has, or reaches in the user's code."""
+    variables: dict[str, object] = {}
+    pending, seen = [module], set[int]()
+    while pending:
+        one = pending.pop()
+        if id(one) in seen:
+            continue
+        seen.add(id(one))
+        members = one.__globals__ if inspect.isfunction(one) else vars(one)
+        home = str(members.get("__name__"))
+        if _is_installed(home):
+            continue
+        names = list_code_names(one.__code__) if inspect.isfunction(one) else members
+        for name in [name for name in names if name in members and name not in _ADDED]:
+            if inspect.isfunction(members[name]) or inspect.ismodule(members[name]):
+                pending.append(members[name])
+            else:
+                variables[f"{home}.{name}"] = members[name]
+    return variables
 
 
 def list_edited_modules(sources: Mapping[str, bytes]) -> list[object]:

@@ -11,6 +11,7 @@ from swarmlab_strategies import binpack
 
 from swarmlab import api
 from swarmlab.laboratory import compare, run_workload
+from swarmlab.laboratory.module_files import ModuleFiles
 
 SETTING = "poisson:rate=1/s,tasks=4,cpu=1", "2x8cpu/32GiB"
 HEAD = "from swarmlab.plugin import Strategy, hookimpl\n"
@@ -105,10 +106,45 @@ def test_a_module_that_differs_from_its_file_is_refused(files, change, name):
     assert list_values(plugins=str(raised.value).split("'")[1]) == [4] * 4
 
 
-def test_state_in_a_shared_helper_is_refused():
-    mine = import_mine({"helper.py": STATE, "mine.py": HEAD + "from helper import warm, DELAY" + HOOK})
-    with pytest.raises(api.InvalidSpec, match="mine changes the variables of a module that it imports"):
+@pytest.mark.parametrize(
+    ("helper", "head", "name"),
+    [
+        (STATE, "from helper import warm, DELAY", "mine.warm"),
+        (STATE + HEAD + HOOK, "from helper import swarmlab_start_delay", "helper.warm"),
+        (STATE + HEAD + HOOK, "import helper\nswarmlab_start_delay = helper.swarmlab_start_delay", "helper.warm"),
+        (
+            HEAD + "@hookimpl\ndef swarmlab_observe(): swarmlab_observe.ran = True",
+            "from helper import swarmlab_observe",
+            "the state of a function that it imports",
+        ),
+    ],
+)
+def test_state_in_a_shared_helper_is_refused(helper, head, name):
+    mine = import_mine({"helper.py": helper, "mine.py": HEAD + head + HOOK * (helper == STATE)})
+    with pytest.raises(api.InvalidSpec, match=f"mine changes {name}, which later runs would inherit"):
         list_values(plugins=mine)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "from random import random as draw",
+        "from random import gauss as draw",
+        "from numpy.random import rand as draw",
+        "from helper import draw",
+    ],
+)
+def test_a_global_generator_or_a_cached_function_is_no_state(line):
+    helper = "import functools\n@functools.cache\ndef draw(): return 1"
+    hook = "\n@hookimpl\ndef swarmlab_score(node): return draw()"
+    assert list_values("placed", plugins=import_mine({"helper.py": helper, "mine.py": HEAD + line + hook})) == [4] * 4
+
+
+def test_the_check_executes_a_module_at_most_twice():
+    code = "import os\nwith open('imports', 'a') as file: file.write('x')\ndel file\n"
+    code += "a, b, c = (os.urandom(16) for _ in 'abc')"
+    ModuleFiles().to_file(import_mine({"mine.py": code}))
+    assert Path("imports").read_text() == "xxx"
 
 
 def test_a_module_without_a_file_is_refused(monkeypatch):
