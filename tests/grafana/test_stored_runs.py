@@ -346,7 +346,8 @@ def test_an_export_does_not_change_the_run() -> None:
         ("ab --candidate binpack --grafana --export-label a-b=c", "'a-b', wanted: a name of letters"),
         (f"sim run --scenario {REJOIN} --grafana --export-label arm=a", "'arm' tells the arms of this run apart"),
         (f"sim run --scenario {REJOIN} --grafana --page", "--grafana cannot be combined with --page"),
-        ("sim run --grafana --export-start 2026-01-02", "--export-start and --export-label need --export"),
+        ("sim run --grafana --export-start 2026-01-02", "Error: --export-start needs --export"),
+        ("sim run --export-label a=b", "--export-every and --export-label need --export or --grafana"),
         ("ab --candidate binpack --grafana --export-start 2026-01-02", "--export-start needs --openmetrics"),
     ],
 )

@@ -52,8 +52,10 @@ def add_export(parser: Parser) -> None:
 
 def _check(options: argparse.Namespace) -> None:
     if options.export is None:
-        if options.export_start or (not options.grafana and (options.export_every or options.export_label)):
-            raise UsageError("--export-every, --export-start and --export-label need --export")
+        if options.export_start:
+            raise UsageError("--export-start needs --export")
+        if not options.grafana and (options.export_every or options.export_label):
+            raise UsageError("--export-every and --export-label need --export or --grafana")
     elif options.export[0] != OPENMETRICS:
         raise UsageError(f"--export: {options.export[0]!r}, wanted: {OPENMETRICS} FILE")
     if options.grafana and (options.page or options.html):
