@@ -277,9 +277,10 @@ def test_an_arm_that_has_moved_names_the_step_with_the_most_settings():
 
 
 @pytest.mark.slow
-def test_a_threshold_that_passes_without_a_move_says_so():
+def test_a_threshold_that_fails_without_a_move_says_so():
     Path("app.yml").write_text("services: {web: {image: web}}")
-    done = run_ab("--workload=app.yml | usage:cpu=3,daily=0,span=30m", "--cluster=2x2cpu/4GiB", "--gate=unplaced<=+0")
+    done = run_ab("--workload=app.yml | usage:cpu=3,daily=0,span=30m", "--cluster=2x2cpu/4GiB", "--gate=moves>=+1")
+    assert done.code == 1
     assert "rebalance made no move, so this compares only its placements; a note says why." in done.out
 
 
