@@ -43,8 +43,9 @@ class ModuleFiles:
         for module in _list_own_modules(given, file):
             if name := _find_changed_global(module):
                 raise api.InvalidSpec(
-                    f"{module.__name__}.{name} differs from its file, which each run imports again, "
-                    f"wanted: the path {str(path)!r}, with settings as parameters"
+                    f"{module.__name__}.{name} differs from its file, which each run imports again; your program or "
+                    f"`run_workload` has changed it, wanted: the path {str(path)!r} in place of the module, "
+                    "with settings as parameters"
                 )
         digest = _hash_state(given)
         if digest == _hash_state(given):  # Some values have no hash.

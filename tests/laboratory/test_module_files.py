@@ -3,7 +3,7 @@
 import importlib
 import sys
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 
 import pytest
 from swarmlab_plugins import zone
@@ -138,6 +138,13 @@ def test_a_global_generator_or_a_cached_function_is_no_state(line):
     helper = "import functools\n@functools.cache\ndef draw(): return 1"
     hook = "\n@hookimpl\ndef swarmlab_score(node): return draw()"
     assert list_values("placed", plugins=import_mine({"helper.py": helper, "mine.py": HEAD + line + hook})) == [4] * 4
+
+
+def test_a_namespace_of_its_hooks_uses_a_module_as_it_is():
+    mine = import_mine({"mine.py": HEAD + USUAL + STATE + HOOK})
+    mine.DELAY = 9
+    plugin = SimpleNamespace(__name__="mine", swarmlab_start_delay=mine.swarmlab_start_delay, aim="pack")
+    assert max(list_values(plugins=plugin)) == 9
 
 
 def test_the_check_executes_a_module_at_most_twice():
