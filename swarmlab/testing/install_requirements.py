@@ -15,8 +15,13 @@ import sys
 import tempfile
 from pathlib import Path
 
-#: A requirement for swarmlab itself: by name, or as `pip freeze` writes an editable installation.
-_SWARMLAB = re.compile(r"swarmlab(?![\w.-])|(-e|--editable)\b.*(#egg=|/)swarmlab/?(&|$)", re.IGNORECASE)
+#: A requirement for swarmlab itself: by name, as `pip freeze` writes an editable installation, or by its Git URL.
+_SWARMLAB = re.compile(
+    r"swarmlab(?![\w.-])"
+    r"|(-e|--editable)\b.*(#egg=|/)swarmlab/?(&|$)"
+    r"|((-e|--editable)[ =]*)?git\+\S*(/swarmlab(\.git)?(@[^#\s]+)?|#egg=swarmlab)$",
+    re.IGNORECASE,
+)
 #: An option that applies to all requirements, such as --index-url.
 _OPTION = re.compile(r"-(?!e|r|-editable|-requirement)")
 

@@ -248,8 +248,9 @@ PROJECT = '[project]\nname = "own"\nversion = "1"\ndependencies = ["swarmlab"]\n
         ("-e git+ssh://git@example.invalid/a/fork.git@0123abc#egg=swarmlab\nzones==1.0", "utf-8-sig", "zones"),
         ("# Editable install (swarmlab==0.1.0)\n-e /lost/swarmlab\n-r base.txt", "utf-8", "tariffs zones"),
         ("--find-links more\nswarmlab_tools==1.0 --hash=sha256:{tools}", "utf-8", "swarmlab_tools"),
+        ("git+file:///lost/swarmlab.git@v0.12.0\ngit+file:///lost/fork#egg=swarmlab\nzones", "utf-8", "zones"),
     ],
-    ids=["uv", "wrong-hash", "powershell", "editable-git", "nested", "option"],
+    ids=["uv", "wrong-hash", "powershell", "editable-git", "nested", "option", "git"],
 )
 def test_the_usual_requirements_files_are_installed(forge, text, encoding, installed):
     wheels, project = forge.use_real_pip(), forge.origin
