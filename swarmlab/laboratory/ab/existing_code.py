@@ -48,7 +48,10 @@ class ExistingCodeTest(NamedTuple):
 
     def explain(self, report: TrialReport) -> TrialReport:
         """Return its report with a headline that says why the new code is left out."""
-        sentence = f"Both arms ran without the new code ({self.missing}), since the other changes must pass alone."
+        sentence = (
+            f"Both arms ran without the new code ({self.missing}), since the other changes must pass alone. "
+            "If existing code has moved there, give the new code only to the candidate, as with --candidate-plugin."
+        )
         comparisons = tuple(with_headline(one, f"{one.headline} {sentence}") for one in report.comparisons)
         return replace(report, comparisons=comparisons)
 

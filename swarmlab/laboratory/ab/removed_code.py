@@ -12,6 +12,8 @@ _HOOK_PREFIX = "swarmlab_"
 _STRATEGY_MEMBERS = frozenset(name for name in dir(Strategy) if not name.startswith("_")) | {"name"}
 #: Stands for the hooks of a module among the names of its classes.
 _MODULE = ""
+#: The attribute `name` as `ast.unparse` writes it, also with a type or as the first of several attributes.
+_NAME_ATTRIBUTE = re.compile(r"^(    name\b[^=\n]*= \(?)'[^']*'", re.MULTILINE)
 
 
 def refuse_removed_code(old: Path, new: Path, changed: Sequence[str], sources: Mapping[str, bytes]) -> None:
@@ -84,8 +86,17 @@ def _list_members(owner: ast.Module | ast.ClassDef) -> Iterator[str]:
 
 def _is_same_code(one: ast.Module, other: ast.Module) -> bool:
     """Return whether the modules differ only in comments, layout, and the names of their plugins and strategies."""
-    texts = [ast.dump(one), ast.dump(other)]
+    texts = [_unparse_without_name(one), _unparse_without_name(other)]
     for name in sorted({*_list_definitions(one)} ^ {*_list_definitions(other)}):
-        # The `name` of a strategy is usually that of its class in lower case.
-        texts = [re.sub(f"'{name}'", "renamed", text, flags=re.IGNORECASE) for text in texts]
+        texts = [re.sub(rf"\b{name}\b", "renamed", text) for text in texts]
     return texts[0] == texts[1]
+
+
+def _unparse_without_name(module: ast.Module) -> str:
+    """Return the normalized code of a module, without the value of `name` in its plugins and strategies."""
+    parts, definitions = [], set(_list_definitions(module))
+    for node in module.body:
+        text = ast.unparse(node)
+        is_named = isinstance(node, ast.ClassDef) and node.name in definitions
+        parts.append(_NAME_ATTRIBUTE.sub(r"\1", text) if is_named else text)
+    return "\n".join(parts)

@@ -49,7 +49,11 @@ def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
         for failure in report.failures:
             if failure.arm in arms:
                 case = _case(suite, f"{failure.arm} at seed {failure.seed}")
-                _add_outcome(case, "error", failure.error)
+                # A candidate whose jobs never end has a verdict, which new code passes.
+                is_excused = report.plan.missing and failure.never_ends and failure.arm == comparison.candidate
+                _add_outcome(case, "failure" if is_excused else "error", failure.error)
+        if report.plan.missing:
+            _skip_failures(suite)
         against = f" against {comparison.baseline}" if report.plan.baseline_count > 1 else ""
         for case in suite.findall("testcase"):
             case.set("classname", _clean(f"swarmlab.ab.{comparison.candidate}{against}{where}"))
@@ -84,6 +88,14 @@ def _cases(suite: Element, comparison: Comparison) -> None:
             _add_outcome(case, "skipped", f"{INCONCLUSIVE}: {change}")
         else:
             SubElement(case, "system-out").text = f"{effect.verdict}: {change}"
+
+
+def _skip_failures(suite: Element) -> None:
+    """Turn the failed tests into skipped ones, since the job passes."""
+    for case in suite.findall("testcase"):
+        for failure in case.findall("failure"):
+            case.remove(failure)
+            _add_outcome(case, "skipped", f"new code passes with any verdict; {failure.text}")
 
 
 def _add_outcome(case: Element, kind: str, reason: str) -> None:

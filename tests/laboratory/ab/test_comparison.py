@@ -19,6 +19,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import FailedSeed
 from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import FailedRun
+from swarmlab.laboratory.reports.junit import junit_report
 from swarmlab.laboratory.reports.report_text import describe_conditions, format_change, format_gate_figure, reader_notes
 
 
@@ -313,6 +314,18 @@ def test_a_candidate_does_not_win_by_failing_at_hard_seeds() -> None:
     report = Trial(a_plan(rules=ComparisonRules(measures=parse_measures(["moves"])))).run(SyntheticBackend(change))
     assert report.verdict == "inconclusive"
     assert report.comparisons[0].summary.endswith("it failed at 1 of 30 seeds.")
+
+
+@pytest.mark.parametrize(
+    ("missing", "never_ends", "place", "errors"),
+    [("a file", True, 1, 0), ("", True, 1, 1), ("a file", False, 1, 1), ("a file", True, 0, 1)],
+)
+def test_junit_excuses_only_new_code_whose_jobs_never_end(
+    missing: str, never_ends: bool, place: int, errors: int
+) -> None:
+    report = Trial(replace(a_plan(), missing=missing)).run(SyntheticBackend(lambda _, metrics: metrics))
+    failure = FailedSeed(arm=report.plan.arms[place].name, seed=3, error="for ever", never_ends=never_ends)
+    assert f'failures="0" errors="{errors}"' in junit_report(replace(report, failures=(failure,)))
 
 
 def test_a_candidate_that_never_ends_at_one_seed_has_no_gain_at_the_others() -> None:

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from contextlib import nullcontext
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 from command_line import run_command
@@ -14,6 +15,7 @@ from laboratory.ab.pull_requests import HEAD, REFACTORINGS, REGRESSIONS, REPOSIT
 from laboratory.experiment.test_github_action import read_inputs
 
 from swarmlab import api
+from swarmlab.laboratory.ab.removed_code import refuse_removed_code
 from swarmlab.laboratory.experiment.execution.versions import check_out
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.testing.skeleton import skeleton
@@ -228,6 +230,43 @@ def test_the_output_directory_keeps_the_runs_with_the_new_plugin(pull_request, t
     assert add_plugin("--plugin=./tight.py", "--report-only") == (0, False)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("change", "code"), [(("Old", "New"), 0), (("-SIGN", "SIGN"), 1)])
+def test_junit_has_a_failure_only_if_the_job_fails(pull_request, tmp_path, change, code):
+    pull_request(EXISTING, *change)
+    assert add_plugin("--plugin=./tight.py", f"--junit={tmp_path}/report.xml") == (code, not code)
+    [suite] = ElementTree.parse(tmp_path / "report.xml").getroot()
+    assert (suite.get("failures") != "0") == bool(code)
+    reasons = [one.text for one in suite.iter("skipped")]
+    assert any(reason.startswith("new code passes with any verdict; worse") for reason in reasons) == (not code)
+
+
+@pytest.mark.slow
+def test_a_hook_that_moves_to_a_new_file_has_a_way_out(pull_request):
+    rest = HEAD + "aim = 'pack'\n@hookimpl\ndef swarmlab_filter(node): return node.name != 'w1'\n"
+    score = "@hookimpl\ndef swarmlab_score(node): return -node.free_cpus"
+    pull_request({"mine.py": rest + score, "four.yml": FOUR}, score, "")
+    Path("score.py").write_text(HEAD + score)
+    words = "ab -q --jobs=1 --seeds=2 --baseline-ref=HEAD --allow-new --workload=four.yml --plugin=./mine.py"
+    result = run_command([*words.split(), "--plugin=./score.py"])
+    assert (result.code, "as with --candidate-plugin" in " ".join(result.out.split())) == (1, True)
+    assert run_command([*words.split(), "--candidate-plugin=./score.py"]).code == 0
+
+
+@pytest.mark.slow
+def test_the_fix_of_a_syntax_error_is_tested_against_an_earlier_commit(pull_request):
+    pull_request(EXISTING, "-SIGN", "-SIGN +*")
+    words = "ab -q --jobs=1 --seeds=2 --allow-new --workload=four.yml --plugin=./tight.py"
+    assert "earlier commit" not in " ".join(run_command([*words.split(), "--baseline-ref=HEAD"]).err.split())
+    git(Path.cwd(), "commit", "-qam", "two")
+    Path("tight.py").write_text(TIGHT)
+    result = run_command([*words.split(), "--baseline-ref=HEAD"])
+    error = " ".join(result.err.split())
+    assert error.startswith("Error: tight.py at HEAD: raised on import: SyntaxError")
+    assert (result.code, "an earlier commit at which the file loads as --baseline-ref" in error) == (7, True)
+    assert run_command([*words.split(), "--baseline-ref=HEAD~"]).code == 0
+
+
 PACKER = STACKER.replace("New", "Old").replace("'new'", "'old'\n    aim = 'pack'")
 
 
@@ -289,6 +328,27 @@ def test_renamed_code_is_exempt_only_if_it_is_unchanged(pull_request, files, fla
     result = run_command(words.split())
     assert result.code == (7 if removed else 0), result
     assert (f"also removes {removed}, so" in " ".join(result.err.split())) == bool(removed)
+
+
+@pytest.mark.parametrize(
+    ("head", "score", "is_refused"),
+    [
+        ("name = '{0}'", "node.free_cpus", False),
+        ("name: str = 'my-{0}'", "node.free_cpus", False),
+        ("name, aim = '{0}', 'pack'", "node.free_cpus", False),
+        ("name = '{0}'", "{0}(node.free_cpus, 1)", True),
+        ("name = '{0}'", "node.labels.get('{0}', 0)", True),
+        ("name = '{0}'", "0\nclass Label:\n    name = '{0}'", True),
+    ],
+)
+def test_a_renaming_covers_only_the_class_and_its_name(tmp_path, head, score, is_refused):
+    code = f"class {{1}}(Strategy):\n    {head}\n    def score(self, node): return {score}"
+    for name in ("min", "max"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "mine.py").write_text(code.format(name, name.title()))
+    sources = {"mine.py": (tmp_path / "max/mine.py").read_bytes()}
+    with pytest.raises(api.InvalidSpec, match=r"also removes mine\.py:Min") if is_refused else nullcontext():
+        assert refuse_removed_code(tmp_path / "min", tmp_path / "max", ["mine.py"], sources) is None
 
 
 @pytest.mark.slow
