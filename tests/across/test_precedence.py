@@ -349,7 +349,9 @@ def two_in_a_zone(group, nodes):
     return Limit(zones, 2 - np.bincount(zones, nodes.tasks_of(group.service), len(names)).astype(int), "two")
 
 
-@pytest.mark.parametrize("rule", [{"max_replicas": 2}, {"plugins": {"swarmlab_limit": two_in_a_zone}}], ids=str)
+@pytest.mark.parametrize(
+    "rule", [{"max_replicas": 2}, {"plugins": {"swarmlab_limit": two_in_a_zone}}], ids=["replicas", "limit"]
+)
 def test_a_task_that_leaves_frees_its_place_under_a_limit_only_for_the_next_round(rule):
     found = plan({"a1": 0, "b1": 1, "c1": 1, "d1": 1}, [("b1", "a1"), ("c1", "b1"), ("d1", "b1")], **rule)
     assert [move.round for move in found.moves] == [1, 1, 2]
