@@ -157,7 +157,7 @@ def test_the_check_executes_a_module_at_most_twice():
 def test_a_module_without_a_file_is_refused(monkeypatch):
     script = import_mine({"mine.py": HEAD + STATE + HOOK})
     monkeypatch.setattr(script, "__name__", "__main__")
-    for module in script, ModuleType("cell"):
+    for module in script, ModuleType("cell"), sys:
         with pytest.raises(api.InvalidSpec, match="has no file that each run could import"):
             list_values(plugins=module)
 

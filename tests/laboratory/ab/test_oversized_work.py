@@ -39,6 +39,7 @@ def compare(workload: str, *flags: str) -> int:
         ((JOBS, "a,0,900,1,0", "b,0,100,1,3"), SMALL, "10 %"),
         ((JOBS, "a,0,900,1,0", "b,0,100,0,3"), SMALL, "10 %"),
         (("job,arrival,lifetime,cpus,memory", "a,0,900,1,1GiB", "b,0,100,1,1TiB"), SMALL, "10 %"),
+        (("job,arrival,lifetime,cpus,memory", "a,0,900,0,1GiB", "b,0,100,0,1TiB"), "2x0cpu/8GiB", "10 %"),
         (("kind,arrival,lifetime,cpus", "a,0,100,4", "b,0,inf,12"), SMALL, "75 %"),
         ((JOBS, "a,0,100,4,0", "b,0,inf,12,0"), SMALL, "75 %"),
         ((JOBS, "a,0,100,1,0", "b,0,25,12,0", "late,9000,100,8,0"), SMALL, "75 %"),

@@ -16,6 +16,7 @@ from laboratory.experiment.test_github_action import read_inputs
 
 from swarmlab import api
 from swarmlab.laboratory.ab.removed_code import refuse_removed_code
+from swarmlab.laboratory.experiment import loaded_arms
 from swarmlab.laboratory.experiment.execution.versions import check_out
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.testing.skeleton import skeleton
@@ -330,6 +331,15 @@ def test_renamed_code_is_exempt_only_if_it_is_unchanged(pull_request, files, fla
     assert (f"also removes {removed}, so" in " ".join(result.err.split())) == bool(removed)
 
 
+@pytest.mark.slow
+def test_a_cache_in_the_working_copy_is_no_new_code(pull_request, monkeypatch):
+    pull_request(EXISTING, "notes", "words")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(Path(".cache").absolute()))
+    Path("tight.py").rename("dense.py")
+    words = "ab -q --jobs=1 --seeds=2 --baseline-ref=HEAD --allow-new --workload=four.yml"
+    assert run_command([*words.split(), "--plugin=./dense.py", "--plugin=./idle.py"]).code == 0
+
+
 @pytest.mark.parametrize(
     ("head", "score", "is_refused"),
     [
@@ -369,7 +379,7 @@ PACKAGE = {
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("word", "code"), [("code", 1), ("text", 0)])
+@pytest.mark.parametrize(("word", "code"), [("code", 1), ("text", 0), ("", 1)])
 def test_any_module_of_an_installed_commit_counts_as_its_code(pull_request, word, code):
     pull_request({**PACKAGE, "four.yml": FOUR}, f"Old {word}", "New")
     Path("new.py").write_text(SPARSE)
@@ -399,6 +409,22 @@ def test_a_changed_mover_is_tested_only_by_a_move(pull_request, form, label, bas
     words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --workload=four.yml"
     result = run_command([*words.split(), form, "./mine.py"])
     assert (result.code, json.loads(result.out)["comparisons"][0].get("basis")) == (3 if basis else 0, basis)
+
+
+@pytest.mark.slow
+def test_the_moves_of_a_commit_count_also_if_its_mover_is_unknown(pull_request, monkeypatch):
+    """That is so if the commit has its own version of swarmlab."""
+    read_arm = loaded_arms.read_arm
+
+    def read_without_mover(arm, *others):
+        loaded = read_arm(arm, *others)
+        return loaded._replace(mover="") if arm.ref else loaded
+
+    monkeypatch.setattr(loaded_arms, "read_arm", read_without_mover)
+    scenario = FOUR.replace("20s", "1m\nevents: [{at: 10s, label: {w2: {retire: 'yes'}}}]")
+    pull_request({"four.yml": scenario, "mine.py": MOVER}, '== "yes"', '== "never"')
+    words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --workload=four.yml --baseline=./mine.py"
+    assert not json.loads(run_command(words.split()).out)["comparisons"][0].get("untested")
 
 
 def judge(*flags, plugin="./mine.py"):

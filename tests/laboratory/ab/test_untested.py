@@ -424,3 +424,16 @@ def test_plugin_new_prints_a_test_that_passes_and_keeps_an_existing_workload():
     assert (result.out.split(), Path("web.yml").read_text()) == (["web.py", "test_web.py"], STACK)
     assert "web.yml exists already" in result.err
     assert not run_command(["plugin", "new", "--observe", "--file", "log"]).err
+
+
+@pytest.mark.parametrize(("mover", "is_tested"), [("task.move_to(task.targets[0])", True), ("None", False)])
+def test_the_removal_of_a_mover_is_tested_by_its_moves_without_a_failure(mover, is_tested):
+    Path("app.yml").write_text(STACK)
+    Path("mover.py").write_text(
+        "from swarmlab.plugin import Strategy\nclass Mover(Strategy):\n    name = 'mover'\n"
+        "    def score(self, node): return node.free_cpus\n"
+        f"    def rebalance(self, cluster):\n        for task in cluster.movable_tasks: return {mover}\n"
+    )
+    flags = "--workload=app.yml --cluster=4x2cpu/4GiB --horizon=5m --baseline=./mover.py --candidate=spread"
+    untested = run_ab(*flags.split())[1].get("untested", [])
+    assert [each["code"] for each in untested] == ([] if is_tested else ["no_events"])

@@ -2,15 +2,22 @@
 
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api import Changes, Create
+from swarmlab.framework.component import Propose, Record
+from swarmlab.framework.store import EMPTY, apply
 from swarmlab.laboratory import run_workload
 from swarmlab.laboratory.experiment.meters.job_outcomes import pending_share
+from swarmlab.laboratory.experiment.players.player import TimedComponent
 from swarmlab.plugin import MINUTE, Strategy, hookimpl
+from swarmlab.scheduling.facts.task_states import EXCLUDED
 from swarmlab.scheduling.moves import MOVE_FROM
+from swarmlab.sim.scenarios.expectations import _pending_tasks
 
 SCENARIO = """
 nodes: [{name: w, count: 2}]
@@ -74,6 +81,29 @@ def test_the_tasks_of_a_move_count_as_one_with_a_node(old_state, new_state):
     new = replace(pending, id="new", status=api.TaskStatus(state=new_state))
     new = replace(new, annotations=api.Annotations(labels={MOVE_FROM: "old"}))
     assert pending_share([pending, old, new]) == 0.5
+
+
+def test_a_global_task_on_an_excluded_node_is_no_work():
+    pending = api.Task(id="a", desired_state=api.TaskState.RUNNING, status=api.TaskStatus(state=api.TaskState.PENDING))
+    excluded = replace(pending, id="b", status=replace(pending.status, cause=api.PendingCause(code=EXCLUDED)))
+    assert (pending_share([pending, excluded]), pending_share([excluded])) == (1, 0)
+
+
+@pytest.mark.parametrize(("record", "is_timed"), [("preempted", True), ("resized", True), ("move_started", False)])
+def test_a_queue_decides_also_when_it_starts_nothing(record, is_timed):
+    spans = []
+    queue = SimpleNamespace(name="scheduler", step=lambda *_: [Propose(Changes.atomic()), Record(record, {"job": "a"})])
+    TimedComponent(queue, spans).step(None, 0)
+    assert len(spans) == is_timed
+
+
+def test_a_scenario_counts_a_move_as_no_pending_task():
+    service = api.Service(id="s", spec=api.ServiceSpec(annotations=api.Annotations(name="web")))
+    status = api.TaskStatus(state=api.TaskState.PENDING)
+    pending = api.Task(id="a", service_id="s", desired_state=api.TaskState.RUNNING, status=status)
+    move = replace(pending, id="b", annotations=api.Annotations(labels={MOVE_FROM: "old"}))
+    view = apply(EMPTY, Changes.atomic(*map(Create, (service, pending, move))).groups, 0, 1).snapshot
+    assert [task.id for task in _pending_tasks(view, "web")] == ["a"]
 
 
 def test_decision_times_leave_out_moves():

@@ -81,7 +81,6 @@ def read_with(folder, columns, cells, settings=""):
         *((column, "4") for column in ("min_size", "max_workers", "resize_cost")),
         ("cancel_after", "-5"),
         ("throttle", "0.5"),
-        ("deps", "afternoon:tea"),
     ],
 )
 def test_columns_with_another_meaning(tmp_path, columns, cells):
@@ -89,6 +88,13 @@ def test_columns_with_another_meaning(tmp_path, columns, cells):
     trace = open_trace(str(tmp_path / "own.csv"))
     assert (len(trace), trace.jobs) == (2, ())
     assert all(f"{column} is not used: " in str(trace.about) for column in columns.split(","))
+
+
+def test_dependencies_that_are_all_misspelled_are_refused_unless_ignored(tmp_path):
+    (tmp_path / "own.csv").write_text("arrival,lifetime,cpus,deps\n0,5,1,afterokk:7\n1,5,1,afterokk:8\n")
+    with pytest.raises(api.InvalidSpec, match="deps is 'afterokk:7', wanted: names of jobs"):
+        open_trace(f"{tmp_path}/own.csv")
+    assert len(open_trace(f"{tmp_path}/own.csv?ignore=deps")) == 2
 
 
 @pytest.mark.parametrize(("columns", "cells"), [("min_size,max_size", "1,8"), ("cancel_after", "3"), ("parents", "")])

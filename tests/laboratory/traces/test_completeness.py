@@ -303,6 +303,11 @@ def test_jobs_that_never_ran_and_steps_are_no_loss(lines: tuple[str, ...], setti
     assert names(open_trace(save(*lines) + settings)) == ["1"]
 
 
+def test_a_sum_between_machines_is_none() -> None:
+    cluster = open_cluster(save(NODES, "a,4,8GiB", "Sum,4,8GiB", "b,4,8GiB"))
+    assert [machine.name for machine in cluster.machines] == ["a", "b"]
+
+
 def test_a_kind_of_machine_may_have_no_copies() -> None:
     assert len(open_cluster(save("cpus,memory,count", "4,8GiB,2", "8,8GiB,0")).machines) == 2
 
