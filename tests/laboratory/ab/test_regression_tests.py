@@ -424,7 +424,7 @@ def test_the_moves_of_a_commit_count_also_if_its_mover_is_unknown(pull_request, 
     scenario = FOUR.replace("20s", "1m\nevents: [{at: 10s, label: {w2: {retire: 'yes'}}}]")
     pull_request({"four.yml": scenario, "mine.py": MOVER}, '== "yes"', '== "never"')
     words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --workload=four.yml --baseline=./mine.py"
-    assert not json.loads(run_command(words.split()).out)["comparisons"][0].get("untested")
+    assert run_command([*words.split(), "--gate=unplaced<=+0"]).code == 0
 
 
 def judge(*flags, plugin="./mine.py"):

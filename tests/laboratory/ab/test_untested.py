@@ -435,5 +435,5 @@ def test_the_removal_of_a_mover_is_tested_by_its_moves_without_a_failure(mover, 
         f"    def rebalance(self, cluster):\n        for task in cluster.movable_tasks: return {mover}\n"
     )
     flags = "--workload=app.yml --cluster=4x2cpu/4GiB --horizon=5m --baseline=./mover.py --candidate=spread"
-    untested = run_ab(*flags.split())[1].get("untested", [])
+    untested = run_ab(*flags.split(), "--gate=unplaced<=+0")[1].get("untested", [])
     assert [each["code"] for each in untested] == ([] if is_tested else ["no_events"])
