@@ -424,7 +424,8 @@ def test_the_moves_of_a_commit_count_also_if_its_mover_is_unknown(pull_request, 
     scenario = FOUR.replace("20s", "1m\nevents: [{at: 10s, label: {w2: {retire: 'yes'}}}]")
     pull_request({"four.yml": scenario, "mine.py": MOVER}, '== "yes"', '== "never"')
     words = "ab -q --jobs=1 --seeds=2 -ojson --baseline-ref=HEAD --workload=four.yml --baseline=./mine.py"
-    assert run_command([*words.split(), "--gate=unplaced<=+0"]).code == 0
+    result = run_command([*words.split(), "--warmup=50s", "--gate=unplaced<=+0"])
+    assert result.code == 0, json.loads(result.out)["comparisons"][0]["summary"]
 
 
 def judge(*flags, plugin="./mine.py"):

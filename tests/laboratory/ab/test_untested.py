@@ -426,14 +426,15 @@ def test_plugin_new_prints_a_test_that_passes_and_keeps_an_existing_workload():
     assert not run_command(["plugin", "new", "--observe", "--file", "log"]).err
 
 
-@pytest.mark.parametrize(("mover", "is_tested"), [("task.move_to(task.targets[0])", True), ("None", False)])
-def test_the_removal_of_a_mover_is_tested_by_its_moves_without_a_failure(mover, is_tested):
+@pytest.mark.parametrize(("most", "code", "untested"), [(1, 0, []), (0, 3, ["no_events"])])
+def test_the_removal_of_a_mover_is_tested_by_its_moves_without_a_failure(most, code, untested):
     Path("app.yml").write_text(STACK)
     Path("mover.py").write_text(
         "from swarmlab.plugin import Strategy\nclass Mover(Strategy):\n    name = 'mover'\n"
-        "    def score(self, node): return node.free_cpus\n"
-        f"    def rebalance(self, cluster):\n        for task in cluster.movable_tasks: return {mover}\n"
+        "    def rebalance(self, cluster):\n"
+        "        empty = [node for node in cluster.nodes if not node.tasks]\n"
+        f"        return [task.move_to(node) for task in cluster.movable_tasks for node in empty][:{most}]\n"
     )
-    flags = "--workload=app.yml --cluster=4x2cpu/4GiB --horizon=5m --baseline=./mover.py --candidate=spread"
-    untested = run_ab(*flags.split(), "--gate=unplaced<=+0")[1].get("untested", [])
-    assert [each["code"] for each in untested] == ([] if is_tested else ["no_events"])
+    flags = "--workload=app.yml --cluster=4x2cpu/4GiB --horizon=5m --baseline=binpack --baseline-rebalance=./mover.py"
+    exit_code, found = run_ab(*flags.split(), "--candidate=binpack", "--gate=unplaced<=+0")
+    assert (exit_code, [each["code"] for each in found.get("untested", ())]) == (code, untested)
