@@ -302,8 +302,11 @@ def test_each_hook_has_a_test_of_its_name() -> None:
 
 @pytest.mark.parametrize("hook", HOOKS)
 def test_the_reference_names_each_hook_with_its_signature(hook: str) -> None:
-    arguments = ", ".join(inspect.signature(getattr(hookspecs, hook)).parameters)
-    assert f"`{hook}({arguments})`" in (ROOT / "docs/reference/plugin-api.md").read_text()
+    """The table omits `options`, which the text introduces for all hooks."""
+    arguments = ", ".join(name for name in inspect.signature(getattr(hookspecs, hook)).parameters if name != "options")
+    lines = (ROOT / "docs/reference/plugin-api.md").read_text().splitlines()
+    [row] = [line for line in lines if line.startswith(f"| `{hook}` |")]
+    assert f"`({arguments})`" in row
 
 
 @pytest.mark.parametrize("hook", HOOKS)
