@@ -9,8 +9,7 @@ without this plugin's result.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
-from typing import Any, cast
+from typing import Any
 
 import pluggy
 
@@ -39,18 +38,20 @@ class Option(api.Value, frozen=True):
 
 
 hookspec = pluggy.HookspecMarker("swarmlab")
-_mark = pluggy.HookimplMarker("swarmlab")
 
 
-def _mark_implementation(function: Any = None, **options: Any) -> Any:
-    if function is None:
-        return partial(_mark_implementation, **options)
-    is_rebalancer = (options.get("specname") or getattr(function, "__name__", "")) == "swarmlab_rebalance"
-    return _mark(with_followed_moves(function) if is_rebalancer else function, **options)
+class _FollowingMarker(pluggy.HookimplMarker):  # type: ignore[misc]
+    """pluggy's marker, which also lets the cluster of a unit test follow the moves of a rebalancer."""
+
+    def __call__(self, function: Any = None, *arguments: Any, **options: Any) -> Any:
+        if function is None:
+            return lambda given: self(given, *arguments, **options)
+        is_rebalancer = (options.get("specname") or getattr(function, "__name__", "")) == "swarmlab_rebalance"
+        return super().__call__(with_followed_moves(function) if is_rebalancer else function, *arguments, **options)
 
 
 #: Decorator that marks a function as the implementation of the hook with the same name.
-hookimpl = cast("pluggy.HookimplMarker", _mark_implementation)
+hookimpl: pluggy.HookimplMarker = _FollowingMarker("swarmlab")
 
 
 @hookspec

@@ -2,9 +2,9 @@
 
 import inspect
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Protocol, TypeVar, cast
 
 from swarmlab import api
@@ -114,20 +114,22 @@ class PlainCluster:
         """The same cluster as a `ClusterView` of the vectorized API."""
         return self._reader.view
 
-    def _follow(self, moves: Iterator[Any]) -> Iterator[Any]:
-        """Return the generator of a rebalancer. The host follows its moves; the cluster of a unit test has no host."""
-        return moves
+    def _call_rebalancer(self, call: Callable[[], Any]) -> Any:
+        """Return the result of a rebalancer. The host follows its moves; the cluster of a unit test has no host."""
+        return call()
 
 
 def with_followed_moves(function: _F) -> _F:
-    """Return a rebalancer that passes its generator to its `cluster`, whoever calls it. Other functions stay."""
-    if not (inspect.isgeneratorfunction(function) and "cluster" in inspect.signature(function).parameters):
+    """Return a rebalancer that lets its `cluster` make the call, whoever calls it. Anything else stays as it is."""
+    if not inspect.isfunction(function) or "cluster" not in inspect.signature(function).parameters:
+        return function
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):  # The loader refuses these.
         return function
 
     @wraps(function)
-    def call(*arguments: Any, **named: Any) -> Iterator[Any]:
-        moves = function(*arguments, **named)
+    def call(*arguments: Any, **named: Any) -> Any:
+        run = partial(function, *arguments, **named)
         clusters = [each for each in (*arguments, *named.values()) if isinstance(each, PlainCluster)]
-        return clusters[0]._follow(moves) if clusters else moves
+        return clusters[0]._call_rebalancer(run) if clusters else run()
 
     return cast("_F", call)

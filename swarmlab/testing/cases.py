@@ -6,6 +6,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.quantities import count_of
 from swarmlab.plugin import AFFINITY_LABEL, ClusterView, Group, Host
 from swarmlab.testing.builders import MIB, a_history, a_node, a_service, a_task
 from swarmlab.testing.desk import SchedulerHarness
@@ -87,7 +88,8 @@ class Case(api.Value, frozen=True, dict=True, gc=True):
     def __str__(self) -> str:
         machines = (f"{node_name(at)}: {machine}" for at, machine in enumerate(self.machines))
         services = (f"{service_name(at)}: {wanted}" for at, wanted in enumerate(self.services))
-        return "; ".join((f"{len(self.machines)} nodes", *machines, f"{len(self.services)} services", *services))
+        sizes = count_of(len(self.machines), "node"), count_of(len(self.services), "service")
+        return "; ".join((sizes[0], *machines, sizes[1], *services))
 
     @property
     def oddity(self) -> str:

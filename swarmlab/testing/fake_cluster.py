@@ -1,6 +1,8 @@
 """The arguments of the object API for unit tests. They are the objects that a real cluster passes to a hook."""
 
-from collections.abc import Iterator, Mapping, Sequence
+import inspect
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import islice
 from numbers import Real
 from typing import Any
 
@@ -9,7 +11,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.dispatcher import UNMEASURED
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import WINDOW, Host, Move, NodeView, PlainCluster, ServiceView, TaskView, Trigger
+from swarmlab.plugin import WINDOW, Host, NodeView, PlainCluster, ServiceView, TaskView, Trigger
+from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
 from swarmlab.plugin.hosting.plain.plain_calls import follow_yields
 from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
 from swarmlab.plugin.hosting.plain.view_reader import ViewReader
@@ -17,6 +20,7 @@ from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
 from swarmlab.scheduling.rebalancer.state import RebalancerState
 from swarmlab.scheduling.scheduler.columns.demand import reservation_of
 from swarmlab.testing.builders import CPU, a_task, a_view
@@ -28,6 +32,8 @@ class FakeCluster(PlainCluster):
     """The result of `a_cluster`: a `cluster` argument that also provides the other arguments of a hook."""
 
     _first: ViewReader
+    #: Whether the code of a rebalancer is running.
+    _is_called = False
 
     def new_task(self, service: str) -> TaskView:
         """Return the next task of a service, as a filter or a score gets it. Raises NotFound."""
@@ -45,8 +51,22 @@ class FakeCluster(PlainCluster):
             raise api.NotFound(f"service {name} not found, wanted: one of {[each.name for each in self.services]}")
         return found
 
-    def _follow(self, moves: Iterator[Any]) -> Iterator[Move]:
-        return follow_yields(self._first, moves)
+    def _call_rebalancer(self, call: Callable[[], Any]) -> Any:
+        if self._is_called:  # As in a real cluster, only the result of the outermost call counts.
+            return call()
+        result = self._run(call)
+        return follow_yields(self._first, self._resume(result)) if inspect.isgenerator(result) else result
+
+    def _run(self, call: Callable[[], Any]) -> Any:
+        self._is_called = True
+        try:
+            return call()
+        finally:
+            self._is_called = False
+
+    def _resume(self, results: Iterator[object]) -> Iterator[object]:
+        while taken := self._run(lambda: [*islice(results, 1)]):
+            yield from taken
 
 
 def a_cluster(
@@ -81,10 +101,12 @@ def a_cluster(
         stored += _with_replicas(services[name], [nodes[each] for each in places])
     now = api.after(START, api.seconds(uptime_seconds))
     context = VettingContext(_start_tasks(stored), RebalancerState(), Trigger("manual"), (), now)
-    rules = ProposerRules(context, MoveChecks(context), {})
-    host = Host.load("spread", strict=True)
+    checks, host = MoveChecks(context), Host.load("spread", DEFAULT_PLUGINS, strict=True)
     host.usage_history = _to_history(usage, context.snapshot, now) if usage else None
-    view = create_view(context, host, rules)
+    view = create_view(context, host, checks.rules)
+    guard = ScoreGuard(view, context)
+    guard.proposer = "unit test"
+    rules = ProposerRules(context, checks, {}, guard)
     view.set_move_rules(rules, rules.find_targets)
     return FakeCluster(ViewReader(PlainObjects[ViewReader](), view))
 

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.quantities import count_of
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, find_settings, load_simulation_host
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
@@ -209,5 +210,5 @@ def _cut(case: SampledCase, first: Collection[api.NodeId], rng: random.Random) -
     if not actions:
         return case
     cut = case.with_change("", actions, oddity=oddity)
-    story = f"{case.story[0]}, cut to {count} nodes and {cut.snapshot.count(api.Task)} tasks"
+    story = f"{case.story[0]}, cut to {count_of(count, 'node')} and {count_of(cut.snapshot.count(api.Task), 'task')}"
     return SampledCase((story,), cut.snapshot, cut.now, cut.usage, oddity, cut.has_moves)

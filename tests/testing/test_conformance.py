@@ -91,7 +91,7 @@ def test_clusters_have_run_times(tmp_path: Path) -> None:
 def test_the_smallest_case_is_small() -> None:
     """One task too many for one node is enough."""
     _, case = broken("Greedy", "contract")
-    assert case == "1 nodes; n00: 4 CPUs, 4096 MiB, zone a, down; 1 services; s0: 1 to place"
+    assert case == "1 node; n00: 4 CPUs, 4096 MiB, zone a, down; 1 service; s0: 1 to place"
 
 
 def test_a_breach_that_is_meant_is_allowed() -> None:
@@ -155,7 +155,7 @@ def test_a_case_prints_as_text() -> None:
         (ServiceCase(count=3, running=(1, 0), cpus=1, zone="a", spread=True, port=80, max_replicas=2),),
     )
     assert str(case) == (
-        "2 nodes; n00: 4 CPUs, 4096 MiB, zone a; n01: 1 CPUs, 4096 MiB, zone a, 2 gpus, down; 1 services; "
+        "2 nodes; n00: 4 CPUs, 4096 MiB, zone a; n01: 1 CPUs, 4096 MiB, zone a, 2 gpus, down; 1 service; "
         "s0: 3 to place, 1, 0 running on the nodes, 1 CPUs, 2 replicas per node at most, host port 80, "
         "only in zone a, spread over zones"
     )

@@ -1,5 +1,8 @@
 """Unit tests of rebalancers, as an author first writes them."""
 
+from itertools import islice
+
+import pluggy
 import pytest
 
 from swarmlab import api
@@ -38,14 +41,56 @@ class Derived(Even):
         yield from super().rebalance(cluster)
 
 
+@hookimpl(specname="swarmlab_rebalance")
+def returns_a_generator(cluster):
+    return even_out(cluster)
+
+
+class EvenMixin:
+    def rebalance(self, cluster):
+        yield from even_out(cluster)
+
+
+class Mixed(EvenMixin, Strategy):
+    name, aim = "mixed", "spread"
+
+
 @pytest.mark.parametrize(
     "mover",
-    [swarmlab_rebalance, lambda cluster: with_options({}, cluster=cluster), Even().rebalance, Derived().rebalance],
+    [
+        swarmlab_rebalance,
+        lambda cluster: with_options({}, cluster=cluster),
+        returns_a_generator,
+        Even().rebalance,
+        Derived().rebalance,
+        Mixed().rebalance,
+    ],
 )
 def test_the_cluster_follows_each_yield(mover):
     cluster = a_cluster(*OBJECTS, running={"web": ["w1"] * 5})
     assert [move.to for move in mover(cluster)] == ["w2", "w2"]
     assert [node.count("web") for node in cluster.nodes] == [3, 2]
+
+
+def test_the_cluster_follows_no_move_that_an_outer_generator_omits():
+    class Picky(Even):
+        def rebalance(self, cluster):
+            yield from islice(super().rebalance(cluster), 2, 3)
+
+    cluster = a_cluster(*OBJECTS, running={"web": ["w1"] * 5})
+    assert [move.to for move in Picky().rebalance(cluster)] == ["w2"]
+    assert [node.count("web") for node in cluster.nodes] == [4, 1]
+
+
+def test_the_targets_worsen_no_spread_preference():
+    nodes = [a_node(name, labels={"zone": name[0]}) for name in ("a1", "a2", "b1", "b2")]
+    cluster = a_cluster(*nodes, a_service("web", preferences=["node.labels.zone"]), running={"web": ["a1", "b1"]})
+    targets = {task.node.name: [node.name for node in task.targets] for task in cluster.movable_tasks}
+    assert targets == {"a1": ["a2"], "b1": ["b2"]}
+
+
+def test_hookimpl_is_a_marker_of_pluggy():
+    assert (isinstance(hookimpl, pluggy.HookimplMarker), hookimpl.project_name) == (True, "swarmlab")
 
 
 def test_the_real_rebalancer_makes_the_same_moves():

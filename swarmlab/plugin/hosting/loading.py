@@ -443,7 +443,8 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
 
 def _copy_declarations(package: ModuleType) -> None:
     """Give a package the declarations in the modules of its hooks. It imports the hooks, but seldom these."""
-    modules = [getattr(getattr(package, hook, None), "__globals__", {}) for hook in hooks_of(package)]
+    functions = (inspect.unwrap(getattr(package, hook)) for hook in hooks_of(package) if hasattr(package, hook))
+    modules = [getattr(function, "__globals__", {}) for function in functions]
     keys = (*_DECLARATIONS, *(key for key in _SHORTCUTS if all(module.get(key) is True for module in modules)))
     for module in modules:
         vars(package).update({key: module[key] for key in keys if key in module and not hasattr(package, key)})
