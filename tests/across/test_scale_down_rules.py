@@ -1,5 +1,6 @@
 """The order among the rules of a scale-down, their names in the log, and their limits of size and time."""
 
+import cProfile
 import random
 from collections import Counter
 from types import SimpleNamespace
@@ -18,7 +19,7 @@ from swarmlab.plugin.hosting.plain import plain_calls
 from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator, choose_slots_to_keep
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler import replica_scores, scale_down
-from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 BUILT_IN = Host.load("spread", ["affinity", "zone"]).hooks.plugins
 
@@ -263,3 +264,97 @@ def test_a_live_manager_ends_a_slow_scale_down_after_one_removal():
     counts = {f"a{number:02}": 1 for number in range(16)}
     left, calls = count_calls(score, counts, 1, watch=runner)
     assert ([*counts.keys() - left], calls) == (["a00"], 3)
+
+
+# Scores that protect a zone, and the calls of a pure score
+
+
+def one_in_each_zone(task, node, cluster):
+    zone = [each for each in cluster.nodes if each.labels["zone"] == node.labels["zone"]]
+    return not any(each.count(task.service) for each in zone), node.free_cpus
+
+
+def one_in_each_zone_by_columns(group, nodes):
+    zones = nodes.domain("zone")[0]
+    return 1000 * (np.bincount(zones, nodes.tasks_of(group.service)) == 0)[zones] + nodes.cpu_free / 10**9
+
+
+def shrink_unequal(score, sizes, counts, keep):
+    """Return the replicas that remain on nodes with these CPUs. Each node has a label of its own."""
+    web = a_service("web", keep, cpus=1)
+    tasks = on_nodes(web, *Counter(counts).elements())
+    nodes = [a_node(name, cpus=cpus, labels={"zone": name[0], "serial": name}) for name, cpus in sizes.items()]
+    host = Host(Spread(), {"p": hooks(score=score)}, strict=True)
+    harness = SchedulerHarness(nodes, web, tasks, host=host)
+    context, slots = ServiceContext(web, harness.view, harness.now), {task.slot: [task] for task in tasks}
+    removals = scale_down.choose_removals(context, slots, keep, harness.seen(host), host)
+    return Counter(task.node_id for task in tasks if task.slot not in removals)
+
+
+@pytest.mark.parametrize("score", [one_in_each_zone, one_in_each_zone_by_columns])
+def test_the_last_replica_of_a_protected_zone_stays_on_the_fullest_node(score):
+    sizes = {"a1": 16, "a2": 12, "a3": 8, "b1": 10, "b2": 6, "c1": 2}
+    counts = {"a1": 4, "a2": 3, "a3": 2, "b1": 2, "b2": 2, "c1": 1}
+    assert shrink_unequal(score, sizes, counts, 3) == {"a1": 1, "b1": 1, "c1": 1}
+
+
+@pytest.mark.search(10, quick=3)
+@pytest.mark.parametrize("score", [one_in_each_zone, one_in_each_zone_by_columns])
+def test_no_scale_down_empties_a_protected_zone(score, seed):
+    rng = random.Random(seed)
+    counts = {zone + str(number): rng.choice((1, 1, 3)) for zone in "abcd" for number in range(rng.randint(1, 4))}
+    sizes = {name: rng.choice((4, 4, 8, 16)) for name in counts}
+    left = shrink_unequal(score, sizes, counts, rng.randint(4, 6))
+    assert {name[0] for name in left} == {*"abcd"}
+
+
+def test_equal_nodes_lose_the_replica_that_is_not_the_last_of_its_zone():
+    counts = dict.fromkeys(("a1", "b1", "b2", "c1"), 1)
+    left = shrink_unequal(one_in_each_zone, dict.fromkeys(counts, 4), counts, 3)
+    assert left == {"a1": 1, "b1": 1, "c1": 1}
+
+
+@pytest.mark.parametrize(
+    "result", ["node.free_cpus / node.cpus", "node.free_cpus, -node.count(task.service)", "node.free_cpus + len(SEEN)"]
+)
+def test_removing_calls_a_score_at_most_three_times_as_often_as_placing(result, tmp_path):
+    """A profiler counts, since a counter in the score would make it impure."""
+    text = (
+        f"from swarmlab.plugin import hookimpl\nSEEN = []\n@hookimpl\ndef swarmlab_score(task, node): return {result}"
+    )
+    (file := tmp_path / "own.py").write_text(text)
+    host, web = Host.load("spread", [str(file)], strict=True), a_service("web", 20, cpus=1)
+    harness = SchedulerHarness([a_node(f"w{number}", cpus=16 + number) for number in range(20)], web, host=host)
+
+    def count(work):
+        with cProfile.Profile() as profile:
+            work()
+        return sum(each.callcount for each in profile.getstats() if getattr(each.code, "co_filename", "") == str(file))
+
+    placing = count(lambda: harness.create(*tasks_of(web, 200)))
+    for task in [*harness.view.tasks()]:
+        harness.report(task.id, api.TaskState.RUNNING)
+    context, slots = (
+        ServiceContext(web, harness.view, harness.now),
+        {each.slot: [each] for each in harness.view.tasks()},
+    )
+    assert 0 < count(lambda: scale_down.choose_removals(context, slots, 20, harness.seen(host), host)) <= 3 * placing
+
+
+@pytest.mark.search(10, quick=3)
+@pytest.mark.parametrize(
+    "score",
+    [
+        lambda node: node.free_cpus / node.cpus,
+        lambda task, node: (node.count(task.service) % 3, node.free_cpus),
+        lambda task, node: sum(each.slot for each in node.tasks) % 7,
+    ],
+    ids=["number", "tuple", "tasks"],
+)
+def test_ladders_change_no_removal(score, seed, monkeypatch):
+    rng = random.Random(seed)
+    counts = {f"a{number}": rng.randint(1, 8) for number in range(rng.randint(3, 8))}
+    case = {name: rng.randint(8, 20) for name in counts}, counts, rng.randint(1, sum(counts.values()))
+    with_ladders = shrink_unequal(score, *case)
+    monkeypatch.setattr(replica_scores.ReplicaScorer, "look_ahead", lambda *_: None)
+    assert shrink_unequal(score, *case) == with_ladders

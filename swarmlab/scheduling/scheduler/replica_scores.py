@@ -4,25 +4,52 @@
 would score without it, and that is another branch of the cluster for each node.
 
 **The idea.** Most rules read only one node or one domain. One branch then serves all replicas: it has one replica less
-in each domain. A score of which that is not known takes up to three calls. The present cluster has the right order
-if the score counts replicas by domain, and the thinned one if it reads only its node. One pair of nodes decides between
-the two: on the branch that lacks a replica of both, the node that the score would fill first keeps its replica.
+in each domain. A pure score of one node needs no further call either, since its ladder has all numbers of replicas.
+Any other score takes up to three calls. The present cluster has the right order if the score counts replicas by domain,
+and the thinned one if it reads only its node. A few *finalists* test both orders: on the branch that lacks a replica of
+each, the node that the score would fill last loses its replica. If both orders are wrong, that node still goes first.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache, partial
+from itertools import compress
+from typing import NamedTuple
 
 import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Floats, Group, Host, Ints, Placement, ResolvedTerm, Scores, format_term, merge_scores
+from swarmlab.plugin.hosting.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.ladders import compute_ladder
+from swarmlab.plugin.hosting.look_ahead import MOST_ENTRIES
+from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
 from swarmlab.plugin.hosting.shortcuts import find_changing
+from swarmlab.plugin.hosting.stepwise import LEAST_AHEAD
+from swarmlab.plugin.hosting.validation import LARGEST_SCORE
 from swarmlab.plugin.placing import rank_nodes
 from swarmlab.plugin.running_problem import count_followers
-from swarmlab.scheduling.orchestrator.removal_order import NamedColumn, ReplicaScores
+from swarmlab.scheduling.orchestrator.removal_order import NamedColumn, ReplicaScores, count_ahead
 from swarmlab.scheduling.scheduler import affinity
 from swarmlab.scheduling.scheduler.view import SchedulerView
+
+
+class _ScoreLadders(NamedTuple):
+    """The plugins' scores for each number of replicas that the rest of a scale-down can leave on a node."""
+
+    #: The replicas of each node in the lowest row.
+    base: Ints
+    by_plugin: Sequence[tuple[str, ResultLadder]]
+
+    def read(self, replicas: Ints, holders: Ints) -> list[Scores] | None:
+        """Return the scores with one of these replicas less on each of the `holders`; None if one is unknown."""
+        parts = []
+        for plugin, ladder in self.by_plugin:
+            if ladder.rows is not None and ladder.decides:
+                values = np.zeros(len(replicas))
+                values[holders] = ladder.rows[(replicas - self.base - 1)[holders], holders]
+                parts.append(Scores(values.clip(-LARGEST_SCORE, LARGEST_SCORE), ladder.weight, plugin, decides=True))
+        return None if any(np.isnan(part.values).any() for part in parts) else parts
 
 
 def _list_ranking_terms(group: Group, view: SchedulerView) -> list[ResolvedTerm]:
@@ -35,6 +62,9 @@ class ReplicaScorer:
 
     def __init__(self, group: Group, view: SchedulerView, host: Host) -> None:
         self._group, self._host = group, host
+        #: Whether the last call of each score has read only its node, and whether ladders were requested.
+        self._are_local = self._has_looked_ahead = False
+        self._ladders: _ScoreLadders | None = None
         self._call_deciders = lru_cache(maxsize=1)(self._call_scores)
         has_plain_score = any(each.is_plain for each in host.hooks.scorers)  # It always takes precedence.
         #: Whether a limit, a score or a term ranks the group's nodes before its strategy does.
@@ -73,6 +103,27 @@ class ReplicaScorer:
             domains=[*self._list_domains(view)],
         )
 
+    def look_ahead(self, tasks: Sequence[api.TaskId], nodes: Ints, surplus: int, view: SchedulerView) -> None:
+        """Compute the ladders for up to `surplus` more removals of these replicas, once. That changes no decision."""
+        group, replicas = self._group, view.nodes.tasks_of(self._group.service).astype(np.int64)
+        if self._has_looked_ahead or not self._are_local or surplus < LEAST_AHEAD or replicas.sum() != len(tasks):
+            return
+        self._has_looked_ahead, depths = True, np.minimum(replicas, surplus)
+        # A ladder adds tasks of the present spec.
+        are_alike = all(task and task.reservation == group.reservation for task in map(view.task, tasks))
+        if not are_alike or depths.max(initial=0) * len(depths) > MOST_ENTRIES:
+            return
+        is_leaving = count_ahead(nodes, (np.arange(len(nodes)),)) < surplus
+        base = view.without_tasks(compress(tasks, is_leaving), group.service)
+        scorers, by_plugin = self._host.hooks.scorers, []
+        is_alone = len(scorers) == 1 and not _list_ranking_terms(group, view)
+        for function in scorers:
+            ladder = self._compute_ladder(function, base, np.maximum(depths - 1, 0))
+            if ladder is None or ladder.doubt or ladder.reads_tasks or (ladder.has_tuples and not is_alone):
+                return
+            by_plugin.append((function.plugin, ladder))
+        self._ladders = _ScoreLadders(replicas - depths, by_plugin)
+
     def _list_fallbacks(self, view: SchedulerView) -> Iterator[NamedColumn]:
         for each in _list_ranking_terms(self._group, view):
             if each.term.hard:
@@ -98,9 +149,8 @@ class ReplicaScorer:
         group, holders = self._group, np.array([*samples])
         soft = [each for each in _list_ranking_terms(group, view) if not each.term.hard]
         terms = [self._score_term(each, holders, view) for each in soft]
-        parts = self._call_without_each(samples, terms, view)
-        totals = merge_scores([*parts, *terms], len(view.nodes))[holders]
-        names = _name_uneven([*terms, *parts], holders)
+        totals, plugins = self._score_without_each(samples, terms, view)
+        names = [*_name_uneven(terms, holders), *plugins]
 
         # One partner is enough for a soft term, so it has the same score beside the last one and beside several.
         followers = count_followers(view, group, partners=1)[holders]
@@ -119,47 +169,94 @@ class ReplicaScorer:
         [scores] = affinity.weighted_scores(self._group, [resolved], thinned.table)
         return scores
 
-    def _are_local(self, plugins: Sequence[str], view: SchedulerView) -> bool:
-        """Return whether each node's scores by these plugins are known to follow from that node alone."""
-        hooks, depths = self._host.hooks, np.zeros(len(view.nodes), np.int64)
-        for function in find_changing(hooks.scorers, hooks):
-            if function.plugin in plugins:
-                work = partial(compute_ladder, function, self._group, view, hooks.options, depths, is_filter=False)
-                ladder = self._host.call_for_group(function, "swarmlab_score", self._group, work)
-                if ladder is None or ladder.doubt:
-                    return False
-        return True
+    def _compute_ladder(self, function: HookFunction, view: SchedulerView, depths: Ints) -> ResultLadder | None:
+        work = partial(compute_ladder, function, self._group, view, self._host.hooks.options, depths, is_filter=False)
+        return self._host.call_for_group(function, "swarmlab_score", self._group, work)
 
-    def _call_without_each(
+    def _find_nonlocal(self, view: SchedulerView) -> set[str]:
+        """Return the plugins whose last scores, those on this branch, may have read other nodes."""
+        hooks, found = self._host.hooks, set()
+        for function in find_changing(hooks.scorers, hooks):
+            ladder = self._compute_ladder(function, view, np.zeros(len(view.nodes), np.int64))
+            if ladder is None or (ladder.doubt and not ladder.was_local):
+                found.add(function.plugin)
+        return found
+
+    def _score_without_each(
         self, samples: Mapping[int, api.TaskId], terms: Sequence[Scores], view: SchedulerView
-    ) -> Sequence[Scores]:
-        """Return scores of the plugins that order the nodes of `samples` as if each one lacked its replica."""
+    ) -> tuple[Floats, list[str]]:
+        """Return a total for each node of `samples` without its replica, and the plugins with a preference."""
         service, holders = self._group.service, np.array([*samples])
-        if not (present := self._call_deciders(view)):
-            return present
-        branch = view.without_tasks(samples.values(), service)
-        thinned = self._call_deciders(branch)
-        if self._are_local([part.plugin for part in present], branch):
-            return thinned
+        parts = self._ladders.read(view.nodes.tasks_of(service).astype(np.int64), holders) if self._ladders else None
+        if parts is None and self._host.hooks.scorers:
+            thinned = view.without_tasks(samples.values(), service)
+            parts, others = self._call_scores(thinned), self._find_nonlocal(thinned)
+            self._are_local = not others
+            if others and any(part.plugin in others for part in self._call_deciders(view)):
+                return self._choose_order(samples, terms, (parts, self._call_deciders(view)), view)
+        return merge_scores([*(parts or ()), *terms], len(view.nodes))[holders], _name_uneven(parts or (), holders)
+
+    def _choose_order(
+        self,
+        samples: Mapping[int, api.TaskId],
+        terms: Sequence[Scores],
+        estimates: Sequence[Sequence[Scores]],
+        view: SchedulerView,
+    ) -> tuple[Floats, list[str]]:
+        """As `_score_without_each`, but only the order counts. `estimates`: in the thinned cluster and in this one."""
+        holders = np.array([*samples])
 
         def add_up(parts: Sequence[Scores]) -> Floats:
-            return merge_scores([*parts, *terms], len(view.nodes))
+            return merge_scores([*parts, *terms], len(view.nodes)).take(holders)
 
-        rows = _find_deciding_pair(add_up(present)[holders], add_up(thinned)[holders])
-        if rows is None:
-            return thinned
-        one, other = holders[[*rows]].tolist()
-        paired = self._call_deciders(view.without_tasks((samples[one], samples[other]), service))
+        thinned, present = map(add_up, estimates)
+        last_of = self._count_emptied_domains(holders, view)
+        rows = _find_finalists(present, thinned, last_of)
+        if len(rows) < 2:
+            return thinned, _name_uneven(estimates[0], holders)
+        branch = view.without_tasks((samples[node] for node in holders[rows].tolist()), self._group.service)
+        final = self._call_deciders(branch)
+        ranks = rank_nodes((add_up(final)[rows],))
+        for totals, parts in zip((thinned, present), estimates, strict=True):
+            if np.array_equal(rank_nodes((totals[rows],)), ranks):
+                return totals, _name_uneven(parts, holders)
+        # Nodes that are like a loser in all that is known tie with it.
+        kinds = rank_nodes((present, thinned, last_of))
+        is_spared = ~np.isin(kinds, kinds[rows[ranks == 0]])
+        order = rank_nodes((is_spared.astype(np.int64), thinned * is_spared))
+        return order.astype(np.float64), _name_uneven(final, holders[rows])
 
-        def compare(parts: Sequence[Scores]) -> float:
-            totals = add_up(parts)
-            return float(np.sign(totals[one] - totals[other]))
+    def _count_emptied_domains(self, holders: Ints, view: SchedulerView) -> Ints:
+        """Return for each of these nodes the number of its labels in whose domain it has the last replica."""
+        nodes = (view.snapshot.node(view.nodes.ids[at]) for at in holders.tolist())
+        labels = [{*_list_labels(node)} if node else set[tuple[str, str]]() for node in nodes]
+        held = Counter[tuple[str, str]]()
+        for own, replicas in zip(labels, view.nodes.tasks_of(self._group.service)[holders].tolist(), strict=True):
+            held.update(dict.fromkeys(own, replicas))
+        return np.array([sum(held[label] == 1 for label in own) for own in labels], np.int64)
 
-        return next(parts for parts in (thinned, present, paired) if compare(parts) == compare(paired))
+
+def _list_labels(node: api.Node) -> Iterator[tuple[str, str]]:
+    yield from node.spec.annotations.labels.items()
+    if node.description and node.description.engine:
+        yield from node.description.engine.labels.items()
+
+
+def _find_finalists(present: Floats, thinned: Floats, last_of: Ints) -> Ints:
+    """Return the rows that a further call compares. `last_of`: the result of `_count_emptied_domains`.
+
+    A score may protect the last replica of a zone. Neither order shows that: no zone is empty in the present cluster,
+    and too many are in the thinned one. So before such a replica goes, it meets one that leaves its domains in use.
+    """
+    worst = np.lexsort((-last_of, thinned, present)).item(0), np.lexsort((-last_of, present, thinned)).item(0)
+    safest = np.lexsort((thinned, present, last_of)).item(0)
+    if last_of[[*worst]].max() > last_of[safest]:
+        return np.unique([*worst, safest])
+    return np.array(_find_deciding_pair(present, thinned) or (), np.int64)
 
 
 def _find_deciding_pair(present: Floats, thinned: Floats) -> tuple[int, int] | None:
-    """Return the two rows that a further call compares, such as the worst that these scores order differently."""
+    """Return two rows that test the orders, such as the worst that these scores order differently."""
     by_present, by_thinned = np.lexsort((-thinned, present)), np.lexsort((-present, thinned))
     if (differs := by_present != by_thinned).any():
         return by_present.item(differs.argmax()), by_thinned.item(differs.argmax())

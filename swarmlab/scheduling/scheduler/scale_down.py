@@ -43,6 +43,7 @@ def choose_removals(
     while (surplus := len(replicas.slot) - count) > 0:
         is_scored = replicas.is_running & replicas.is_placed
         tasks = [slots[number][0].id for number in replicas.slot[is_scored].tolist()]
+        scorer.look_ahead(tasks, replicas.node[is_scored], surplus, view)
         scores = scorer.score(tasks, replicas.node[is_scored], view).to_rows(is_scored)
         if not removals and service in view.dependents:
             replicas = replicas.with_weights(_weigh(service, slots, count, replicas, scores, view))
