@@ -24,9 +24,9 @@ from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hook_implementations import HookFunction, is_shipped
 from swarmlab.plugin.hosting.ladders import compute_ladder
 from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
+from swarmlab.plugin.hosting.plugin_notes import CORRECTED
 from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path_text
 from swarmlab.plugin.hosting.shortcuts import find_changing, places_singly
-from swarmlab.plugin.hosting.stepwise import CORRECTED
 from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.testing.check_report import UNUSUAL, Report, Result
 from swarmlab.testing.cluster_checks import CHECKS, ClusterCheck, StrategyUnderTest

@@ -230,7 +230,6 @@ class Rule(NamedTuple):
 
 LIMITED = {"labels": {"swarmlab.zone": "true"}}
 BY_ZONE = {"spread-over": ["node.labels.zone"]}
-BY_ZONE_AND_DISK = {"spread-over": ["node.labels.zone", "node.labels.disk"]}
 SSD_OR_ANY = with_term("node.labels.disk==ssd else any")
 RULES = {
     "filter": Rule(lambda layout, replicas: replicas.count(layout.home), ("./closed.py",)),
@@ -273,6 +272,7 @@ EXCEPTIONS = [
     ("room-score", "failure", "*", "the failed node has the most room"),
     ("room-score", "join", "*", "the new node has the most room, and a score starts no move"),
     ("room-score", "start-first", "*", "each new task is scored while the old one still takes its room"),
+    ("preference+failing", "failure", "*", "the broken node and the stopped one may be all of a zone"),
     ("fallback+preference", "start-first", "*", "old tasks still take their room, so the SSD of a zone may be full"),
 ]
 EXCEPTIONS += [
@@ -281,7 +281,6 @@ EXCEPTIONS += [
     for story, why in (
         ("update", "a failed task pauses the update"),
         ("start-first", "a failed task pauses the update"),
-        ("failure", "the broken node and the stopped one may be all of a zone"),
     )
 ]
 

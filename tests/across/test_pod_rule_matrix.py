@@ -6,6 +6,7 @@ spreading by node. The judge below applies it to the input, and reads nothing el
 
 import random
 from collections import Counter
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
@@ -16,7 +17,7 @@ from attached.kubernetes.test_preferred_moves import HOST, ON_SPOT, ZONE, prefer
 from kubernetes_builders import node
 from rule_matrix import FEW_CELLS, STRATEGIES, write_files
 
-from swarmlab.plugin import Host
+from swarmlab.plugin import Host, hookimpl
 
 RACK = "example.com/rack"
 PLACING = [name for name, (_, movers) in STRATEGIES.items() if not movers]
@@ -152,6 +153,26 @@ def test_moves_keep_the_same_order(monkeypatch, strategy, rule, before, after):
     for move in harness.plan().moves:
         counts.update({move.source: -1, move.target: 1})
     assert {key: sum(counts[name] for name in counts if name.startswith(key)) for key in after} == after
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [{}, soft_spread(ZONE), soft_spread(HOST), hard_spread(ZONE, 1), prefers("podAntiAffinity", "web", HOST)],
+    ids=["default-spread", "soft-zone", "soft-node", "hard-zone", "anti-node"],
+)
+def test_a_mover_that_reads_no_rule_keeps_those_of_pods(monkeypatch, spec):
+    """It proposes to move all pods to the empty a1. Only one pod of a2 is no worse off there."""
+
+    @hookimpl
+    def swarmlab_rebalance(cluster):
+        return [task.move_to(cluster.nodes[0]) for task in cluster.movable_tasks if task.node != cluster.nodes[0]]
+
+    mover = SimpleNamespace(swarmlab_rebalance=swarmlab_rebalance, aim="none")
+    host = Host(Host.load("spread").strategy, {"gather": mover}, strict=True)
+    monkeypatch.setattr(move_harness, "_load_host", lambda _: host)
+    nodes = [node(name, labels={ZONE: name[0]}) for name in ("a1", "a2", "b1", "b2")]
+    plan = running({"a2": 2, "b1": 1, "b2": 1}, spec, *nodes).plan()
+    assert [(move.source, move.target) for move in plan.moves] == [("a2", "a1")]
 
 
 @pytest.mark.parametrize("spec", [soft_spread(HOST), hard_spread(HOST, 2)], ids=["soft", "hard"])

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import numpy as np
 import pytest
+from msgspec.structs import replace
 from plugin.hosting.test_plugin_faults import CallRunner, Plain, plugin
 from rule_matrix import HEAD, NAIVE
 
@@ -20,9 +21,11 @@ from swarmlab.plugin import (
     Host,
     Limit,
     Placement,
+    Plan,
     Scores,
     SortingStrategy,
     Strategy,
+    Trigger,
     fill,
     fill_nodes,
     hookimpl,
@@ -156,8 +159,91 @@ def test_a_corrected_plan_packs_as_tightly_as_fill_nodes_and_only_it_gets_a_note
         found.append((harness.on(), [text for _, text in harness.host.list_notes()]))
     (corrected, [note]), (filled, no_notes) = found
     assert (+Counter(corrected), corrected, no_notes) == ({"a0": 4, "b0": 4, "c0": 4}, filled, [])
-    assert "(spread=node.labels.zone)" in note
-    assert "fill_nodes(" in note
+    assert note == "the host corrected its plan for web (spread preference); use fill_nodes"
+
+
+class Proportional(Tight):
+    """Divides a group among the nodes with room, in proportion to their CPUs."""
+
+    name, aim = "proportional", "spread"
+
+    def place_group(self, group, view):
+        weights = view.nodes.cpu_total / 10**9 * (view.capacity(group) > 0)
+        ends = np.rint(weights.cumsum() * group.count / max(weights.sum(), 1)).astype(int)
+        return Placement.of(group.id, np.diff(ends, prepend=0))
+
+
+class InPairs(Tight):
+    def place_group(self, group, view):
+        return super().place_group(replace(group, count=group.count // 2 * 2), view)
+
+
+class OnlyWhole(Tight):
+    def place_group(self, group, view):
+        return super().place_group(replace(group, count=group.count * (group.count >= 10)), view)
+
+
+class Patient(Tight):
+    def place(self, groups, view):
+        if sum(group.count for group in groups) < 10:
+            return Plan(retry_at=api.after(view.now, api.HOUR))
+        return super().place(groups, view)
+
+
+class Never(Tight):
+    """Agrees only to the whole group, and only while it gets all nodes."""
+
+    def place_group(self, group, view):
+        return super().place_group(replace(group, count=group.count * int(view.capacity(group).all())), view)
+
+
+def place_web(host, sizes, count):
+    web = a_service("web", cpus=1, preferences=[ZONE])
+    return SchedulerHarness([*map(to_node, sizes, sizes.values())], web, tasks_of(web, count), host=host)
+
+
+@pytest.mark.parametrize("has_filter", [False, True])
+@pytest.mark.parametrize("strategy", [InPairs, OnlyWhole, Patient, Never])
+def test_a_correction_places_all_that_a_planner_of_whole_groups_has_agreed_to(strategy, has_filter):
+    plugins = {"open": SimpleNamespace(swarmlab_filter=hookimpl(lambda node: True))} if has_filter else {}
+    harness = place_web(Host(strategy(), plugins, strict=True), dict.fromkeys(("a1", "a2", "b1", "b2"), 16), 10)
+    assert +Counter(harness.on()) == {"a1": 5, "b1": 5}
+
+
+def test_a_correction_keeps_the_proportions_within_each_zone():
+    harness = place_web(Host(Proportional(), strict=True), {"a1": 32, "a2": 64, "b1": 8, "b2": 16}, 12)
+    assert harness.on() == {"a1": 2, "a2": 4, "b1": 2, "b2": 4}
+
+
+def test_a_correction_calls_the_planner_once_for_each_zone():
+    class Counting(Tight):
+        calls = 0
+
+        def place(self, groups, view):
+            self.calls += 1
+            return super().place(groups, view)
+
+    harness = place_web(Host(strategy := Counting(), strict=True), dict.fromkeys(("a1", "b1", "c1"), 300), 300)
+    assert (count_zones(harness), strategy.calls) == (dict.fromkeys("abc", 100), 1 + 3)
+
+
+class BatchWithoutC(Tight):
+    def place_group(self, group, view):
+        room = view.capacity(group) * (view.nodes.label("zone") != "c")
+        return Placement.of(group.id, fill(np.arange(len(room)), room, group.count))
+
+
+class PlainWithoutC(Strategy):
+    name = "plain"
+
+    def place(self, nodes):
+        return next((node for node in nodes if node.labels["zone"] != "c"), None)
+
+
+@pytest.mark.parametrize("strategy", [BatchWithoutC, PlainWithoutC])
+def test_the_preference_holds_among_the_zones_that_a_strategy_accepts(strategy):
+    harness = place_web(Host(strategy(), strict=True), dict.fromkeys(("a1", "b1", "c1"), 16), 10)
+    assert count_zones(harness) == {"a": 5, "b": 5}
 
 
 @pytest.mark.parametrize(("strategy", "notes"), [(Tight, 1), (Filling, 0)])
@@ -174,7 +260,7 @@ def test_fill_nodes_avoids_a_failing_node_without_a_correction(strategy, notes):
 def test_plugin_check_reports_a_correction(strategy, is_reported, tmp_path):
     (file := tmp_path / "own.py").write_text(HEAD + NAIVE[strategy])
     report = conformance(str(file), cases=20, checks=["contract"])
-    assert (report.passed, "fill_nodes(" in report.warning) == (True, is_reported)
+    assert (report.passed, "use fill_nodes" in report.warning) == (True, is_reported)
 
 
 def test_the_shortcut_for_a_single_task_avoids_a_failing_node():
@@ -226,17 +312,18 @@ def test_only_a_strategy_that_trades_may_leave_the_emptiest_domain_to_a_later_gr
     assert count_zones(harness) == zones
 
 
-@pytest.mark.parametrize(("services", "replicas"), [(1, 60), (20, 3)])
+@pytest.mark.parametrize(("services", "replicas"), [(1, 24), (20, 12)])
 def test_a_live_round_pauses_its_corrections(services, replicas):
+    zones = "abcdefghijkl"
     strategy = Tight()
     strategy.runner = CallRunner()
     all_ = [a_service(f"s{number}", cpus=0.1, preferences=[ZONE]) for number in range(services)]
     host = Host(strategy, fallback=Plain(), watch=strategy.runner)
-    harness = SchedulerHarness([to_node(f"{zone}1") for zone in "abc"], all_, host=host, hurried=True)
+    harness = SchedulerHarness([to_node(f"{zone}1") for zone in zones], all_, host=host, hurried=True)
     harness.create(*(task for service in all_ for task in tasks_of(service, replicas)))
-    assert 0 < sum(harness.on().values()) < 10
+    assert 0 < sum(harness.on().values()) < 24
     harness.pass_time(api.MINUTE)
-    assert [count_zones(harness, each.id) for each in all_] == [dict.fromkeys("abc", replicas // 3)] * services
+    assert [count_zones(harness, each.id) for each in all_] == [dict.fromkeys(zones, replicas // 12)] * services
     assert {record.fields["strategy"] for record in harness.records if record.name == "placed"} == {"tight"}
 
 
@@ -254,8 +341,8 @@ def test_steps_that_follow_a_plan_pause_only_after_a_correction(preferences, is_
     assert (sum(harness.on("web").values()), sum(harness.on("zed").values()) < 20) == (2, is_paused)
 
 
-@pytest.mark.parametrize("hook", ["swarmlab_filter", "swarmlab_limit"])
-def test_a_rule_that_fails_in_a_correction_places_nothing_without_it(hook):
+@pytest.mark.parametrize(("hook", "zones"), [("swarmlab_filter", {}), ("swarmlab_limit", {"a": 2, "b": 2})])
+def test_a_rule_that_fails_in_a_correction_places_nothing_without_it(hook, zones):
     def fails_beside_zone_b(group, nodes):
         if group.service_name == "web" and nodes.tasks_of(group.service)[1]:
             raise KeyError("tier")
@@ -264,7 +351,7 @@ def test_a_rule_that_fails_in_a_correction_places_nothing_without_it(hook):
     host = Host(Tight(), {"rule": plugin(hook, fails_beside_zone_b)}, fallback=Plain(), watch=CallRunner())
     harness = SchedulerHarness([to_node(f"{zone}1") for zone in "abc"], web, shop, host=host, hurried=True)
     harness.create(*tasks_of(web, 6), *tasks_of(shop, 2))
-    assert (count_zones(harness), sum(harness.on("shop").values())) == ({"a": 1, "b": 1}, 2)
+    assert (count_zones(harness), sum(harness.on("shop").values())) == (zones, 2)
     assert {record.fields["plugin"] for record in harness.records if record.name == "plugin-failed"} == {"rule"}
 
 
@@ -315,6 +402,7 @@ def plan(before, moves, plugins=None, failing=(), **asks):
 def test_a_move_may_overrule_the_score_of_its_author_but_no_spread_preference(plugins, before, target, is_made):
     found = plan(before, [("a1", target)], plugins, preferences=[ZONE, RACK])
     refusal = f"the target is less preferred, by spread={ZONE}, spread={RACK}"
+    refusal += "; to empty host-a1, pause that node" * (before["a1"] == 1)
     assert (len(found.moves), [str(move.why) for move in found.refused]) == ((1, []) if is_made else (0, [refusal]))
 
 
@@ -380,6 +468,99 @@ def test_the_score_of_a_strategy_that_only_places_holds_back_no_move(mover, tmp_
     harness = SchedulerHarness([*map(to_node, ("a1", "a2", "a3", "a4"))], services, tasks, host=host)
     harness.pass_time(api.HOUR)
     assert sorted(move.source for move in plan_rebalance(harness).moves) == ["a1", "a2"]
+
+
+def make_room(sizes, before, moves):
+    """Return the (source, target) of the plan for a pending task of 4 CPUs. A plugin proposes `moves` for web."""
+
+    def propose(cluster):
+        return [next(node for node in cluster.nodes if node.id == source).tasks[0].move_to(to) for source, to in moves]
+
+    web, big = a_service("web", len(before), cpus=1, preferences=[ZONE]), a_service("big", cpus=4)
+    mover = SimpleNamespace(swarmlab_rebalance=hookimpl(propose, specname="swarmlab_rebalance"), aim="none")
+    host = Host(Host.load("spread").strategy, {"mover": mover}, strict=True)
+    objects = [*map(to_node, sizes, sizes.values())], web, big, run_on(web, before), tasks_of(big, 1)
+    harness = SchedulerHarness(*objects, host=host)
+    harness.pass_time(api.HOUR)
+    return [(move.source, move.to) for move in plan_rebalance(harness, Trigger("pending", waiting={"big": 1})).moves]
+
+
+@pytest.mark.parametrize(
+    ("sizes", "moves", "made"),
+    [
+        pytest.param({"a1": 4, "a2": 2, "b1": 3}, [("a1", "b1")], [("a1", "a2")], id="own zone has room"),
+        pytest.param({"a1": 4, "b1": 3}, [("a1", "b1")], [("a1", "b1")], id="must leave"),
+        pytest.param({"a1": 3, "b1": 3}, [("a1", "b1")], [], id="makes no room"),
+    ],
+)
+def test_a_move_that_makes_room_stacks_a_zone_only_if_it_must(sizes, moves, made):
+    assert make_room(sizes, ["a1", "b1"], moves) == made
+
+
+def test_a_better_target_takes_no_room_from_the_pending_task():
+    chain = [("a1", "b1"), ("a2", "a1")]
+    assert make_room({"a1": 1, "a2": 4, "b1": 3}, ["a1", "a2", "b1"], chain) == chain
+
+
+def test_a_budget_leaves_no_half_of_a_pair_that_stacks_a_zone(tmp_path):
+    """`rebalance` wants both replicas of s0 to change zones. The budget allows only one of the two moves."""
+    sizes = {"a0": 4, "a1": 16, "b0": 4, "b1": 16, "b2": 16}
+    joining = {"b3": 16, "a2": 32, "b4": 16}
+
+    def to_text(name, cpus):
+        return f"{{name: {name}, cpus: {cpus}, labels: {{zone: {name[0]}}}}}"
+
+    joins = (f"{{at: {60 + at}s, join: {to_text(*each)}}}" for at, each in enumerate(joining.items()))
+    (file := tmp_path / "s.yml").write_text(f"""
+nodes: [{", ".join(map(to_text, sizes, sizes.values()))}]
+services: {{s0: {{replicas: 2, cpus: 0.25, spread-over: [{ZONE}]}}, s1: {{replicas: 7, cpus: 1}}}}
+events: [{{at: 5s, rebalance-set: {{mode: auto, service-moves: "1"}}}}, {", ".join(joins)}]
+until: 3m
+""")
+    assert sorted(name[0] for name in run_scenario(file, "rebalance").tasks["s0"]) == ["a", "b"]
+
+
+def run_with_mover(text, nodes, replicas, events="[]"):
+    """Return the notes of `sim run` about a plugin's moves of a service with a preference. Call it in `tmp_path`."""
+    Path("mover.py").write_text(
+        f"{HEAD}aim, rebalance_every = 'none', 60 * 10**9\n@hookimpl\ndef swarmlab_rebalance(cluster):\n{text}"
+    )
+    Path("s.yml").write_text(f"""
+nodes: [{", ".join(f"{{name: {name}, labels: {{zone: {name[0]}}}}}" for name in nodes)}]
+services: {{web: {{replicas: {replicas}, spread-over: [{ZONE}]}}}}
+events: {events}
+until: 20m
+""")
+    return run_scenario("s.yml", "spread", plugins=["./mover.py"])
+
+
+def test_the_note_about_the_last_node_of_a_zone_names_the_way_out(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    text = """
+    for task in cluster.movable_tasks:
+        if task.node.name == "b1" and task.targets:
+            yield task.move_to(task.targets[0])"""
+    [note] = run_with_mover(text, ["a1", "b1"], 4).held_back.to_notes()
+    assert note.endswith(f"less preferred, by spread={ZONE}; to empty b1, pause that node")
+
+
+def test_a_mover_may_empty_the_last_node_of_a_zone_once_it_is_paused(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    text = "    return [task.move_to('a1') for task in cluster.movable_tasks if task.node.name == 'b1']"
+    events = "[{at: 5m, pause: b1}]"
+    assert [run_with_mover(text, ["a1", "b1"], 4, each).moves for each in ("[]", events)] == [0, 2]
+
+
+def test_no_note_blames_a_mover_that_has_stopped_at_its_targets(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    text = """
+    for task in cluster.movable_tasks:
+        best = min(task.targets, key=lambda node: len(node.tasks), default=task.node)
+        if len(task.node.tasks) - len(best.tasks) > 1:
+            yield task.move_to(best)"""
+    events = "[{at: 1m, stop: a2}, {at: 3m, start: a2}]"
+    run = run_with_mover(text, ["a1", "a2", "b1"], 8, events)
+    assert (run.moves, [*run.held_back.to_notes()]) == (2, [])
 
 
 def test_the_note_about_a_hidden_move_names_the_preference(tmp_path, monkeypatch):

@@ -1,7 +1,8 @@
 """What the host needs of the scheduler's view to place tasks one by one."""
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 
 from swarmlab.plugin.decisions import Ints, Move, Moves, Placement, Plan, Refusals
 from swarmlab.plugin.groups import Group
@@ -42,6 +43,12 @@ class StepwiseView(ClusterView):
 
         `one` may also be several tasks, of which each node takes at most `room`.
         """
+
+    @abstractmethod
+    def refusing(
+        self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
+    ) -> AbstractContextManager["StepwiseView"]:
+        """Yield a new branch with further refusals, which also hold on its branches until the context ends."""
 
     @abstractmethod
     def count_active(self) -> Ints:

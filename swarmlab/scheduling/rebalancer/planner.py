@@ -23,6 +23,7 @@ from swarmlab.scheduling.rebalancer.notes import (
     write_shared_note,
     write_usage_note,
 )
+from swarmlab.scheduling.rebalancer.room_targets import redirect_moves
 from swarmlab.scheduling.rebalancer.settings import AUTO
 from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS, ShortNodes, TrialResult, find_short_nodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
@@ -231,6 +232,8 @@ class _PlanDraft:
         moves = [move for move in moves if not scope.services or move.service in scope.services]
         if not moves:
             return []
+        if waiting := self._context.trigger.waiting:
+            moves = redirect_moves(self._after_moves(), moves, waiting)
         self._scores.add_moves(moves)
         vetting = MoveVetting(self._context, self.checks, self.view, self._host, placing, self._scores)
         vetting.vet([*self.accepted, *(move for move in moves if move.task not in moved)])
