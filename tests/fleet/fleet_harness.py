@@ -2,10 +2,11 @@
 
 import asyncio
 import contextlib
+import os
 import shutil
 import signal
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any, Self, cast
@@ -78,6 +79,22 @@ def programs(marker: str) -> frozenset[int]:
     return frozenset(found)
 
 
+@contextlib.contextmanager
+def full(member: InspectedNode) -> Iterator[None]:
+    """Fill the disk of the node's state directory completely."""
+    filler = member.state_dir / "filler"
+    opened = os.open(filler, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+    try:
+        for size in (1 << 20, 1 << 12, 1):
+            with contextlib.suppress(OSError):
+                while True:
+                    os.write(opened, bytes(size))
+        yield
+    finally:
+        os.close(opened)
+        filler.unlink()
+
+
 class LoopbackHost(NetworkHost):
     """A directory in place of a host: its processes have the network of this machine."""
 
@@ -105,6 +122,7 @@ class FleetHarness:
     Args:
         managers, workers: Their names. The first manager creates the swarm.
         init: Further flags of `swarm init`.
+        ticks: Flags of each daemon for the timing of Raft.
         apart: Separate hosts, which can be partitioned; else all run on the loopback.
         logs: A directory that receives the logs at the end.
     """
@@ -115,11 +133,12 @@ class FleetHarness:
         workers: Iterable[str] = WORKERS,
         *,
         init: Iterable[str] = (),
+        ticks: Iterable[str] = TICKS,
         apart: bool | None = None,
         logs: Path | None = None,
     ) -> None:
         self._managers, self._workers = tuple(managers), tuple(workers)
-        self._init = tuple(init)
+        self._init, self._ticks = tuple(init), tuple(ticks)
         self.apart = not lacks_hosts() if apart is None else apart
         self._logs = logs
 
@@ -128,7 +147,7 @@ class FleetHarness:
         with contextlib.ExitStack() as stack:
             hosts = NetworkHosts(NetworkHost, *names) if self.apart else LoopbackHosts(LoopbackHost, *names)
             self.hosts: NetworkHosts[Any] = stack.enter_context(hosts)
-            self.cluster = NodeCluster(self.hosts, len(self._managers), TICKS, kind=InspectedNode)
+            self.cluster = NodeCluster(self.hosts, len(self._managers), self._ticks, kind=InspectedNode)
             self.members = cast("dict[str, InspectedNode]", self.cluster.members)
             self.managers = [self[name] for name in self._managers]
             self.workers = [self[name] for name in self._workers]

@@ -1,14 +1,11 @@
 """Managers that join, leave, and run out of disk space, during a write workload. Tasks are untouched."""
 
 import asyncio
-import contextlib
 import os
-from collections.abc import Iterator
 
 import pytest
 
-from fleet.fleet_harness import FleetHarness, programs, running, untouched
-from fleet.inspected_node import InspectedNode
+from fleet.fleet_harness import FleetHarness, full, programs, running, untouched
 from fleet.write_workload import WriteWorkload
 from swarmlab.api import DaemonState, NodeRole
 
@@ -31,22 +28,6 @@ async def until_role(fleet: FleetHarness, name: str, role: NodeRole) -> None:
         return node.role is role and (node.manager_status is not None) == (role is NodeRole.MANAGER)
 
     await fleet.until(has_it, f"{name} is a {role.name.lower()}")
-
-
-@contextlib.contextmanager
-def full(member: InspectedNode) -> Iterator[None]:
-    """Fill the disk of the node's state directory completely."""
-    filler = member.state_dir / "filler"
-    opened = os.open(filler, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
-    try:
-        for size in (1 << 20, 1 << 12, 1):
-            with contextlib.suppress(OSError):
-                while True:
-                    os.write(opened, bytes(size))
-        yield
-    finally:
-        os.close(opened)
-        filler.unlink()
 
 
 async def test_a_leader_without_disk_space_steps_down(apart: FleetHarness) -> None:

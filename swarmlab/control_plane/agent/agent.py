@@ -54,6 +54,8 @@ _TASK_RETRY = "retry/"
 
 
 #: Back-off after a failure: the bound becomes `min(FIRST + 2 x bound, LONGEST)`. The delay is uniform below it.
+#: It includes the wait for a session that did not open, so a manager that hangs costs no more time than one that
+#: refuses.
 BACKOFF_FIRST = api.Duration(100 * api.MILLISECOND)
 BACKOFF_LONGEST = api.Duration(8 * api.SECOND)
 #: Default timeout of unary calls, and of the first message of a session.
@@ -103,6 +105,8 @@ class AgentSession:
         self._calls: dict[int, str] = {}
         self._last_call = 0
         self._bound = 0
+        #: When the last session was requested.
+        self._requested_at = api.Instant(0)
         #: `results_in` of the last applied message; None before the first.
         self._reference: str | None = None
         self._configured: Configure | None = None
@@ -184,9 +188,10 @@ class AgentSession:
         if self._closed or not self._calls:
             return []
         self.losses += self.is_open
+        waited = 0 if self.is_open else api.between(self._requested_at, now)
         effects = self._drop()
         self._bound = min(BACKOFF_FIRST + 2 * self._bound, BACKOFF_LONGEST)
-        wait = self._rng.randrange(self._bound)
+        wait = max(0, self._rng.randrange(self._bound) - waited)
         failure = f"{type(error).__name__}: {error}"
         if failure != self._failure:
             self._failure = failure
@@ -208,6 +213,7 @@ class AgentSession:
         self._is_outdated = False
         if not self._has_engine:
             return effects
+        self._requested_at = now
         return effects + self._call("session", api.SessionRequest(self._description, self._id), now)
 
     def _drop(self) -> list[Effect]:

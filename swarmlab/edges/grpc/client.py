@@ -12,6 +12,7 @@ from google.protobuf.message_factory import GetMessageClass
 from swarmlab import api
 from swarmlab.api.proto import ca_pb2, control_pb2, daemon_pb2, health_pb2, lab_pb2, logbroker_pb2, watch_pb2
 from swarmlab.api.wire import decode, encode, fill
+from swarmlab.edges.grpc.read_methods import is_read
 from swarmlab.edges.grpc.rpc_client import RpcClient
 from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 
@@ -27,8 +28,6 @@ _LOGS = logbroker_pb2.DESCRIPTOR.services_by_name["Logs"]
 _NODE = daemon_pb2.DESCRIPTOR.services_by_name["Node"]
 _WATCH = watch_pb2.DESCRIPTOR.services_by_name["Watch"]
 _KINDS: dict[str, type[api.StoreObject]] = {word: kind for kind, word in api.KINDS.items()}
-#: Prefixes of methods that change nothing.
-_READ_PREFIXES = ("Get", "List", "Explain", "Forecast", "Status", "ShowStrategy", "CheckService", "PlanRebalance")
 #: Seconds between the tries to remove a network that a container is on.
 _CONTAINER_PAUSES = (0.5,) * 6
 EVERYTHING = api.Filters()
@@ -81,7 +80,7 @@ class Client:
         service = _CONTROL if method in _CONTROL.methods_by_name else _LAB
         request = GetMessageClass(service.methods_by_name[method].input_type)()
         _fill(request, fields)
-        return await self._rpc.unary(service, method, request, changes=not method.startswith(_READ_PREFIXES))
+        return await self._rpc.unary(service, method, request, changes=not is_read(method))
 
     async def _get(self, cls: type[V], method: str, **fields: Any) -> V:
         answer = await self._call(method, **fields)

@@ -111,6 +111,11 @@ class ReplicatedControlPlane:
         return leader.addr if leader is not None and leader.raft_id != self._replica.member.raft_id else ""
 
     @property
+    def has_failed(self) -> bool:
+        """Whether this manager has stopped, for instance with a full disk. It learns of no leader any more."""
+        return bool(self._replica.status().failure)
+
+    @property
     def missing_leader(self) -> str:
         """How many managers are reached and needed, and what to do."""
         return self._replica.explain_missing_leader()

@@ -112,8 +112,6 @@ class DispatcherClient:
         self._connection: _ManagerConnection | None = None
         #: The previous connection, until the next session is open. Its earlier end would count as a loss of the node.
         self._replaced: _ManagerConnection | None = None
-        #: The manager that failed last, avoided if there is another one; "" after a session.
-        self._failed_last = ""
         self._closing = False
 
     async def __aenter__(self) -> Self:
@@ -184,8 +182,8 @@ class DispatcherClient:
         else:
             self._close_connection()
             if before is not None:
-                self._remotes.record_result(before.peer, answered=False)
-            peer = self._remotes.select(self._failed_last)
+                self._remotes.record_failure(before.peer)  # The agent has given up waiting for it.
+            peer = self._remotes.select()
         self._connection = _ManagerConnection(peer, self._channels(peer.addr))
 
     def _close_connection(self) -> None:
@@ -229,14 +227,12 @@ class DispatcherClient:
         self._on_failure(connection, failure, method.path, call)
 
     def _on_session(self, connection: _ManagerConnection, message: api.SessionMessage) -> None:
-        self._remotes.replace(message.managers)
+        self._remotes.replace(weighted.peer for weighted in message.managers if weighted.peer is not None)
         if connection.has_session:
             return
         connection.has_session = True
         self._close(self._replaced)
         self._replaced = None
-        self._failed_last = ""
-        self._remotes.record_result(connection.peer, answered=True)
         if self._node_tasks is not None:
             publish = partial(_publish_logs, connection.channel, self._node_tasks)
             self._start_task(connection, self._run_optional(connection, LISTEN, publish), LISTEN)
@@ -276,8 +272,7 @@ class DispatcherClient:
             is_unreachable = error.code() is grpc.StatusCode.UNAVAILABLE and not connection.has_session
             if is_unreachable and self._unreached is not None:
                 self._unreached(connection.peer)
-        self._failed_last = connection.peer.addr
-        self._remotes.record_result(connection.peer, answered=False)
+        self._remotes.record_failure(connection.peer)
         self._close_connection()
         if known is not None and call:
             self._receive(known, call)

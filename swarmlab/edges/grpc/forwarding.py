@@ -12,6 +12,7 @@ from swarmlab import api
 from swarmlab.edges.grpc.authorisation import KEYS, Caller, forwarding_metadata
 from swarmlab.edges.grpc.control_plane import ReplicatedControlPlane
 from swarmlab.edges.grpc.handlers import Context
+from swarmlab.edges.grpc.read_methods import is_read
 
 #: Longest wait of a call for the end of an election: that of the longest election with default settings.
 ELECTION_SECONDS = 20.0
@@ -29,7 +30,7 @@ Channels = Callable[[str], grpc.aio.Channel]
 
 
 class LeaderUnavailable(Exception):
-    """A call was not forwarded: the manager at `addr` is not reachable, or no longer leads."""
+    """A call has changed nothing, and can be repeated: the manager at `addr` is not reachable, or no longer leads."""
 
     def __init__(self, addr: str) -> None:
         super().__init__(addr)
@@ -93,6 +94,19 @@ class Forwarder:
             timeout = min(timeout, remaining - DEADLINE_MARGIN_SECONDS)
         return asyncio.get_running_loop().time() + timeout
 
+    def refuse_if_failed(self, method: str, caller: Caller) -> None:
+        """Refuse a call at once if this manager has stopped, so that its caller tries another one.
+
+        Raises:
+            TooLarge: Another manager has forwarded the call. By this error it knows that it may repeat even a write.
+            NotLeader: Any other call.
+        """
+        if not self._leadership.has_failed:
+            return
+        if caller.redirected:
+            raise api.TooLarge(f"{method}: {_REDIRECTED_TWICE}; this manager has stopped")
+        raise api.NotLeader(reason="it has stopped")
+
     async def wait_for_leader(self, until: float, gone: str = "") -> None:
         """Wait until this manager leads, or another leader is known.
 
@@ -132,7 +146,7 @@ class Forwarder:
 
         Raises:
             NotLeader: There is no known leader.
-            LeaderUnavailable: The call did not reach a leader; nothing was executed.
+            LeaderUnavailable: The call did not reach a leader, or it is a read whose leader was lost before a response.
             ProposalUnknown: The leader, or the connection to it, changed before a response came.
             TooLarge: The call was already forwarded to this manager.
             grpc.aio.AbortError: The call has been ended with the leader's error.
@@ -141,15 +155,17 @@ class Forwarder:
             is_single = isinstance(request, bytes)
             opened = getattr(channel, f"{'unary' if is_single else 'stream'}_{'stream' if streams else 'unary'}")
             call = opened(method)(request, timeout=context.time_remaining(), metadata=self._metadata(caller, context))
+            has_answered = False
             try:
                 if streams:
                     async for answer in call:
+                        has_answered = True
                         yield answer
                 else:
                     yield await call
             except (grpc.aio.AioRpcError, asyncio.CancelledError) as error:
-                # Requests that were read from a stream are lost, so the call cannot be repeated.
-                self._raise_outcome(method, channel, addr if is_single else "", error)
+                # Requests that were read from a stream are lost, and responses would come twice.
+                self._raise_outcome(method, channel, addr if is_single and not has_answered else "", error)
                 if isinstance(error, asyncio.CancelledError):
                     raise
                 # The leader's status, or gRPC's own if there was no response.
@@ -228,14 +244,19 @@ class Forwarder:
         `addr` is the leader's address; "" if the call cannot be repeated.
 
         Raises:
-            LeaderUnavailable: The leader was not reached, or no longer leads.
+            LeaderUnavailable: The leader was not reached, or no longer leads. For a read: also if it was lost later.
             ProposalUnknown: The connection to it was closed meanwhile.
         """
         if isinstance(error, grpc.aio.AioRpcError) and addr and _reached_no_leader(error):
             raise LeaderUnavailable(addr) from error
         task = asyncio.current_task()
         cancelled = task is not None and task.cancelling() > 0
-        if channel is not self._channel and channel not in self._draining and not cancelled:
+        is_closed = channel is not self._channel and channel not in self._draining and not cancelled
+        # The connection broke, or the manager has lost the lead during the call.
+        is_unavailable = isinstance(error, grpc.aio.AioRpcError) and error.code() is grpc.StatusCode.UNAVAILABLE
+        if addr and is_read(method) and (is_closed or is_unavailable):
+            raise LeaderUnavailable(addr) from error
+        if is_closed:
             raise api.ProposalUnknown(
                 f"{method}: the leader has changed; the request may have been executed"
             ) from error

@@ -145,6 +145,7 @@ class AuthInterceptor:
                         forwarder, gone = self._forwarder_for(rule, caller), ""
                         until = forwarder.election_deadline(context) if forwarder is not None else 0.0
                         while forwarder is not None:
+                            forwarder.refuse_if_failed(method, caller)
                             await forwarder.wait_for_leader(until, gone)
                             if forwarder.is_leader:
                                 break

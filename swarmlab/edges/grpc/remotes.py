@@ -1,30 +1,21 @@
-"""The managers that a node can connect to, weighted by their past responses."""
+"""The managers that a node can connect to, in the order in which it tries them."""
 
 import random
 from collections.abc import Callable, Iterable
 
 from swarmlab import api
 
-#: SwarmKit's default weight of a manager.
-WEIGHT = 10
-#: Change of the weight after a response; after a failure it is negative. SwarmKit `remotes`.
-GOOD = 10
-#: Share of the new value in an updated weight.
-_SMOOTHING = 0.5
-#: Largest absolute weight.
-_LIMIT = 256
-#: Added to each weight, so that managers that have all failed are still chosen, with equal probability.
-_BIAS = 0.001
-
 #: Stores the complete list, sorted by address, for the next start of this node.
-Keep = Callable[[tuple[api.WeightedPeer, ...]], None]
+Keep = Callable[[tuple[api.Peer, ...]], None]
 
 
 class Remotes:
-    """The managers by address.
+    """The managers by address. One that has failed is chosen again only after each other one has failed since.
+
+    A session resets nothing, since a manager may accept sessions and then hang.
 
     Args:
-        rng: Chooses among them.
+        rng: Chooses among those that have never failed, which spreads the nodes over the managers.
         peers: The initially known managers.
         keep: Called with each list that contains other managers than the one before.
         more: Returns further managers to choose from, which a list may lack.
@@ -33,70 +24,51 @@ class Remotes:
     def __init__(
         self,
         rng: random.Random,
-        peers: Iterable[api.WeightedPeer],
+        peers: Iterable[api.Peer],
         keep: Keep,
         more: Callable[[], Iterable[api.Peer]] = tuple,
     ) -> None:
         self._more = more
         self._rng = rng
         self._keep = keep
-        #: {address: (manager, weight)}
-        self._known: dict[str, tuple[api.Peer, float]] = {}
-        self._set(peers)
-        self._kept = {peer for peer, _ in self._known.values()}
+        self._known = _by_address(peers)
+        self._kept = self.peers
+        #: Addresses of the managers that have failed, the latest failure last.
+        self._failed: list[str] = []
 
     @property
-    def peers(self) -> tuple[api.WeightedPeer, ...]:
-        """All managers with their weights, sorted by address."""
-        return tuple(api.WeightedPeer(peer, int(weight)) for _, (peer, weight) in sorted(self._known.items()))
+    def peers(self) -> tuple[api.Peer, ...]:
+        """All managers, sorted by address."""
+        return tuple(self._known[address] for address in sorted(self._known))
 
-    def replace(self, peers: Iterable[api.WeightedPeer]) -> None:
-        """Set the complete list that a manager sent. An empty list is ignored: the node could never reconnect.
+    def replace(self, peers: Iterable[api.Peer]) -> None:
+        """Set the complete list that a manager sent. An empty list is ignored: the node could never reconnect."""
+        self._known = _by_address(peers) or self._known
+        if self.peers != self._kept:
+            self._kept = self.peers
+            self._keep(self._kept)
 
-        The weights in the list count like a response, so that a manager that failed long ago is tried again soon after
-        another fails. Source: SwarmKit `agent/agent.go`, `handleSessionMessage`.
-        """
-        self._set(peers)
-        before, self._kept = self._kept, {peer for peer, _ in self._known.values()}
-        if self._kept != before:
-            self._keep(self.peers)
-
-    def select(self, *excluded: str) -> api.Peer:
-        """Choose a manager by weight. One of `excluded` is chosen only if there is no other.
+    def select(self) -> api.Peer:
+        """Choose a manager that has never failed, or else the one whose last failure is the oldest.
 
         Raises:
             Precondition: No manager is known.
         """
-        for peer in self._more():
-            self._known.setdefault(peer.addr, (peer, WEIGHT))
+        self._known = _by_address(self._more()) | self._known
         if not self._known:
             raise api.Precondition("no manager is known: join the cluster again, with the address of one")
-        addresses = [address for address in sorted(self._known) if address not in excluded] or sorted(self._known)
-        weights = [max(0.0, self._known[address][1]) + _BIAS for address in addresses]
-        return self._known[self._rng.choices(addresses, weights)[0]][0]
+        self._failed = [address for address in self._failed if address in self._known]
+        untried = [peer for peer in self.peers if peer.addr not in self._failed]
+        return self._rng.choice(untried) if untried else self._known[self._failed[0]]
 
     def has(self, peer: api.Peer) -> bool:
         """Return whether the list has a manager at that address. A joining node knows only the address."""
         return peer.addr in self._known
 
-    def record_result(self, peer: api.Peer, answered: bool) -> None:
-        """Update the weight of a manager after a response or a failure. An unknown manager is ignored."""
-        if not self.has(peer):
-            return
-        known, weight = self._known[peer.addr]
-        self._known[peer.addr] = known, _smooth(weight, GOOD if answered else -GOOD)
-
-    def _set(self, peers: Iterable[api.WeightedPeer]) -> None:
-        updated = {}
-        for weighted in peers:
-            peer = weighted.peer
-            if peer is not None and peer.addr:
-                known = self._known.get(peer.addr)
-                reported = float(weighted.weight)
-                updated[peer.addr] = peer, reported if known is None else _smooth(known[1], reported)
-        if updated:
-            self._known = updated
+    def record_failure(self, peer: api.Peer) -> None:
+        """Put a manager behind all others."""
+        self._failed = [*(address for address in self._failed if address != peer.addr), peer.addr]
 
 
-def _smooth(weight: float, seen: float) -> float:
-    return max(-_LIMIT, min(_LIMIT, _SMOOTHING * seen + (1 - _SMOOTHING) * weight))
+def _by_address(peers: Iterable[api.Peer]) -> dict[str, api.Peer]:
+    return {peer.addr: peer for peer in peers if peer.addr}

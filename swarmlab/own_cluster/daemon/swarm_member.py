@@ -119,7 +119,12 @@ class SwarmMember(StackedContext):
             remotes = self._first_remotes or self.managers
             network = api.NodeNetwork(address=addresses_of(self.record)[1].host, is_detected=self.record.detected)
             membership = WorkerMembership(
-                self.security, remotes, self._save_remotes, self._on_configure, self.lifecycle.more_remotes, network
+                self.security,
+                remotes,
+                self._directory.save_remotes,
+                self._on_configure,
+                self.lifecycle.more_remotes,
+                network,
             )
             self.worker = await stack.enter_async_context(self._create_worker(membership))
         await stack.enter_async_context(self._renewer)
@@ -147,9 +152,6 @@ class SwarmMember(StackedContext):
             await self.worker.kill()
 
     # The worker
-
-    def _save_remotes(self, peers: tuple[api.WeightedPeer, ...]) -> None:
-        self._directory.save_remotes(tuple(weighted.peer for weighted in peers if weighted.peer is not None))
 
     def _on_configure(self, effect: Configure) -> None:
         """Process the managers' settings: the root, the desired role, and a request to renew the certificate."""

@@ -168,6 +168,9 @@ class ManagerFixture:
         leader = self.cluster.leader
         return "" if leader is None or leader is self else leader.addr
 
+    #: Whether its replica has stopped.
+    has_failed = False
+
     @property
     def missing_leader(self) -> str:
         return ""

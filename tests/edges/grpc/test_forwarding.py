@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -21,6 +22,7 @@ from swarmlab.api import (
     NodeId,
     NotLeader,
     Precondition,
+    ProposalUnknown,
     PublishLogsMessage,
     PublishLogsResponse,
     ReplicatedService,
@@ -33,7 +35,7 @@ from swarmlab.api import (
 from swarmlab.api.wire import from_bytes, to_bytes
 from swarmlab.control_plane.ca import CARequest, ConnectionPeer, Identity
 from swarmlab.edges.grpc import forwarding
-from swarmlab.edges.grpc.authorisation import REDIRECT, SPEAKS, forwarding_metadata
+from swarmlab.edges.grpc.authorisation import REDIRECT, SPEAKS, Caller, forwarding_metadata
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.errors import DETAIL
 from swarmlab.edges.grpc.interceptor import AuthInterceptor, local_peer
@@ -279,6 +281,92 @@ async def test_a_leader_that_falls_silent(three, monkeypatch):
             grpc.StatusCode.DEADLINE_EXCEEDED,
             f"/docker.swarmkit.v1.Dispatcher/Session: {changed}",
         )
+
+
+class ScriptedLeader(grpc.GenericRpcHandler):
+    """Serves every method at a socket, with so many responses, and then hangs or fails."""
+
+    def __init__(self, responses, failure):
+        self._responses, self._failure = responses, failure
+        self.asked = asyncio.Event()
+
+    def service(self, details):
+        return grpc.unary_stream_rpc_method_handler(self._respond)
+
+    async def _respond(self, request, context):
+        for _ in range(self._responses):
+            yield b"old"
+        self.asked.set()
+        if self._failure is not None:
+            await context.abort(self._failure, "so it is")
+        await asyncio.get_running_loop().create_future()
+
+
+class AbortedCall(Exception):
+    pass
+
+
+async def abort_call(*_):
+    raise AbortedCall
+
+
+@pytest.mark.parametrize(
+    ("method", "responses", "failure", "outcome"),
+    [
+        ("Control/ListServices", 0, None, forwarding.LeaderUnavailable),
+        ("Control/GetService", 0, grpc.StatusCode.UNAVAILABLE, forwarding.LeaderUnavailable),
+        ("Control/GetService", 0, grpc.StatusCode.NOT_FOUND, AbortedCall),
+        ("Control/CreateService", 0, None, ProposalUnknown),
+        ("Control/UpdateService", 0, grpc.StatusCode.UNAVAILABLE, AbortedCall),
+        ("Logs/SubscribeLogs", 0, None, forwarding.LeaderUnavailable),
+        ("Logs/SubscribeLogs", 1, None, ProposalUnknown),
+        ("LogBroker/ListenSubscriptions", 0, None, ProposalUnknown),
+    ],
+)
+async def test_only_a_read_without_a_response_is_repeated(short_path, monkeypatch, method, responses, failure, outcome):
+    """The leader hangs until another one is elected, or fails the call."""
+    monkeypatch.setattr(forwarding, "GRACE_SECONDS", 0.0)
+    leader, address = ScriptedLeader(responses, failure), f"unix:{short_path}/leader.sock"
+    server = grpc.aio.server(handlers=(leader,))
+    server.add_insecure_port(address)
+    await server.start()
+    leadership = SimpleNamespace(is_leader=False, leader_addr=address)
+    context = SimpleNamespace(time_remaining=lambda: None, invocation_metadata=tuple, abort=abort_call)
+    async with forwarding.Forwarder(leadership, grpc.aio.insecure_channel, lambda: "m2:1") as forwarder:
+        answers = forwarder.forward(f"{V1}.{method}", b"", Caller(local_peer("")), context, streams=True)
+        assert [await anext(answers) for _ in range(responses)] == [b"old"] * responses
+        waiting = asyncio.ensure_future(anext(answers))
+        await leader.asked.wait()
+        if failure is None:
+            leadership.leader_addr = "m3:1"
+            forwarder.on_leader_change()
+        with pytest.raises(outcome):
+            await waiting
+    await server.stop(0)
+
+
+async def test_a_manager_that_has_stopped_refuses_at_once(three):
+    """A worker tries another manager. A follower repeats what it has forwarded, although that is no read."""
+    leader, follower, other = three
+    other.answers[HeartbeatRequest] = lambda sender, _, number: other.router.send(sender, HeartbeatResponse(7), number)
+    leader.has_failed = True
+    async with dialled(leader) as direct, dialled(follower) as made:
+        status, text = await code(call(direct, f"{V1}.Dispatcher/Heartbeat"))
+        assert (status, "it has stopped" in text) == (grpc.StatusCode.UNAVAILABLE, True)
+        repeated = asyncio.Event()
+        wait_for_leader = follower.forwarder.wait_for_leader
+
+        async def note_repetition(until, gone):
+            if gone:
+                repeated.set()
+            await wait_for_leader(until, gone)
+
+        follower.forwarder.wait_for_leader = note_repetition
+        beat = asyncio.ensure_future(code(call(made, f"{V1}.Dispatcher/Heartbeat")))
+        await until(lambda: repeated.is_set() or beat.done())
+        other.lead()
+        assert (await beat)[0] is grpc.StatusCode.OK
+    assert leader.received == []
 
 
 async def test_the_certificate_of_a_demoted_manager_is_that_of_a_worker(three):

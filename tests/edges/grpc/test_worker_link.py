@@ -1,6 +1,7 @@
 """A worker and its managers over real gRPC: with the real dispatcher, and with scripted managers."""
 
 import asyncio
+import itertools
 import random
 from collections.abc import AsyncIterator
 from typing import Any
@@ -95,7 +96,7 @@ async def test_the_list_of_managers_comes_with_the_session(three):
     async with a_machine(three, follower) as machine:
         await leader.until(lambda: node_state(leader) is NodeState.READY)
         await machine.until(lambda: machine.happened("session-opened"))
-        assert [weighted.peer.addr for weighted in machine.remotes.peers] == sorted(one.addr for one in three)
+        assert [peer.addr for peer in machine.remotes.peers] == sorted(one.addr for one in three)
         assert machine.link.manager.addr == follower.addr
 
 
@@ -242,7 +243,6 @@ async def test_codes_become_errors_of_the_tree(script, code, expected):
         message, call = await script.next()
         assert (message, call) == ("disconnected", 0) if expected is None else (type(message), call) == (expected, 2)
         assert script.received.empty()
-    assert script.remotes.peers[0].weight < 10
 
 
 @pytest.mark.parametrize("data", [b"\xff", b"\x0a\x09s", b"\x0b"])
@@ -281,21 +281,26 @@ async def test_a_new_session_ends_every_earlier_call(script):
         assert (greeting.session_id, call) == ("s", 3)
         assert script.received.empty()
         assert script.calls == ["m:1", "m:1"]
-    assert [[weighted.peer.addr for weighted in kept] for kept in script.kept] == [["m:1", "m:2"]]
+    assert [[peer.addr for peer in kept] for kept in script.kept] == [["m:1", "m:2"]]
 
 
-async def test_a_manager_that_does_not_answer_in_time(script):
-    """A retry without a response counts against the manager."""
-
-    async def session(_: bytes, __: Any) -> AsyncIterator[bytes]:
-        await asyncio.get_running_loop().create_future()
-        yield b""
-
-    script.methods[f"/{V1}.Dispatcher/Session"] = grpc.unary_stream_rpc_method_handler(session)
+@pytest.mark.parametrize("faults", ["hangs", "refuses", "greets", "hangs refuses greets"])
+async def test_each_manager_is_tried_before_one_is_tried_again(script, faults):
+    """One that greets fails after that. The agent gives up one that hangs by its next request."""
+    addresses = [f"m:{number}" for number in range(5)]
+    script.remotes = remotes(*addresses)
     async with script.serving() as link:
-        link.send(SessionRequest(), 1)
-        link.send(SessionRequest(), 2)
-    assert script.remotes.peers[0].weight == 0
+        for call, fault in zip(range(1, 16), itertools.cycle(faults.split())):
+            script.methods.clear()
+            if fault == "greets":
+                script.greets(*addresses)
+            link.send(SessionRequest(), call)
+            if fault != "hangs":
+                await script.next()
+            if fault == "greets":
+                link.send(HeartbeatRequest("s"), 100 + call)
+                await script.next()
+    assert (sorted(script.calls[:5]), script.calls) == (addresses, script.calls[:5] * 3)
 
 
 async def test_a_manager_without_a_log_broker(script):

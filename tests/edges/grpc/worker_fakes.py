@@ -43,7 +43,7 @@ OUT = LogStream.LOG_STREAM_STDOUT
 
 
 def remotes(*addresses: str) -> Remotes:
-    peers = (WeightedPeer(Peer(NodeId(f"m{place}"), addr), 10) for place, addr in enumerate(addresses, 1))
+    peers = (Peer(NodeId(f"m{place}"), addr) for place, addr in enumerate(addresses, 1))
     return Remotes(random.Random(1), peers, lambda _: None)
 
 
@@ -161,8 +161,8 @@ class ScriptedManager:
         self.methods: dict[str, Any] = {}
         self.calls: list[str] = []
         self.received: asyncio.Queue[tuple[Any, int]] = asyncio.Queue()
-        self.kept: list[tuple[WeightedPeer, ...]] = []
-        self.remotes = Remotes(random.Random(3), (WeightedPeer(Peer(NodeId("m"), "m:1"), 10),), self.kept.append)
+        self.kept: list[tuple[Peer, ...]] = []
+        self.remotes = Remotes(random.Random(3), (Peer(NodeId("m"), "m:1"),), self.kept.append)
         self.node_tasks: Any = None
 
     def channel(self, addr: str) -> grpc.aio.Channel:
