@@ -19,7 +19,7 @@ from swarmlab.control_plane.manager.wiring import ManagerWiring
 from swarmlab.control_plane.node.hard_terms_keeper import HardTermsKeeper
 from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
-from swarmlab.control_plane.node.policy_keeper import FilesReloaded, PolicyKeeper
+from swarmlab.control_plane.node.policy_keeper import CodeRestored, FilesReloaded, PolicyKeeper
 from swarmlab.control_plane.node.ports import Ports
 from swarmlab.control_plane.recording import DecisionRecorder
 from swarmlab.framework.component import (
@@ -151,7 +151,7 @@ class DecisionCore(ManagerWiring, ABC):
             self._scheduler,
             ports.record,
             ports.clock,
-            lambda: self._on_timer(Scheduler.name, QUEUE_TICK),
+            self._give_turn,
             lambda: self._post(Rebalancer.name, PlanOutdated()),
             self._reload,
         )
@@ -184,7 +184,7 @@ class DecisionCore(ManagerWiring, ABC):
             ports.timers(self._on_timer),
             self._record_event,
             lambda on_commit: Store(timed, ports.clock, snapshot, on_commit),
-            self._effect_handlers(),
+            [(CodeRestored, lambda *_: self._give_turn()), *self._effect_handlers()],
         )
         #: Whether its components act on the store.
         self.is_leader = False
@@ -338,6 +338,10 @@ class DecisionCore(ManagerWiring, ABC):
             return self._policy.reload(reload)
         finally:
             self._post(PolicyKeeper.name, FilesReloaded())
+
+    def _give_turn(self) -> None:
+        """Let the scheduler decide."""
+        self._on_timer(Scheduler.name, QUEUE_TICK)
 
     def _flushed_view(self) -> Snapshot:
         """Return the committed state, after every component has processed it."""

@@ -34,7 +34,9 @@ from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, load_plugin_state
 
-_TRANSFER_TIMER = "transfer"
+_TRANSFER_TIMER, _IMPORT_TIMER = "transfer", "import"
+#: Time between two attempts to import code that a failed reload has left unloaded. The manager waits for each.
+_IMPORT_PAUSE = api.seconds(30)
 #: Time between two attempts to transfer the lead. Nothing can be stored during one, for up to an election timeout.
 _TRANSFER_PAUSE = api.seconds(15)
 
@@ -43,6 +45,10 @@ class TransferLead(Effect, frozen=True):
     """Let one of these managers lead."""
 
     managers: tuple[api.NodeId, ...]
+
+
+class CodeRestored(Effect, frozen=True):
+    """Code that was gone after a failed reload works again, so pending tasks may find a node."""
 
 
 class FilesReloaded(Event, frozen=True):
@@ -70,6 +76,7 @@ class PolicyKeeper:
             case BecameLeader(view):
                 self._view, self._successors = view, ()
                 self._proposals.reset()
+                effects += self._restore_code(now)
             case Committed(view, changes):
                 self._view = view
                 if not any(map(_may_change_policy, changes)):
@@ -80,9 +87,23 @@ class PolicyKeeper:
                 return TransferLead(self._successors), SetTimer(_TRANSFER_TIMER, api.after(now, _TRANSFER_PAUSE))
             case Proposed():
                 effects += self._proposals.on_proposal_result(event, now).effects
-            case _ if not isinstance(event, FilesReloaded):
+            case TimerFired(name) if name == _IMPORT_TIMER:
+                effects += self._restore_code(now)
+            case FilesReloaded():
+                effects += self._schedule_import(now)
+            case _:
                 return ()
         return [*effects, *self._update(now)]
+
+    def _restore_code(self, now: api.Instant) -> Iterator[Effect]:
+        for name in self._own.restore():
+            yield Record("plugin-restored", {"plugin": name})
+            yield CodeRestored()
+        yield from self._schedule_import(now)
+
+    def _schedule_import(self, now: api.Instant) -> Iterator[Effect]:
+        if self._own.host.unloaded_code:
+            yield SetTimer(_IMPORT_TIMER, api.after(now, _IMPORT_PAUSE))
 
     def _choose(self, stored: StoredPolicy | None) -> StoredPolicy | None:
         reports = {str(node.id): read_report(node) for node in list_managers(self._view.nodes())}

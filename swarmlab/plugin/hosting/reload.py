@@ -122,15 +122,32 @@ def _load_old_code(host: Host, loader: ReloadingLoader, released: CodeLoads) -> 
     process, the files of all other plugins are imported again as well.
     """
     in_use = {name: host.hooks.plugins[name] for name in host.registry.sources.plugins}
-    loads = dict(released)
+    loads = {**host.unloaded_code, **released}
     loads.update({name: partial(loader.restore_plugin, plugin) for name, plugin in in_use.items()})
+    errors = _try_loads(host, loads)
+    host.unloaded_code = {name: loads[name] for name in errors}
+    host.unloaded_rules = {name: str(error) for name, error in errors.items() if host.has_hard_rules(name)}
+    return errors
+
+
+def restore_unloaded(host: Host) -> list[str]:
+    """Import the old code again that a failed reload has left unloaded. Return the names of what works again."""
+    loads = {name: load for name, load in host.unloaded_code.items() if name not in host.registry.disabled}
+    errors = _try_loads(host, loads)
+    restored = [name for name in loads if name not in errors]
+    host.unloaded_code = {name: load for name, load in host.unloaded_code.items() if name not in restored}
+    host.unloaded_rules = {name: why for name, why in host.unloaded_rules.items() if name not in restored}
+    return restored
+
+
+def _try_loads(host: Host, loads: CodeLoads) -> dict[str, api.PluginError]:
+    """Make each call, and return {name: error} of those that fail."""
     errors = {}
     for name, load in loads.items():
         try:
             host.caller.call_with_timeout(load, name, "import", host.caller.limits.decision)
         except api.PluginError as error:
             errors[name] = error
-    host.unloaded_rules = {name: str(error) for name, error in errors.items() if host.has_hard_rules(name)}
     return errors
 
 

@@ -1,6 +1,7 @@
 """Three daemons with a plugin's hard rule: it fails, is disabled, and is added and removed one manager at a time."""
 
 import asyncio
+import json
 import os
 from subprocess import PIPE, STDOUT
 
@@ -10,14 +11,20 @@ from msgspec.structs import replace
 from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
 
 from swarmlab import api
-from swarmlab.control_plane.manager.policy import read_policy
+from swarmlab.cli.node.policy_warnings import describe_differences
+from swarmlab.control_plane.manager.policy import list_unloading_managers, read_policy
+from swarmlab.control_plane.node import policy_keeper
 from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
 
 pytestmark = pytest.mark.slow
 
 MANAGERS = ("m1", "m2", "m3")
 RULE = """
+from pathlib import Path
+
 from swarmlab.plugin import hookimpl
+
+assert not Path(__file__).with_name("typo").exists()
 
 @hookimpl
 def swarmlab_affinity(service):
@@ -97,6 +104,46 @@ async def test_a_hard_term_and_a_disabled_plugin_survive_an_election(tmp_path):
         await swarm.type("plugin enable pin", "m3")
         await swarm.deploy("mail", host="w1")
         assert await swarm.find_hosts("mail") == {"w1"}
+
+
+async def test_a_failed_reload_shows_on_each_manager_and_ends_by_itself(tmp_path, monkeypatch):
+    monkeypatch.setattr(policy_keeper, "_IMPORT_PAUSE", api.seconds(0.5))
+
+    async def fail_reload(*managers):
+        (tmp_path / "typo").touch()
+        for name in managers:
+            async with swarm.client(name) as client:
+                with pytest.raises(api.PluginError, match="the old code no longer loads either"):
+                    await client.reload_plugin("pin", by="me")
+        await until_unloaded(*managers)
+
+    async def until_unloaded(*managers):
+        nodes = swarm.manager("m1").manager
+        await swarm.until(lambda: list_unloading_managers("pin", nodes.view.nodes()) == [*managers], "it is reported")
+
+    async with PluginSwarm(tmp_path) as swarm:
+        swarm.holders = MANAGERS
+        await swarm.three()
+        await fail_reload("m2", "m3")
+        (tmp_path / "typo").unlink()
+        [row] = [row for row in json.loads(await swarm.type("plugin ls -o json", "m3")) if row["name"] == "pin"]
+        assert row["error"].startswith("a reload has failed on m2, m3: ")
+        view = swarm.view("m1")
+        found = [text for text, _ in describe_differences(view.cluster(), view.nodes())]
+        assert [text.endswith("failed to reload pin, and has no working code for it") for text in found] == [True] * 2
+
+        await swarm.elect()
+        await swarm.deploy("db", host="w1")
+        assert await swarm.find_hosts("db") == {"w1"}
+        [follower] = {"m2", "m3"} - {swarm.leader}
+        await until_unloaded(follower)
+
+        await fail_reload("m2", "m3")
+        await swarm.deploy("web", host="w1")
+        assert not any(task.node_id for task in swarm.tasks("web"))
+        (tmp_path / "typo").unlink()
+        assert await swarm.find_hosts("web") == {"w1"}
+        assert swarm.events(swarm.leader).count("plugin-restored") == 2
 
 
 async def test_placement_goes_on_while_a_plugin_is_added_and_removed_one_manager_at_a_time(tmp_path):

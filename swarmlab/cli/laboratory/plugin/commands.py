@@ -313,12 +313,25 @@ def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tupl
     return options.strategy or "spread", (options.subject,)
 
 
+def _mark_unloaded(rows: Sequence[api.PluginInfo], nodes: Sequence[api.Node]) -> list[api.PluginInfo]:
+    """Return the rows of the leader, with the failed reloads of all managers."""
+    from swarmlab.control_plane.manager.policy import list_unloading_managers
+
+    marked = []
+    for row in rows:
+        if managers := ", ".join(list_unloading_managers(row.name, nodes)):
+            text = f"a reload has failed on {managers}: fix the cause, and run 'swarmlab plugin reload' there"
+            row = replace(row, error=f"{row.error}; {text}" if row.error else text)
+        marked.append(row)
+    return marked
+
+
 async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
     named = options.socket or os.environ.get("SWARMLAB_SOCKET") or is_kube(options)
     if named or socket_path().exists():
         try:
             async with connect(options) as client:
-                return await client.plugins()
+                return _mark_unloaded(await client.plugins(), await client.list_nodes())
         except Unreachable as error:
             if named:
                 raise

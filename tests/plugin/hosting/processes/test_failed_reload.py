@@ -12,6 +12,7 @@ from swarmlab.control_plane.node.plugin_admin import PluginAdmin
 from swarmlab.framework.component import TimerFired
 from swarmlab.plugin import Host, PluginError
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.reload import restore_unloaded
 from swarmlab.scheduling.scheduler.scheduler import QUEUE_TICK
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
@@ -65,6 +66,26 @@ def start_cluster(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with closing(PluginProcess(time.monotonic_ns)) as process:
         yield lambda code: Cluster(process, code)
+
+
+@pytest.mark.parametrize(("code", "rules"), [(HARD["filter"], ["mine"]), (SOFT["score"], [])], ids=["hard", "soft"])
+def test_the_old_code_returns_without_a_reload(start_cluster, code, rules):
+    cluster = start_cluster(code)
+    host = cluster.host
+    with pytest.raises(PluginError):
+        cluster.reload("typo")
+    assert (restore_unloaded(host), [*host.unloaded_code], [*host.unloaded_rules]) == ([], ["mine"], rules)
+    Path("closed").write_text("n1")
+    host.registry.disable({"mine"})
+    assert restore_unloaded(host) == []
+    host.registry.disable(())
+    assert (restore_unloaded(host), host.unloaded_code, host.unloaded_rules) == (["mine"], {}, {})
+    assert cluster.start("after").node_id == "n2"
+
+    with pytest.raises(PluginError):
+        cluster.reload("typo")
+    cluster.reload("n1")
+    assert host.unloaded_code == {}
 
 
 @pytest.mark.parametrize("rule", HARD)
