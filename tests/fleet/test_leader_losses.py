@@ -1,7 +1,7 @@
 """With 20 workers and default timings, a lost leader costs no other node its tasks, and fails no read.
 
-SWARMLAB_LOSSES is the number of losses of each kind. SWARMLAB_EARLIER_NODES is a regular expression for the names of
-the nodes that run the last release: m1 to m3, and w1 to w20.
+SWARMLAB_TEST_LOSSES is the number of losses of each kind. SWARMLAB_TEST_EARLIER_NODES is a regular expression for the
+names of the nodes that run the last release: m1 to m3, and w1 to w20.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ from fleet.write_workload import WriteWorkload
 from swarmlab.api import Node, NodeState
 from swarmlab.edges.grpc.client import Client
 
-LOSSES = int(os.environ.get("SWARMLAB_LOSSES", "1"))
-EARLIER_NODES = os.environ.get("SWARMLAB_EARLIER_NODES", "")
+LOSSES = int(os.environ.get("SWARMLAB_TEST_LOSSES", "1"))
+EARLIER_NODES = os.environ.get("SWARMLAB_TEST_EARLIER_NODES", "")
 WORKERS = tuple(f"w{number}" for number in range(1, 21))
 MARKER = f"5100{os.getpid()}"
 #: Covers an election, and the time after which its winner gives up a node.
