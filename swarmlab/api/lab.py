@@ -239,6 +239,8 @@ class Forecast(Value, frozen=True, kw_only=True):
     seconds: float = 0.0
     #: Remarks on the result.
     notes: tuple[str, ...] = ()
+    #: Whether the remaining managers have no quorum, so that no task restarts.
+    loses_quorum: bool = False
 
 
 class StrategyInfo(Value, frozen=True, kw_only=True):

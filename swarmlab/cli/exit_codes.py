@@ -46,7 +46,7 @@ MEANING: dict[int, str] = {
 PLAN_MEANING: dict[int, str] = {
     0: "nothing would change",
     1: "something would change, and every task would have a node",
-    2: "some tasks would have no node",
+    2: "some tasks would have no node, or the managers no quorum",
     Exit.INTERRUPTED: MEANING[Exit.INTERRUPTED],
     Exit.UNPLANNED: "any failure, including a usage error or a stale --check-index",
 }

@@ -201,7 +201,9 @@ class AttachedCluster(StackedContext):
         `refusal` answers changes of the cluster's objects, and `check` names the health check of its connection.
         """
         config, core = self.config, self.core
-        lab_service = AttachedLab(core, host, self.event_log, self._group, str(config.state_dir or ""))
+        control_plane = AttachedControlPlane(core, self.shared, refusal, is_lasting=config.state_dir is not None)
+        state_dir = str(config.state_dir or "")
+        lab_service = AttachedLab(core, host, self.event_log, self._group, control_plane.managers, state_dir)
         lab_service.complete_status, lab_service.shared = self._complete_status, self.shared
         lab_service.rebalance_status = lambda: self.shared.complete_status(core.rebalance_status())
         lab_service.set_shadows(config.shadow)
@@ -216,7 +218,6 @@ class AttachedCluster(StackedContext):
             )
             self.metrics = await stack.enter_async_context(server)
             lab_service.metrics, lab_service.page = self.metrics.url, self.metrics.page_url
-        control_plane = AttachedControlPlane(core, self.shared, refusal, is_lasting=config.state_dir is not None)
         services = user_services(control_plane, logs, lab_handler(control_plane, lab_service))
         await stack.enter_async_context(SocketServer(config.socket, services))
 

@@ -13,6 +13,7 @@ from swarmlab.api.proto import lab_pb2
 from swarmlab.api.wire import decode
 from swarmlab.control_plane.forecast import compute_forecasts
 from swarmlab.control_plane.manager.controlapi import choose_strategy, service_warnings
+from swarmlab.control_plane.manager.controlapi.nodes import Managers
 from swarmlab.control_plane.manager.disabled_plugins import list_ignoring_managers, list_policy_plugins, mark_disabled
 from swarmlab.control_plane.node import DecisionCore
 from swarmlab.control_plane.virtual.virtual_cluster import DecisionState
@@ -44,6 +45,7 @@ class LabService:
         host: Host,
         event_log: EventLog,
         group: asyncio.TaskGroup,
+        managers: Callable[[], Managers],
         state_dir: str = "",
     ) -> None:
         self._core = core
@@ -59,7 +61,7 @@ class LabService:
         self.explain = core.explain
         self.explain_service = core.explain_service
         self.violations = core.violations
-        forecaster = Forecaster(core, host)
+        forecaster = Forecaster(core, host, managers)
         self.forecast, self.compute = forecaster.forecast, forecaster.compute
         self.rebalance_plan = core.rebalance_plan
         self.rebalance_apply = core.rebalance_apply
@@ -124,8 +126,9 @@ class LabService:
 class Forecaster:
     """Computes forecasts on another thread. They read an immutable snapshot, and use their own plugin host."""
 
-    def __init__(self, core: DecisionCore, host: Host) -> None:
+    def __init__(self, core: DecisionCore, host: Host, managers: Callable[[], Managers]) -> None:
         self._core = core
+        self._managers = managers
         self._host = host
         self._clone: Host | None = None
         #: Generation of the host that was cloned. After a reload, it is cloned again.
@@ -141,7 +144,8 @@ class Forecaster:
             NotFound: A node, a service or a strategy does not exist.
             InvalidSpec: The request is not valid.
         """
-        return await self._run_in_thread(lambda state: self._forecast(state, what))
+        managers = self._managers()
+        return await self._run_in_thread(lambda state: self._forecast(state, what, managers))
 
     async def compute(self, work: Callable[[Snapshot, Host, api.Instant], T]) -> T:
         """Return what `work` makes of the present state, with the plugins of forecasts."""
@@ -155,7 +159,7 @@ class Forecaster:
         async with self._lock:
             return await asyncio.to_thread(run, self._core.decision_state())
 
-    def _forecast(self, state: DecisionState, what: api.WhatIf) -> tuple[api.Forecast, ...]:
+    def _forecast(self, state: DecisionState, what: api.WhatIf, managers: Managers) -> tuple[api.Forecast, ...]:
         with ExitStack() as clones:
 
             def host_for(strategy: str, parameters: Any) -> Host:
@@ -165,7 +169,7 @@ class Forecaster:
                 clones.callback(clone.caller.close)
                 return clone
 
-            return compute_forecasts(state, what, host_for)
+            return compute_forecasts(state, what, host_for, managers)
 
     def _current_clone(self) -> Host:
         if self._clone is not None and self._generation != self._host.registry.generation:

@@ -26,6 +26,7 @@ from swarmlab.formats.notation.terminal import printable_texts
 NOTHING, CHANGES, UNPLACED = 0, 1, 2
 #: Nodes in one request of --each: the manager needs about a second for them if it has a thousand nodes.
 PIECE = 5
+_LOST_QUORUM = "the quorum is lost, so nothing restarts"
 
 _Command = Callable[[argparse.Namespace], Coroutine[Any, Any, int]]
 
@@ -177,8 +178,8 @@ def show_forecasts(found: Sequence[api.Forecast], options: argparse.Namespace) -
 
 
 def exit_code_of(forecast: api.Forecast) -> int:
-    """Return 0 if nothing would change, 1 if something would, 2 if some tasks would have no node."""
-    if forecast.unplaced:
+    """Return 0 if nothing would change, 1 if something would, 2 if tasks would have no node, or managers no quorum."""
+    if forecast.unplaced or forecast.loses_quorum:
         return UNPLACED
     return CHANGES if forecast.shifts or not forecast.settled else NOTHING
 
@@ -219,6 +220,8 @@ def _show_one(forecast: api.Forecast, options: argparse.Namespace) -> None:
 
 
 def _rest(forecast: api.Forecast) -> str:
+    if forecast.loses_quorum:
+        return ""
     if not forecast.settled:
         return "; incomplete: the simulation ended before the cluster converged"
     return f"; done after {forecast.seconds:g} s if each task starts in 1 s" if forecast.shifts else ""
@@ -232,6 +235,7 @@ def summary(forecast: api.Forecast) -> str:
     said = [f"{tasks} {word}" for word, tasks in words.items() if tasks]
     lacking = sum(one.tasks - one.before for one in forecast.unplaced)
     said += [f"{lacking} without a node"] if lacking else []
+    said += [_LOST_QUORUM] if forecast.loses_quorum else []
     return ", ".join(said) or "nothing changes"
 
 
@@ -240,16 +244,20 @@ _LOSSES: tuple[Column[api.Forecast], ...] = (
     Column("MOVED", lambda one: str(sum(shift.tasks for shift in one.shifts if shift.from_node and shift.to_node))),
     Column("GONE", lambda one: str(sum(shift.tasks for shift in one.shifts if not shift.to_node))),
     Column("NO NODE", lambda one: str(sum(pending.tasks - pending.before for pending in one.unplaced))),
-    Column("WHAT WOULD NOT FIT", lambda one: _reasons(one.unplaced) or "-", fold=True),
+    Column("WHAT WOULD NOT FIT", lambda one: _describe_loss(one), fold=True),
     Column("INDEX", lambda one: str(one.version), wide=True),
 )
 
 
-def _reasons(unplaced: Sequence[api.Unplaced]) -> str:
+def _describe_loss(forecast: api.Forecast) -> str:
     """Return the tasks that would have no node, by service, with the reason."""
-    return "; ".join(
-        f"{one.service_name or 'tasks of no service'} {one.tasks - one.before}: {one.reason}" for one in unplaced
+    if forecast.loses_quorum:
+        return _LOST_QUORUM
+    reasons = (
+        f"{one.service_name or 'tasks of no service'} {one.tasks - one.before}: {one.reason}"
+        for one in forecast.unplaced
     )
+    return "; ".join(reasons) or "-"
 
 
 def _show_each(found: Sequence[api.Forecast], options: argparse.Namespace) -> None:

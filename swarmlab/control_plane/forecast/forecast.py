@@ -2,15 +2,18 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from types import MappingProxyType
 from typing import Any
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.forecast.what_if import apply_what_if, describe_what_if
+from swarmlab.control_plane.manager.controlapi.lookup import get_object
+from swarmlab.control_plane.manager.controlapi.nodes import Managers
 from swarmlab.control_plane.virtual.virtual_cluster import DecisionState, VirtualCluster
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
-from swarmlab.framework.store import Committed, Snapshot
+from swarmlab.framework.store import Committed, Snapshot, apply
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.mounts import find_local_volumes
 from swarmlab.scheduling.facts.task_states import is_pending
@@ -19,6 +22,7 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_nod
 
 #: Shorter waits and outages are part of a normal change: a task starts when another one has stopped.
 LONG_WAIT = api.Duration(10 * api.SECOND)
+NO_QUORUM = "the managers have no quorum"
 
 
 class DisruptionTracker:
@@ -131,11 +135,13 @@ _FAILED_UPDATES = {
 _Position = tuple[api.ServiceId, int, api.NodeId]
 
 
-def compute_forecasts(state: DecisionState, what: api.WhatIf, hosts: Hosts) -> tuple[api.Forecast, ...]:
+def compute_forecasts(
+    state: DecisionState, what: api.WhatIf, hosts: Hosts, managers: Managers = MappingProxyType({})
+) -> tuple[api.Forecast, ...]:
     """Predict the effect of a change: one forecast, or one for each node of `failed` with `each`.
 
     Changes that are under way continue in the simulation, and a note says so. Another strategy starts as in a manager
-    that was started with it.
+    that was started with it. `managers` are all members of the Raft group: nothing happens without their quorum.
 
     Raises:
         NotFound: A node, a service or a strategy does not exist.
@@ -149,10 +155,14 @@ def compute_forecasts(state: DecisionState, what: api.WhatIf, hosts: Hosts) -> t
     if what.strategy:
         return (_run_forecast(what, state, hosts(what.strategy, what.parameters), afresh=True),)
     host = hosts("", None)
+
+    def predict(case: api.WhatIf) -> api.Forecast:
+        return _predict_lost_quorum(case, state, host, managers) or _run_forecast(case, state, host)
+
     if not what.each:
-        return (_run_forecast(what, state, host),)
+        return (predict(what),)
     chosen = what.failed or tuple(node.id for node in view.nodes() if node.status.state != api.NodeState.DOWN)
-    return tuple(_run_forecast(api.WhatIf(failed=(node_id,)), state, host) for node_id in chosen)
+    return tuple(predict(api.WhatIf(failed=(node_id,))) for node_id in chosen)
 
 
 def _check_combination(what: api.WhatIf) -> None:
@@ -161,6 +171,46 @@ def _check_combination(what: api.WhatIf) -> None:
         raise api.InvalidSpec(f"strategy {what.strategy} together with another change, wanted: only one of them")
     if what.each and any(others):
         raise api.InvalidSpec("the loss of each node together with another change, wanted: only one of them")
+
+
+def _predict_lost_quorum(what: api.WhatIf, state: DecisionState, host: Host, managers: Managers) -> api.Forecast | None:
+    """Return the forecast of a loss that ends the quorum: the tasks of the lost nodes end, and nothing else happens."""
+    reachable = {node for node, status in managers.items() if status.reachability is api.Reachability.REACHABLE}
+    left, needed = len(reachable.difference(what.failed)), len(managers) // 2 + 1
+    if left >= needed or reachable.isdisjoint(what.failed):
+        return None
+    view = state.snapshot
+    lost = [
+        task
+        for node_id in dict.fromkeys(what.failed)
+        for task in view.tasks_on(get_object(view, api.Node, node_id).id)
+        if occupies_node(task) and is_active(task)
+    ]
+    # Only a task with a slot would get another node.
+    ended = apply(view, [(api.Delete(api.Task, task.id),) for task in lost if not task.slot], state.now, view.version)
+    stranded = Counter((task.service_annotations.name, task.service_id) for task in lost if task.slot)
+    about, pending = describe_what_if(what, view), _pending_by_service(view)
+    unplaced = []
+    for (name, service_id), tasks in sorted(stranded.items()):
+        before = len(pending.get(service_id, ()))
+        unplaced.append(
+            api.Unplaced(
+                service_id=service_id, service_name=name, tasks=before + tasks, before=before, reason=NO_QUORUM
+            )
+        )
+    note = (
+        f"without {about.removeprefix(api.LOSE)}, {left} of {len(managers)} managers would answer, and a quorum needs "
+        f"{needed}; tasks on other nodes keep running, but none restarts or moves until a manager returns"
+    )
+    return api.Forecast(
+        about=about,
+        version=view.version,
+        strategy=host.strategy.name,
+        shifts=tuple(_shifts(view, ended.snapshot)),
+        unplaced=tuple(unplaced),
+        notes=(note,),
+        loses_quorum=True,
+    )
 
 
 def _run_forecast(what: api.WhatIf, state: DecisionState, host: Host, *, afresh: bool = False) -> api.Forecast:

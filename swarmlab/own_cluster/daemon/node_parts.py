@@ -7,7 +7,7 @@ import grpc
 
 from swarmlab.api.nodes import SIMULATED_LABEL
 from swarmlab.control_plane.manager.policy import POLICY_LABEL, to_label
-from swarmlab.control_plane.node import Manager, MemberStart
+from swarmlab.control_plane.node import Manager, MemberStart, Replica
 from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.local_terminator import LocalTlsTerminator
@@ -100,8 +100,9 @@ class NodeParts(NamedTuple):
             parts=parts,
         )
 
-    def _create_lab(self, manager: Manager) -> LabService:
-        lab = LabService(manager, self.policy().host, self.event_log, self.process.group, str(self.directory.path))
+    def _create_lab(self, manager: Manager, replica: Replica) -> LabService:
+        host, path = self.policy().host, str(self.directory.path)
+        lab = LabService(manager, host, self.event_log, self.process.group, replica.managers, path)
         lab.page = self.page
         lab.set_shadows(self.config.shadow)
         return lab

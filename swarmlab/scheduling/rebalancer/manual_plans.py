@@ -10,8 +10,9 @@ from msgspec.structs import asdict, replace
 from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import Host, Move, ServiceView, Trigger
+from swarmlab.plugin import Host, Move, ServiceView, Strategy, Trigger
 from swarmlab.plugin.hosting.caller import GROUP_HOOKS
+from swarmlab.plugin.hosting.dry_run import dry_run
 from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.scheduling.facts.task_states import is_live
@@ -63,7 +64,7 @@ class ManualPlans(Struct, eq=False):
     shown: OrderedDict[int, list[_ShownPlan]] = field(default_factory=OrderedDict)
 
     def plan(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> api.RebalancePlan:
-        """Return the plan for the cluster as it is now. The same cluster gives the same plan.
+        """Return the plan for the cluster as it is now. It is a dry run, so the same cluster gives the same plan.
 
         Raises:
             NotFound: The service, node or strategy does not exist.
@@ -71,6 +72,13 @@ class ManualPlans(Struct, eq=False):
             PluginError: The strategy or a plugin failed.
         """
         scope = _scope(view, order)
+        proposers = self._find_proposers(order.strategy) if order.strategy else self.host.registry.proposers
+        with dry_run(self.host, (each.source for each in proposers if isinstance(each.source, Strategy))):
+            return self._show_plan(view, now, order, scope)
+
+    def _show_plan(
+        self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder, scope: PlanScope
+    ) -> api.RebalancePlan:
         plan = self._make_plan(view, now, order.strategy, scope)
         if scope.spare:
             return to_api_plan(plan)

@@ -1,5 +1,6 @@
 """Forecasts: each kind of change, tasks without a node and their reasons, and what a forecast does not touch."""
 
+from argparse import Namespace
 from collections.abc import Sequence
 from typing import ClassVar
 
@@ -14,6 +15,7 @@ from swarmlab.api import (
     Forecast,
     HostRoute,
     InvalidSpec,
+    ManagerStatus,
     Mount,
     MountType,
     NodeId,
@@ -21,6 +23,7 @@ from swarmlab.api import (
     NodeTemplate,
     NotFound,
     Placement,
+    Reachability,
     ServiceId,
     Shift,
     StoreObject,
@@ -33,6 +36,7 @@ from swarmlab.api import (
     WhatIf,
     parse_generic_resources,
 )
+from swarmlab.cli.plan.commands import exit_code_of, show_forecasts
 from swarmlab.control_plane.forecast import DecisionState, compute_forecasts
 from swarmlab.plugin import Decision, Host, hookimpl
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
@@ -77,6 +81,63 @@ def rows(shifts: Sequence[Shift]) -> Rows:
         (service, source.removeprefix("host-"), target.removeprefix("host-"), tasks)
         for service, source, target, tasks in found
     )
+
+
+def managers_of(*reachable: str, unreachable: str = "") -> dict[NodeId, ManagerStatus]:
+    found = {NodeId(name): ManagerStatus(reachability=Reachability.REACHABLE) for name in reachable}
+    return found | {NodeId(name): ManagerStatus(reachability=Reachability.UNREACHABLE) for name in unreachable.split()}
+
+
+@pytest.mark.parametrize(
+    ("managers", "failed", "loses_quorum"),
+    [
+        (managers_of("n1"), "n1", True),
+        (managers_of("n1"), "n2", False),
+        (managers_of("n1", "n2"), "n2", True),
+        (managers_of("n1", "n2", "n3"), "n1", False),
+        (managers_of("n1", "n2", "n3"), "n1 n2", True),
+        (managers_of("n1", "n2", unreachable="n3"), "n2", True),
+        (managers_of("n1", "n2", unreachable="n3"), "n3", False),
+        (managers_of("n1", "n2", "n3", unreachable="n4"), "n1", True),
+        ({}, "n1", False),
+    ],
+)
+def test_nothing_restarts_without_a_quorum(
+    managers: dict[NodeId, ManagerStatus], failed: str, loses_quorum: bool
+) -> None:
+    harness = idle_cluster([a_node(f"n{number}") for number in range(1, 5)], web(4))
+    lost = tuple(map(NodeId, failed.split()))
+    [found] = compute_forecasts(decision_state(harness), WhatIf(failed=lost), harness.host.clone, managers)
+    counts = sum(shift.tasks for shift in found.shifts), sum(one.tasks for one in found.unplaced)
+    assert (found.loses_quorum, counts) == (loses_quorum, (0, len(lost)) if loses_quorum else (len(lost), 0))
+    assert exit_code_of(found) == (2 if loses_quorum else 1)
+    [drained] = compute_forecasts(decision_state(harness), WhatIf(drained=lost), harness.host.clone, managers)
+    assert not drained.loses_quorum
+
+
+def test_the_output_of_a_lost_quorum(capsys: pytest.CaptureFixture[str]) -> None:
+    """One replica already waits, one has ended, and a global task ends with its node. The manager n3 has no task."""
+    service, agent = a_service("web", 3, cpus=3, constraints=("node.id!=n3",)), a_service("agent", 1)
+    nodes = [a_node(name, cpus=4) for name in ("n1", "n2", "n3")]
+    harness = idle_cluster(nodes, service, tasks_of(service, 3))
+    harness.create(agent, replace(a_task("agent-1", agent), slot=0, node_id=NodeId("n1")))
+    harness.create(replace(a_task("old", service), node_id=NodeId("n1"), desired_state=TaskState.SHUTDOWN))
+    state, managers = decision_state(harness), managers_of("n1", "n3")
+    found = compute_forecasts(
+        state, WhatIf(failed=(NodeId("n1"), NodeId("n3")), each=True), harness.host.clone, managers
+    )
+    assert rows(found[0].shifts) == [("agent", "n1", "", 1)]
+    assert [(one.service_name, one.tasks, one.before) for one in found[0].unplaced] == [("web", 2, 1)]
+    assert show_forecasts(found[1:], Namespace(check_index=None, output="table")) == 2
+    assert show_forecasts(found[:1], Namespace(check_index=None, output="table")) == 2
+    text = capsys.readouterr().out
+    assert text.startswith("lose host-n3: the quorum is lost, so nothing restarts\n")
+    assert "without host-n1, 1 of 2 managers would answer, and a quorum needs 2;" in text
+    assert "done after" not in text
+    show_forecasts(found, Namespace(check_index=None, output="table", each=True))
+    assert capsys.readouterr().out.count("the quorum is lost") == 2
+    with pytest.raises(NotFound):
+        compute_forecasts(state, WhatIf(failed=(NodeId("n1"), NodeId("typo"))), harness.host.clone, managers)
 
 
 def web(replicas: int = 4, **options: object) -> list[StoreObject]:

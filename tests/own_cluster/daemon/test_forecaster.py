@@ -26,7 +26,7 @@ def test_a_reload_reaches_forecasts(tmp_path: Path) -> None:
     file.write_text(FILE.format("before"))
     host = Host.load(f"{file}:Mine")
     manager: Any = SimpleNamespace()
-    forecaster = Forecaster(manager, host)
+    forecaster = Forecaster(manager, host, dict)
     clone = forecaster._current_clone()
     assert clone.strategy.formula() == "before"
     assert forecaster._current_clone() is clone

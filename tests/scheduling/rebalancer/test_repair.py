@@ -54,8 +54,9 @@ def test_a_repair_plan_moves_only_violating_tasks() -> None:
     harness, strategy, plans = broken_cluster()
     plan = plans.plan(harness.view, harness.now, RebalanceOrder(repair=True))
     assert [(move.task, move.source, move.target) for move in plan.moves] == [("web.02", "n1", "n2")]
+    plans.validate_order(harness.view, harness.now, RebalanceOrder(repair=True))
     assert set(strategy.triggers) == {"repair"}
-    assert plans.plan(harness.view, harness.now, RebalanceOrder()).moves == ()
+    assert plans.validate_order(harness.view, harness.now, RebalanceOrder()).moves == ()
     assert strategy.triggers[-1] == "manual"
 
 

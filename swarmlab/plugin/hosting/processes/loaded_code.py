@@ -103,6 +103,8 @@ class LoadedCode:
         #: By "./file.py:Class" or name, and its source.
         self.classes: dict[tuple[str, bytes], LoadedClass] = {}
         self.strategies: dict[int, Strategy] = {}
+        #: {number of a plugin: its module or object}
+        self.plugin_objects: dict[int, object] = {}
         #: {number of a plugin: {name of a call: its hook implementation}}
         self.plugins: dict[int, dict[str, HookFunction]] = {}
         #: By the number of a strategy or plugin.
@@ -121,6 +123,7 @@ class LoadedCode:
         for number, load in unused.items():
             self.strategies.pop(number, None)
             self.plugins.pop(number, None)
+            self.plugin_objects.pop(number, None)
             if load is not None:
                 load.release(modules)
         self.classes = {key: loaded for key, loaded in self.classes.items() if (key[0], True) not in specs}

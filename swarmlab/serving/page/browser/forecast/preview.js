@@ -44,13 +44,14 @@ export class Preview {
    * @param {ForecastResult} result
    */
   constructor(scene, census, question, { forecast = {}, error }) {
-    const { shifts = [], unplaced = [], notes = [], settled = true } = forecast;
+    const { shifts = [], unplaced = [], notes = [], settled = true, loses_quorum: losesQuorum } = forecast;
     this.#scene = scene;
     this.#census = census;
     this.#origin = question.change === "replica" ? null : question.name;
     this.question = question;
     this.notes = notes;
     const effects = [...this.#addShifts(shifts), ...this.#addUnplaced(unplaced), ...(error ? [] : this.#addEnded())];
+    if (losesQuorum) effects.unshift("the quorum is lost, so nothing restarts");
     if (!settled) effects.push("the cluster would not converge");
     const condition = {
       loss: `If ${scene.nodeName(question.name)} is lost`,

@@ -131,6 +131,7 @@ export interface Forecast {
   unplaced?: { service_name: string; tasks: number; before?: number; reason?: string }[];
   notes?: string[];
   settled?: boolean;
+  loses_quorum?: boolean;
 }
 
 export type Detail = [heading: string, body: string | [string, string][], form: string];
