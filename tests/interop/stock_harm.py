@@ -54,7 +54,6 @@ def crowded_first_worker(stage: Stage) -> Iterator[None]:
 
 
 def volumes_of_images_stay(stage: Stage) -> None:
-    """Also with SwarmKit's control socket, whose removal of a task would delete them at once."""
     stage.steps.step("images that declare a volume, and one that the manager does not have")
     declared = import_image(stage, "declared:1", "VOLUME /data")
     stage.create("queue", 4, image=declared)

@@ -38,23 +38,6 @@ class Exchange(Strategy):
 '''
 
 
-def tasks_are_removed(stage: Stage) -> None:
-    """With root on the manager, the service is not written: `docker service rollback` still undoes its update."""
-    stage.steps.step("tasks that stop first, with SwarmKit's control socket")
-    stage.create("web", 6, *STOP_FIRST)
-    stage.docker("service", "update", "--detach", "--label-add", "colour=red", "web")
-    version = stage.read("web")["Version"]
-    with stage.moving("web", 2, 2, 2, 2):
-        plan = stage.apply(2)
-    stage.steps.checked("a new task may start before the old one has ended" in plan, "the plan says what it costs")
-    stage.steps.checked(stage.read("web")["Version"] == version, "the service was not written")
-    slots = sorted(task["Slot"] for task in stage.swarm.live_tasks("web"))
-    stage.steps.checked(slots == [1, 2, 3, 4, 5, 6], "the slots are the same")
-    stage.docker("service", "rollback", "--detach", "web")
-    stage.steps.checked("colour" not in stage.spec("web")["Labels"], "the rollback works")
-    stage.swarm.docker("service", "rm", "web")
-
-
 def each_state_of_a_task_arrives(stage: Stage) -> None:
     """Docker's API alone would show a task every half second at best."""
     stage.steps.step("the states of a task, from SwarmKit's control socket")
@@ -84,11 +67,13 @@ def each_state_of_a_task_arrives(stage: Stage) -> None:
 
 
 def old_tasks_end_before_new_ones_start(stage: Stage) -> None:
-    """A service that names its tasks by slot, and one behind a proxy, get a temporary spec that stops first."""
+    """Root with SwarmKit's control socket gets the same moves as a user behind a proxy."""
     swarm = stage.swarm
     with stage.proxy() as proxy:
-        for options, docker_host in ((("--hostname", "db{{.Task.Slot}}"), ""), ((), proxy)):
-            stage.steps.step(f"tasks that stop first, {'behind a proxy' if docker_host else 'and have names by slot'}")
+        for options, docker_host in (((), ""), (("--hostname", "db{{.Task.Slot}}"), proxy)):
+            stage.steps.step(
+                f"tasks that stop first, {'with names by slot, behind a proxy' if docker_host else 'as root'}"
+            )
             stage.create("db", 6, *STOP_FIRST, *options)
             before = {task["Slot"]: task for task in swarm.live_tasks("db")}
             with stage.moving("db", 2, 2, 2, 2):
@@ -132,7 +117,6 @@ def full_nodes_exchange_tasks(stage: Stage) -> None:
 
 
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (
-    tasks_are_removed,
     each_state_of_a_task_arrives,
     old_tasks_end_before_new_ones_start,
     full_nodes_exchange_tasks,

@@ -18,7 +18,6 @@ SHORT = (
     "killed_move_is_finished",
     "command_moves_the_surplus",
     "moves_lose_no_request",
-    "tasks_are_removed",
     "a_share_has_one_writer",
 )
 

@@ -9,14 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached.swarm.mirror import PATHS, SwarmMirror
-from swarmlab.attached.swarm.mover_messages import (
-    NodeRead,
-    ReadNode,
-    ReadService,
-    RemoveTask,
-    ServiceRead,
-    WriteService,
-)
+from swarmlab.attached.swarm.mover_messages import NodeRead, ReadNode, ReadService, ServiceRead, WriteService
 from swarmlab.attached.swarm.node_marks import MarkNode, UnmarkNode
 from swarmlab.attached.swarm.state_config import StateConfig
 from swarmlab.attached.swarm.swarm_connection import Lists, SwarmConnection, connect_swarm
@@ -121,9 +114,7 @@ class AttachedSwarm(AttachedCluster):
                 effect_handler(WriteService, lambda _, effect: self._run(self._write_service(effect))),
                 effect_handler(MarkNode, lambda _, effect: self._run(self._report(connection.mark_node(effect)))),
                 effect_handler(UnmarkNode, lambda _, effect: self._run(self._report(connection.unmark_node(effect)))),
-                effect_handler(RemoveTask, lambda _, effect: self._run(self._remove_task(effect))),
             ),
-            can_remove=self.swarmkit is not None,
         )
 
         def logs(
@@ -131,7 +122,7 @@ class AttachedSwarm(AttachedCluster):
         ) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
             return read_logs(connection.engine, core.view, selector, options)
 
-        self._mirror = SwarmMirror(core.store, config.rollback_time, can_remove=self.swarmkit is not None)
+        self._mirror = SwarmMirror(core.store, config.rollback_time)
         self._images = ImageReader(connection.engine)
         await self._read(PATHS)
         if config.reads_registries:
@@ -157,7 +148,7 @@ class AttachedSwarm(AttachedCluster):
         return _managers(self.core.view)
 
     async def _open_swarmkit(self, stack: AsyncExitStack) -> None:
-        """Use SwarmKit's control socket if it is there. All but the removal of tasks works without it."""
+        """Use SwarmKit's control socket if it is there. Without it, the states of tasks are polled."""
         path = find_swarmkit_socket(self._connection.engine.address)
         if path is not None:
             try:
@@ -307,10 +298,6 @@ class AttachedSwarm(AttachedCluster):
                 effect.service, effect.version, effect.spec, rolls_back=effect.rolls_back
             )
         )
-
-    async def _remove_task(self, effect: RemoveTask) -> None:
-        assert self.swarmkit is not None, "the mover knows whether it is there"
-        self.core.report(await self.swarmkit.remove_task(effect))
 
     async def _report(self, answer: Awaitable[Event]) -> None:
         self.core.report(await answer)

@@ -125,13 +125,11 @@ class SwarmMirror:
     Args:
         store: Its proposer commits at once.
         rollback_time: How long automatic moves leave a service alone after a deployment.
-        can_remove: SwarmKit's control socket is there, which removes tasks.
     """
 
-    def __init__(self, store: Store, rollback_time: api.Duration, *, can_remove: bool = False) -> None:
+    def __init__(self, store: Store, rollback_time: api.Duration) -> None:
         self._store = store
         self._rollback_time = rollback_time
-        self._can_remove = can_remove
         self._is_new = True
         self._tables = {kind: _JsonTable() for kind in PATHS}
         #: {service: its tasks}, and the reverse.
@@ -292,9 +290,7 @@ class SwarmMirror:
             tasks = [self._tables[api.Task].read(task) for task in sorted(self._tasks.get(key, ()))]
             found = service_from_json(to_owner_service(service))
             (self._remains.add if has_remains(service) else self._remains.discard)(found.id)
-            image = self._images.get(_image_of(found.spec.task))
-            can_remove = self._can_remove and image is not None and not image.volumes
-            promise = make_promise(ServiceReading(service, tasks), now, self._rollback_time, can_remove=can_remove)
+            promise = make_promise(ServiceReading(service, tasks), now, self._rollback_time)
             if _image_of(found.spec.task) in self.skipped_images and list_movable_images([found]):
                 promise = replace(promise, objection="its image has not been looked up yet")
             if promise.only_on_request:

@@ -6,7 +6,6 @@ write, and takes a task that appears later in a fitting slot for the new one. It
 | attempt | follows | succeeds when |
 |---|---|---|
 | `TaskEviction` | the spec `EVICT` | the new task runs on another node, and the old one is no longer to run |
-| `TaskRemoval` | the removal of a task | the same holds |
 | `LoginProbe` | the spec `PROBE` | the tasks have stayed the same for `PROBE_TIME` |
 | `ReplicaReturn` | the spec `RETURN` | a new task has a node, or none is needed; it never reports a failure |
 | `SlotRefill` | a rollback; see `replica_returns` | that is over, and each replica has a node; it never fails |
@@ -144,9 +143,7 @@ class MoveAttempt(ABC):
     def pop_write_error(self, reading: ServiceReading) -> str:
         """Return the error of the write that begins this attempt; empty without one, or if it has happened anyway."""
         error, self.write_error = self.write_error, ""
-        if self.label is None:
-            return error if any(task["ID"] == self.old for task in reading.tasks) else ""
-        return error if reading.label != self.label else ""
+        return error if self.label not in (None, reading.label) else ""
 
     def has_arrived(self, reading: ServiceReading) -> bool:
         """Return whether the new task runs in place of the old one."""
@@ -297,30 +294,3 @@ class TaskEviction(MoveAttempt):
         self._spec = self._spec or spec
         # An update may have come before the first reading.
         return spec != self._spec or self._digest not in ("", to_digest(spec["TaskTemplate"]))
-
-
-class TaskRemoval(MoveAttempt):
-    """A move by the removal of its task. SwarmKit fills the lowest free slot."""
-
-    is_move = True
-
-    def __init__(self, reading: ServiceReading, now: api.Instant, move: Move) -> None:
-        super().__init__(None, STOP_FIRST, reading, now)
-        self.old, self.source, self.is_requested = move.task, move.source, True
-        self._other_slots = {task.get("Slot") for task in reading.live if task["ID"] != move.task}
-
-    def follow(self, reading: ServiceReading, now: api.Instant) -> None:
-        added = [
-            task
-            for task in reading.tasks
-            if task["ID"] not in self._earlier_tasks and task.get("Slot") not in self._other_slots
-        ]
-        if added and not self.new:
-            self.new = api.TaskId(min(added, key=lambda task: (task["Slot"], not has_stopped(task), task["ID"]))["ID"])
-        new = self.take_new(reading)
-        if self.target == self.source:
-            self.end(now, _SAME_NODE, "target")
-        elif self.has_arrived(reading):
-            self.end(now)
-        else:
-            self._end_if_failed(new, now, waits_for_room=False)

@@ -8,7 +8,6 @@ from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.service_move import MoveRequest
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
-from swarmlab.scheduling.facts.mounts import find_local_volumes
 from swarmlab.scheduling.moves import TASKS_CHANGED
 from swarmlab.scheduling.rebalancer.guards.bystanders import (
     explain_node_write,
@@ -19,19 +18,10 @@ from swarmlab.scheduling.rebalancer.guards.bystanders import (
     find_misplaced_sibling,
     has_siblings,
 )
-from swarmlab.scheduling.rebalancer.guards.docker_promises import is_removable
 from swarmlab.scheduling.rebalancer.state import load_state
 
 #: Its node is excluded for the whole move, so SwarmKit would stop the others, too.
 NOT_ALONE = api.Reason("room", "it would have to leave its capacity to another task, beside tasks of its own service")
-
-
-def is_by_removal(view: Snapshot, move: Move, reading: ServiceReading) -> bool:
-    """Return whether the move may remove its task. That deletes its volumes, and may bring it back to its node."""
-    task = view.task(move.task)
-    is_known = task is not None and task.status.container is not None and task.status.container.image is not None
-    is_bare = task is not None and is_known and not find_local_volumes(task)
-    return is_bare and not move.releases and is_removable(reading.spec)
 
 
 def find_overlays(view: Snapshot, move: Move, moving: Collection[api.ServiceId]) -> dict[api.NodeId, str]:
@@ -56,19 +46,19 @@ def check_nodes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str], 
     return explain_pause(view, move.source, find_displaced(view, move.source) - {move.service})
 
 
-def check_request(view: Snapshot, request: MoveRequest, reading: ServiceReading, *, removes: bool) -> api.Reason | None:
+def check_request(view: Snapshot, request: MoveRequest, reading: ServiceReading) -> api.Reason | None:
     """Return why the request must not begin after this reading of its service; None if it may."""
     move = request.move
     if blocked := load_state(view).blocking_reason:
         return api.Reason("other", "{}", (blocked,))
     # The spec for rollbacks may be that of the probe.
-    if why := find_objection(ServiceReading({**reading.service, "PreviousSpec": None}, reading.tasks), removes=removes):
+    if why := find_objection(ServiceReading({**reading.service, "PreviousSpec": None}, reading.tasks)):
         return why
     if reading.live_ids != request.planned_tasks:
         return TASKS_CHANGED
     if not api.node_takes_tasks(view.node(move.to)):
         return api.Reason("target", "the target takes no tasks")
     owners = view.service(reading.id)
-    if owners is not None and not removes and (why := find_misplaced_sibling(view, owners, move.source)):
+    if owners is not None and (why := find_misplaced_sibling(view, owners, move.source)):
         return why
     return NOT_ALONE if move.releases and reading.count_on(move.source) > 1 else None

@@ -6,8 +6,7 @@ at any time, a write may fail after it has happened, and this program may be kil
 **The idea.** After a change of a service's placement, SwarmKit replaces the tasks whose nodes no longer fit. So the
 mover writes a temporary spec that excludes the source, steers the new task to the target, and waits a day between two
 tasks (`temporary_specs`). SwarmKit replaces one task. The mover follows that, and restores the owner's spec. If that
-exclusion could stop a task too early, it marks the source, and excludes the mark instead (`node_marks`). With
-SwarmKit's control socket, a move that stops first may remove its task instead.
+exclusion could stop a task too early, it marks the source, and excludes the mark instead (`node_marks`).
 
 **The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
 such as an update under way (`move_checks`). There are three temporary specs: `EVICT` makes the move, `RETURN` brings a
@@ -73,7 +72,6 @@ from swarmlab.attached.swarm.move_attempt import (
     SpecWrite,
     Step,
     TaskEviction,
-    TaskRemoval,
     Wait,
 )
 from swarmlab.attached.swarm.mover_messages import (
@@ -81,7 +79,6 @@ from swarmlab.attached.swarm.mover_messages import (
     ReadNode,
     ReadService,
     RemainsRead,
-    RemoveTask,
     ServiceRead,
     ServiceWritten,
     WriteService,
@@ -143,16 +140,11 @@ _MARKS_KEY = ""
 
 
 class SwarmMover:
-    """The mover of a Docker Swarm; see `swarmlab.scheduling.moves`. It also removes what killed instances have left.
-
-    Args:
-        can_remove: SwarmKit's control socket is there.
-    """
+    """The mover of a Docker Swarm; see `swarmlab.scheduling.moves`. It also removes what killed instances have left."""
 
     name = "mover"
 
-    def __init__(self, *, can_remove: bool = False) -> None:
-        self._can_remove = can_remove
+    def __init__(self) -> None:
         self._view = EMPTY
         self._services: dict[api.ServiceId, ServiceMove] = {}
         #: What is known of the logins of services that have left `_services`.
@@ -414,17 +406,9 @@ class SwarmMover:
     def _begin(
         self, moving: ServiceMove, request: MoveRequest, reading: ServiceReading, now: api.Instant
     ) -> Iterator[Step | Effect]:
-        """Remove the task, test the logins, or take the turn to mark the source."""
+        """Test the logins, or take the turn to mark the source."""
         move = request.move
-        if self._removes(move, reading):
-            if self._find_overlays(move) and self._free_at(move, now) != now:
-                request.needs_turn = True
-                return
-            attempt = TaskRemoval(reading, now, move)
-            attempt.overlay_nodes, moving.is_busy = tuple(self._find_overlays(move)), True
-            moving.follow(attempt, reading)
-            yield RemoveTask(moving.id, move.task)
-        elif probe := moving.logins.find_probe(self._view, reading, now, is_for_return=False):
+        if probe := moving.logins.find_probe(self._view, reading, now, is_for_return=False):
             yield probe
         elif self._free_at(move, now) != now:
             request.needs_turn = True
@@ -585,10 +569,7 @@ class SwarmMover:
             self._view, move, [key for key, each in self._services.items() if each.attempt]
         )
 
-    def _removes(self, move: Move, reading: ServiceReading) -> bool:
-        return self._can_remove and move_checks.is_by_removal(self._view, move, reading)
-
     def _find_objection(self, request: MoveRequest, reading: ServiceReading) -> api.Reason | None:
         if self._is_stopped:
             return _STOPPED
-        return move_checks.check_request(self._view, request, reading, removes=self._removes(request.move, reading))
+        return move_checks.check_request(self._view, request, reading)

@@ -34,13 +34,6 @@ class WriteService(Effect, frozen=True):
     rolls_back: bool = False
 
 
-class RemoveTask(Effect, frozen=True):
-    """Remove a task of a service, at SwarmKit's control socket. `ServiceWritten` follows."""
-
-    service: api.ServiceId
-    task: api.TaskId
-
-
 class ServiceRead(Event, frozen=True):
     """Docker's JSON of a service and all its tasks. The store has them, too.
 
@@ -62,7 +55,7 @@ class NodeRead(Event, frozen=True):
 
 
 class ServiceWritten(Event, frozen=True):
-    """The result of `WriteService` or `RemoveTask`. After an error, it may have happened, unless it was overtaken."""
+    """The result of `WriteService`. After an error, it may have happened, unless it was overtaken."""
 
     service: api.ServiceId
     error: str = ""

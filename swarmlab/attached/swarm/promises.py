@@ -8,7 +8,7 @@ from swarmlab import api
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.spec_edits import Json, to_owner_spec
 from swarmlab.scheduling.moves import MovePromise
-from swarmlab.scheduling.rebalancer.guards.docker_promises import is_removable, make_spec_promise
+from swarmlab.scheduling.rebalancer.guards.docker_promises import make_spec_promise
 
 _NO_PLACEMENT = (
     "its spec has no Placement, and Docker's managers crash for good if one is added and later omitted; any constraint "
@@ -16,34 +16,30 @@ _NO_PLACEMENT = (
 )
 
 
-def make_promise(
-    reading: ServiceReading, now: api.Instant, rollback_time: api.Duration, *, can_remove: bool
-) -> MovePromise:
+def make_promise(reading: ServiceReading, now: api.Instant, rollback_time: api.Duration) -> MovePromise:
     """Return the promise for a service.
 
     Args:
         reading: The service. One that is being moved is judged as its owner left it.
         now: The current time.
         rollback_time: How long automatic moves leave a service alone after a deployment.
-        can_remove: SwarmKit's control socket is there, and the service's image is known to declare no volume.
     """
     spec = to_owner_spec(reading.spec)
-    removes = can_remove and is_removable(spec)
-    deployed, recent = None if removes else _deployed_at(reading), ""
+    deployed, recent = _deployed_at(reading), ""
     if deployed is not None and now < api.after(deployed, rollback_time):
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
         recent += "; 'swarmlab attach --rollback-time' sets this time"
-    promise = make_spec_promise(spec, removes=removes, recent=recent)
-    return replace(promise, objection=str(find_objection(reading, removes=removes) or ""))
+    promise = make_spec_promise(spec, recent=recent)
+    return replace(promise, objection=str(find_objection(reading) or ""))
 
 
-def find_objection(reading: ServiceReading, *, removes: bool = False) -> api.Reason | None:
-    """Return why no task of the service can be moved now; None if one can. `removes`: the spec is not written."""
+def find_objection(reading: ServiceReading) -> api.Reason | None:
+    """Return why no task of the service can be moved now; None if one can."""
     spec = reading.spec
     replicas = spec["Mode"].get("Replicated", {}).get("Replicas")
     if replicas is None:
         return api.Reason("policy", "only tasks of replicated services are moved")
-    if not removes and spec["TaskTemplate"].get("Placement") is None:
+    if spec["TaskTemplate"].get("Placement") is None:
         return api.Reason("policy", _NO_PLACEMENT)
     if reading.has_remains:
         return None
@@ -53,8 +49,7 @@ def find_objection(reading: ServiceReading, *, removes: bool = False) -> api.Rea
         return api.Reason("update", "some of its tasks have an older spec: each write would restart them")
     live = reading.live
     running = {task.get("Slot") for task in live if task["Status"]["State"] == "running"}
-    # A removal lacks a replica itself. The rebalancer lets no task stop first while too many are missing.
-    if not removes and (len(running) != replicas or len(live) != replicas):
+    if len(running) != replicas or len(live) != replicas:
         return api.Reason("other", "{} of its {} replicas run", (len(running), replicas))
     return None
 

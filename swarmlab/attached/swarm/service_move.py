@@ -197,7 +197,7 @@ def report_end(
 
 
 def _record(view: Snapshot, name: str, move: Move, attempt: MoveAttempt, **more: str | float) -> Effect:
-    origin = {"from": move.source}  # A removed task is not in the view.
+    origin = {"from": move.source}  # The view may no longer have the old task.
     return move_record(name, move, view.task(attempt.new), view.task(move.task), **origin, **more)
 
 

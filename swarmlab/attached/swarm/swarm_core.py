@@ -15,7 +15,6 @@ class SwarmCore(AttachedCore):
 
     Args:
         handlers: Read and write services for the mover.
-        can_remove: They also remove tasks.
     """
 
     refusal_of_other_moves = (
@@ -24,15 +23,9 @@ class SwarmCore(AttachedCore):
     )
 
     def __init__(
-        self,
-        seed: int,
-        host: Host,
-        ports: Ports,
-        handlers: Sequence[tuple[type[Effect], EffectHandler]],
-        *,
-        can_remove: bool,
+        self, seed: int, host: Host, ports: Ports, handlers: Sequence[tuple[type[Effect], EffectHandler]]
     ) -> None:
-        super().__init__(seed, host, ports, handlers, SwarmMover(can_remove=can_remove), places=False)
+        super().__init__(seed, host, ports, handlers, SwarmMover(), places=False)
 
     def plan_again(self) -> None:
         """Request an automatic plan."""

@@ -9,7 +9,6 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.attached.swarm.mover_messages import RemoveTask, ServiceWritten
 from swarmlab.edges.docker import EngineAddress
 from swarmlab.edges.docker.address import DEFAULT_URL
 from swarmlab.edges.grpc.client import Client
@@ -25,7 +24,7 @@ _TASKS = [api.WatchEntry(kind="task", action=action) for action in api.WatchActi
 
 
 class SwarmKitSocket:
-    """What Docker's API lacks: the events of tasks, and their removal."""
+    """What Docker's API lacks: the events of tasks."""
 
     def __init__(self, client: Client, path: Path) -> None:
         self._client = client
@@ -40,14 +39,6 @@ class SwarmKitSocket:
         async with aclosing(self._client.watch(_TASKS)) as messages:
             async for message in messages:
                 yield message.events
-
-    async def remove_task(self, effect: RemoveTask) -> ServiceWritten:
-        """Remove a task. If it is gone, somebody else was faster."""
-        try:
-            await self._client.remove_task(effect.task)
-        except api.SwarmlabError as error:
-            return ServiceWritten(effect.service, str(error), overtaken=isinstance(error, api.NotFound))
-        return ServiceWritten(effect.service)
 
 
 @asynccontextmanager

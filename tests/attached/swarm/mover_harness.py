@@ -17,7 +17,6 @@ from swarmlab.attached.swarm.mover_messages import (
     NodeRead,
     ReadNode,
     ReadService,
-    RemoveTask,
     ServiceRead,
     ServiceWritten,
     WriteService,
@@ -49,7 +48,7 @@ from swarmlab.scheduling.moves import (
 )
 from swarmlab.scheduling.rebalancer.state import configure_start, encode_state, restore_state
 
-REQUESTS = (ReadService, ReadNode, WriteService, RemoveTask, MarkNode, UnmarkNode)
+REQUESTS = (ReadService, ReadNode, WriteService, MarkNode, UnmarkNode)
 
 
 class ServiceApi(Protocol):
@@ -60,9 +59,6 @@ class ServiceApi(Protocol):
 
     def write(self, service: str, version: int, spec: Json, *, rolls_back: bool = False) -> None:
         """Replace the spec. Raises `OutdatedVersionError`."""
-
-    def remove_task(self, task: str) -> bool:
-        """Remove a task. Return whether it was there. Only for a mover that can remove tasks."""
 
     def read_nodes(self) -> list[Json]:
         """Return all nodes."""
@@ -93,8 +89,6 @@ def carry_out(effect: Effect, swarm: ServiceApi, mirror: SwarmMirror, now: api.I
             lists = zip((api.Node, api.Service, api.Task), (swarm.read_nodes(), *swarm.read_on(node)), strict=True)
             mirror.apply_node({kind: msgspec.json.encode(each) for kind, each in lists}, now, node)
             return NodeRead(node, service)
-        case RemoveTask(service, task):
-            return ServiceWritten(service) if swarm.remove_task(task) else ServiceWritten(service, "gone", True)
         case WriteService(service, version, spec, rolls_back):
             try:
                 swarm.write(service, version, spec, rolls_back=rolls_back)
@@ -113,16 +107,14 @@ def carry_out(effect: Effect, swarm: ServiceApi, mirror: SwarmMirror, now: api.I
 class MoverHarness:
     """An instance of the mover with a mirror of some services. It requests moves as the rebalancer does."""
 
-    def __init__(
-        self, swarm: ServiceApi, clock: Callable[[], api.Instant], services: Iterable[str], *, can_remove: bool = False
-    ) -> None:
+    def __init__(self, swarm: ServiceApi, clock: Callable[[], api.Instant], services: Iterable[str]) -> None:
         self._swarm = swarm
         self._clock = clock
         #: How much later it is for the mover than by the clock.
         self.ahead = api.Duration(0)
-        self.mover = SwarmMover(can_remove=can_remove)
+        self.mover = SwarmMover()
         self._store = Store(ImmediateProposer(), self._now, on_commit=self.step)
-        self._mirror = SwarmMirror(self._store, api.HOUR, can_remove=can_remove)
+        self._mirror = SwarmMirror(self._store, api.HOUR)
         #: Readings and writes that were not carried out yet.
         self.requests: deque[Effect] = deque()
         self.timers: dict[str, api.Instant] = {}
@@ -266,13 +258,7 @@ class AttachedHarness:
     PERIOD = api.seconds(2)
 
     def __init__(
-        self,
-        swarm: SwarmKitModel,
-        settings: Mapping[str, str],
-        state: bytes = b"",
-        host: Host | None = None,
-        *,
-        can_remove: bool = False,
+        self, swarm: SwarmKitModel, settings: Mapping[str, str], state: bytes = b"", host: Host | None = None
     ) -> None:
         self._swarm = swarm
         #: (time, name, fields)
@@ -284,8 +270,8 @@ class AttachedHarness:
             (kind, lambda _, each: self._requests.append((swarm.now + self.LATENCY, each))) for kind in REQUESTS
         ]
         ports = Ports(lambda: swarm.now, self._create_timers, print, self._record)
-        self.core = SwarmCore(0, host or Host.load("rebalance"), ports, handlers, can_remove=can_remove)
-        self._mirror = SwarmMirror(self.core.store, api.HOUR, can_remove=can_remove)
+        self.core = SwarmCore(0, host or Host.load("rebalance"), ports, handlers)
+        self._mirror = SwarmMirror(self.core.store, api.HOUR)
         self.refresh()
         if state:
             self.core.store.commit(restore_state(self.core.view, state))

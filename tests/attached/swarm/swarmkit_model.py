@@ -49,7 +49,7 @@ class ImageModel:
 
 
 class TaskStop(NamedTuple):
-    """A running task that the managers have stopped: by an "update", a "removal", the "enforcer", or as "global"."""
+    """A running task that the managers have stopped: by an "update", the "enforcer", or as "global"."""
 
     at: api.Instant
     task: Json
@@ -210,15 +210,6 @@ class SwarmKitModel:
         self.node_specs[node] = spec
         self.written_nodes.append(node)
         self.change_node(node)
-
-    def remove_task(self, task: str) -> bool:
-        """Remove a task. Return whether it was there."""
-        removed = self.tasks.get(task)
-        if removed is not None:
-            self._shut_down(removed, "removal")
-            del self.tasks[task]
-            self.changed.add(removed["ServiceID"])
-        return removed is not None
 
     def change_node(self, node: str) -> None:
         """Change anything of a node. Unless it is paused, the enforcer and the global orchestrator check its tasks.

@@ -47,17 +47,6 @@ def test_no_task_goes_to_another_node_that_is_emptied() -> None:
     assert swarm.spread("web") == (0, 0, 5)
 
 
-def test_a_task_is_removed_only_from_a_paused_node() -> None:
-    """Otherwise Docker would start the new one there."""
-    swarm = SwarmKitModel("a", "b")
-    swarm.services[swarm.create("web", 1, 2)]["Spec"]["Labels"]["swarmlab.rebalance.order"] = "stop-first"
-    attached = AttachedHarness(swarm, {"mode": "plan"}, can_remove=True)
-    assert "'docker node update --availability pause a'" in _empty(attached, "a")
-    _pause(swarm, "a")
-    assert not _empty(attached, "a")
-    assert swarm.spread("web") == (0, 3)
-
-
 def test_a_bystander_keeps_the_tasks_of_an_active_node() -> None:
     swarm = SwarmKitModel("a", "b")
     swarm.create("web", 2, 0)

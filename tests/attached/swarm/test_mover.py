@@ -20,8 +20,8 @@ from swarmlab.scheduling.moves import ORDER, TASKS_CHANGED
 NODES = ("w1", "w2", "w3")
 
 
-def _mover(swarm: SwarmKitModel, *, can_remove: bool = False) -> MoverHarness:
-    return MoverHarness(swarm, lambda: swarm.now, swarm.services, can_remove=can_remove)
+def _mover(swarm: SwarmKitModel) -> MoverHarness:
+    return MoverHarness(swarm, lambda: swarm.now, swarm.services)
 
 
 def _stopping_first(swarm: SwarmKitModel, name: str, *counts: int) -> str:
@@ -78,39 +78,30 @@ def test_moves_replace_only_the_surplus() -> None:
     assert [name for name, _ in mover.records] == ["move-begun", "moved"] * 3
 
 
-@pytest.mark.parametrize("can_remove", [False, True])
 @pytest.mark.parametrize("seed", range(3))
-def test_tasks_stop_first_one_at_a_time(seed: int, can_remove: bool) -> None:
-    """With SwarmKit's control socket, nothing is written, and the planned tasks are those that leave."""
+def test_tasks_stop_first_one_at_a_time(seed: int) -> None:
     swarm = SwarmKitModel(*NODES, seed=seed)
     web = _stopping_first(swarm, "web", 3, 3, 0)
-    before, old = _spec(swarm, web), set(swarm.tasks)
-    mover = _mover(swarm, can_remove=can_remove)
+    before = _spec(swarm, web)
+    mover = _mover(swarm)
     mover.move(web, "w1", "w3")
     mover.move(web, "w2", "w3")
     _settle(swarm, mover)
     assert (swarm.spread(web), _spec(swarm, web), swarm.fewest[web]) == ((2, 2, 2), before, 5)
-    assert (mover.failed, mover.writes, swarm.marked) == ({}, 0 if can_remove else 6, {})
-    assert old - swarm.tasks.keys() == (set(mover.queued) if can_remove else set())
+    assert (mover.failed, mover.writes, swarm.marked) == ({}, 6, {})
     moved = [(fields["from"], fields["to"]) for name, fields in mover.records if name == "moved"]
     assert moved == [("w1", "w3"), ("w2", "w3")]
 
 
 @pytest.mark.parametrize(
-    ("fault", "can_remove", "reason"),
-    [
-        ("full", True, "Docker's managers have placed the new task on the same node"),
-        ("full", False, "the new task finds no node"),
-        ("hanging", True, "the new task did not run in time"),
-        ("hanging", False, "the new task did not run in time"),
-    ],
+    ("fault", "reason"), [("full", "the new task finds no node"), ("hanging", "the new task did not run in time")]
 )
-def test_after_a_failed_move_no_further_task_stops(fault: str, can_remove: bool, reason: str) -> None:
+def test_after_a_failed_move_no_further_task_stops(fault: str, reason: str) -> None:
     swarm = SwarmKitModel(*NODES)
     web = _stopping_first(swarm, "web", 3, 3, 0)
     before = _spec(swarm, web)
     getattr(swarm, fault).add("w3")
-    mover = _mover(swarm, can_remove=can_remove)
+    mover = _mover(swarm)
     mover.move(web, "w1", "w3", 2)
     _settle(swarm, mover)
     assert [reason in why for why in mover.failed.values()] == [True]
@@ -133,21 +124,10 @@ def test_a_killed_move_that_stops_first_is_finished(steps: int) -> None:
     assert swarm.fewest[web] >= 5
 
 
-def test_two_instances_remove_a_task_once() -> None:
-    swarm = SwarmKitModel(*NODES)
-    web = _stopping_first(swarm, "web", 3, 3, 0)
-    first, second = (_mover(swarm, can_remove=True) for _ in range(2))
-    for mover in (first, second):
-        mover.move(web, "w1", "w3")
-        mover.act()
-    _settle(swarm, first, second)
-    assert (swarm.spread(web), swarm.fewest[web], len(first.failed), len(second.failed)) == ((2, 3, 1), 5, 0, 1)
-
-
 def test_a_task_cannot_leave_its_room_beside_others_of_its_service() -> None:
     swarm = SwarmKitModel(*NODES)
     web = _stopping_first(swarm, "web", 2, 0, 0)
-    mover = _mover(swarm, can_remove=True)
+    mover = _mover(swarm)
     mover.move(web, "w1", "w2", releases=True)
     _settle(swarm, mover)
     assert (list(mover.failed.values()), swarm.fewest[web]) == ([str(NOT_ALONE)], 2)

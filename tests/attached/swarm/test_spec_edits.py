@@ -21,7 +21,6 @@ from swarmlab.attached.swarm.spec_edits import (
 )
 from swarmlab.attached.swarm.temporary_specs import find_repair, to_evict_spec
 from swarmlab.formats.docker_json import format_time
-from swarmlab.scheduling.rebalancer.guards.docker_promises import is_removable
 
 NOW = api.Instant(10 * api.HOUR)
 W1, W3 = api.NodeId("w1"), api.NodeId("w3")
@@ -34,10 +33,8 @@ def to_move_spec(service: Json, tasks: list[Json], source: str, target: str) -> 
     )
 
 
-def _promise(service: Json, tasks: list[Json], now: int = NOW, minutes: int = 60, *, can_remove: bool = False):
-    return make_promise(
-        ServiceReading(service, tasks), api.Instant(now), api.Duration(minutes * api.MINUTE), can_remove=can_remove
-    )
+def _promise(service: Json, tasks: list[Json], now: int = NOW, minutes: int = 60):
+    return make_promise(ServiceReading(service, tasks), api.Instant(now), api.Duration(minutes * api.MINUTE))
 
 
 def _web(**template: Any) -> tuple[Json, list[Json]]:
@@ -247,33 +244,6 @@ def test_objections(change: Callable[[Json], None], reason: str) -> None:
     service, tasks = _web()
     change(service)
     assert reason in str(find_objection(ServiceReading(service, tasks)))
-
-
-@pytest.mark.parametrize(
-    ("container", "removable"),
-    [
-        ({}, True),
-        ({"Mounts": [{"Type": "volume", "Source": "data"}]}, False),
-        ({"Hostname": "db{{.Task.Slot}}"}, False),
-        ({"Env": ["ID={{with .Task}}{{.Slot}}{{end}}"]}, False),
-    ],
-)
-def test_only_tasks_that_stop_first_and_share_nothing_are_removed(container: Json, removable: bool) -> None:
-    """A removal writes nothing, so it needs no Placement and leaves the rollback as it is."""
-    service, tasks = _web(ContainerSpec={"Image": "v2", **container})
-    assert not is_removable(service["Spec"])
-    service["Spec"]["Labels"]["swarmlab.rebalance.order"] = "stop-first"
-    assert is_removable(service["Spec"]) == removable
-    assert find_objection(ServiceReading(service, tasks)) is None
-    before = copy.deepcopy(service["Spec"])
-    before["TaskTemplate"]["ContainerSpec"]["Image"] = "v1"
-    deployed = {**service, "PreviousSpec": before, "UpdatedAt": format_time(NOW)}
-    service = copy.deepcopy(service)
-    service["Spec"]["TaskTemplate"]["Placement"] = None
-    for one in (deployed, service):
-        without, with_socket = (_promise(one, tasks, can_remove=can_remove) for can_remove in (False, True))
-        assert without.objection or without.only_on_request
-        assert (not with_socket.objection and not with_socket.only_on_request) == removable
 
 
 @pytest.mark.parametrize(
