@@ -29,6 +29,7 @@ from interop import (
     engines_join,
     hosts,
     leader_change,
+    stock_deployments,
     stock_empty,
     stock_home_lab,
     stock_leaders,
@@ -48,7 +49,7 @@ from kubernetes_plane import find_programs
 Chapter = Callable[..., object]
 
 STOCK = (stock_moves, stock_empty, stock_leaders, stock_managers, stock_home_lab, stock_search)
-STOCK += (stock_predictions, stock_reboots, stock_updates)
+STOCK += (stock_deployments, stock_predictions, stock_reboots, stock_updates)
 DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, *STOCK)
 KUBERNETES = tuple(
     import_module(f"interop.{path.stem}") for path in sorted(Path(__file__).parent.glob("kubernetes_*.py"))

@@ -252,13 +252,15 @@ def owner_deploys_during_a_move(stage: Stage) -> None:
     with stage.third_worker_drained():
         deploy(6, "blue")
         stage.swarm.wait_spread("shop_web", 3, 3, 0)
-    with attached(stage.swarm.manager, "deploy", "--auto") as swarmlab:
+    with attached(stage.swarm.manager, "deploy", "--auto", "--rollback-time=0s") as swarmlab:
         stage.wait_move("shop_web")
         deploy(9, "red")
-        stage.wait_restored("shop_web")
         swarmlab(*REPLAN_SOON)
         stage.swarm.wait_spread("shop_web", 3, 3, 3)
-        stage.wait_restored("shop_web")
+        until(
+            lambda: stage.read("shop_web").get("UpdateStatus", {}).get("State") != "updating",
+            what="the deployment ends",
+        )
     spec, tasks = stage.spec("shop_web"), stage.swarm.placement("shop_web")
     container = spec["TaskTemplate"]["ContainerSpec"]
     stage.steps.checked(container["Env"] == ["COLOUR=red"], "the new stack is deployed")

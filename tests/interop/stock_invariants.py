@@ -13,6 +13,8 @@ from typing import NamedTuple
 from attached.swarm.swarmkit_model import Json
 from interop.stock_scenarios import BROKEN, FIRST, GOOD, MovingService, StockScenario
 
+from swarmlab.attached.swarm.spec_edits import to_owner_spec
+
 #: A mark delays restarts on its node. It may last for so many of swarmlab's readings, also if a killed process left it.
 MARK_READINGS = 12
 #: Bystanders that no update replaces.
@@ -33,7 +35,6 @@ class Excuse(Enum):
     # Within the contract. The sources are its words in docs/guides/docker-swarm.md.
     ROLLBACK = "a rollback stops the moving replica early", _CHANGE, "One more replica stops"
     TWO_MISSING = "an update and a move stop one replica each", _CHANGE, "One more replica stops"
-    PAUSED_REMAINS = "the spec for rollbacks stays temporary in a paused deployment", _CHANGE, "its rollback is lost"
     PAUSED_MOVE = "both tasks of a move run in a paused deployment", _CHANGE, "two tasks of a replica overlap"
     LEADER_STOPS = "a new leader stops one replica that is being moved or updated", _FAILURE, "a second one stops early"
     PAUSE = "a node stays paused while swarmlab reaches no leader", "or reaches no leader.", "The node stays paused"
@@ -266,9 +267,10 @@ class StockInvariants:
         spec, previous = swarm.services[name]["Spec"], swarm.services[name].get("PreviousSpec")
         first = self._first.services[name]["Spec"]
         on_lost = self._seen_on(swarm, name, self.lost)
+        if previous is not None and version == GOOD:  # `attach` keeps the rollback of a deployment during a move.
+            previous = to_owner_spec(previous)
         for each in filter(None, (spec, previous)):
-            must_stay = each is previous and on_lost and (version, swarm.update_state(name)) == (GOOD, "paused")
-            if _to_settings(each) != _to_settings(first) and not self._excuses(Excuse.PAUSED_REMAINS, name, must_stay):
+            if _to_settings(each) != _to_settings(first):
                 yield f"something is left: {name} has {_to_settings(each)}"
         if swarm.update_state(name) in ("updating", "rollback_started"):
             yield f"an update does not end: {name}"

@@ -9,7 +9,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached.swarm.mirror import PATHS, SwarmMirror
-from swarmlab.attached.swarm.mover_messages import NodeRead, ReadNode, ReadService, ServiceRead, WriteService
+from swarmlab.attached.swarm.mover_messages import (
+    NodeRead,
+    ReadNode,
+    ReadService,
+    RollbacksGivenUp,
+    ServiceRead,
+    WriteService,
+)
 from swarmlab.attached.swarm.node_marks import MarkNode, UnmarkNode
 from swarmlab.attached.swarm.state_config import StateConfig
 from swarmlab.attached.swarm.swarm_connection import Lists, SwarmConnection, connect_swarm
@@ -137,6 +144,12 @@ class AttachedSwarm(AttachedCluster):
         if self.swarmkit is not None:
             self._run_until_exit(stack, self._follow_tasks(self.swarmkit), "task events")
         stack.push_async_callback(self._finish_moves)
+
+    async def _finish_moves(self) -> None:
+        """Also remove the temporary specs that stay for rollbacks, unless this is a command beside an `attach`."""
+        if self.config.state_dir is not None or not self.shared.list_running():
+            self.core.report(RollbacksGivenUp(tuple(sorted(self._mirror.held_rollbacks))))
+        await super()._finish_moves()
 
     def _complete_status(self, status: api.LabStatus) -> api.LabStatus:
         return replace(status, attached=self._connection.engine.url, reading_error=self._error)

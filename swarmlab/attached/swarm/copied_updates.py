@@ -19,7 +19,7 @@ No label holds a part of the tasks' spec: that may have secrets, and proxies and
 
 A task of the new version that has already replaced its predecessor is not taken back unless it fails: it may have
 migrated data. If it runs for the `monitor` of the service, the update goes on; only the tasks then have the last good
-version.
+version, and a rollback takes it from them.
 """
 
 from typing import NamedTuple
@@ -114,7 +114,11 @@ def find_cancelled(reading: ServiceReading) -> Json | None:
         return _recover_spec(reading) or None
     if _is_parked(reading.spec, before):  # Without a label, the next write would be the last one of the table.
         return with_repeat_label(before, "cancelled")
-    return to_owner_spec(before) if find_repeat_label(before) else None
+    if find_repeat_label(before):
+        return to_owner_spec(before)
+    # An update that went on has its own copy of the temporary spec as the one for rollbacks.
+    is_own_copy = not differs(before["TaskTemplate"], reading.spec["TaskTemplate"])
+    return (_recover_spec(reading) or None) if is_own_copy else None
 
 
 def _recover_spec(reading: ServiceReading) -> Json:

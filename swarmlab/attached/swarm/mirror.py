@@ -14,6 +14,7 @@ from swarmlab.attached.swarm.mover_messages import RemainsRead
 from swarmlab.attached.swarm.node_marks import find_mark, to_owner_node
 from swarmlab.attached.swarm.promises import make_promise
 from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.repair import holds_rollback
 from swarmlab.attached.swarm.spec_edits import has_remains, to_owner_service
 from swarmlab.formats.docker_json import (
     TaskReader,
@@ -140,6 +141,8 @@ class SwarmMirror:
         #: Services and nodes with temporary parts.
         self._remains: set[api.ServiceId] = set()
         self._marks: dict[api.NodeId, str] = {}
+        #: Those of these services that `holds_rollback` is true of.
+        self.held_rollbacks: set[api.ServiceId] = set()
         #: Services whose promise depends on the time.
         self._recent: set[str] = set()
         #: {image: its facts}, as far as the manager has the image.
@@ -150,7 +153,7 @@ class SwarmMirror:
     @property
     def remains(self) -> RemainsRead:
         """The services and nodes with temporary parts."""
-        return RemainsRead(tuple(sorted(self._remains)), self._marks)
+        return RemainsRead(tuple(sorted(self._remains - self.held_rollbacks)), self._marks)
 
     @property
     def images(self) -> set[str]:
@@ -242,6 +245,7 @@ class SwarmMirror:
             elif kind is api.Service:
                 dirty.update(changed[kind])
                 self._remains.difference_update(gone)
+                self.held_rollbacks.difference_update(gone)
                 promises = (self._store.view.get(api.Resource, promise_id(key)) for key in gone)
                 changes += (api.Change(api.ChangeKind.REMOVED, old) for old in promises if old is not None)
             elif kind is api.Node and (changed[kind] or gone):
@@ -290,7 +294,9 @@ class SwarmMirror:
             tasks = [self._tables[api.Task].read(task) for task in sorted(self._tasks.get(key, ()))]
             found = service_from_json(to_owner_service(service))
             (self._remains.add if has_remains(service) else self._remains.discard)(found.id)
-            promise = make_promise(ServiceReading(service, tasks), now, self._rollback_time)
+            reading = ServiceReading(service, tasks)
+            (self.held_rollbacks.add if holds_rollback(reading) else self.held_rollbacks.discard)(found.id)
+            promise = make_promise(reading, now, self._rollback_time)
             if _image_of(found.spec.task) in self.skipped_images and list_movable_images([found]):
                 promise = replace(promise, objection="its image has not been looked up yet")
             if promise.only_on_request:

@@ -11,8 +11,8 @@ exclusion could stop a task too early, it marks the source, and excludes the mar
 **The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
 such as an update under way (`move_checks`). There are three temporary specs: `EVICT` makes the move, `RETURN` brings a
 replica back after a failed one, and `PROBE` finds out whether a changed registry login would restart tasks. Docker
-keeps the spec before the last write for rollbacks, so the mover has to replace a temporary spec there, too. An update
-by the owner may copy a temporary spec; `copied_updates` has the way out.
+keeps the spec before the last write for rollbacks, so the mover has to replace a temporary spec there, too, unless the
+owner has deployed another version (`repair`). An update may copy a temporary spec; `copied_updates` has the way out.
 
 **The parts.** Rules return a `Step`, and `SwarmMover._carry_out` makes all writes of services.
 
@@ -79,13 +79,14 @@ from swarmlab.attached.swarm.mover_messages import (
     ReadNode,
     ReadService,
     RemainsRead,
+    RollbacksGivenUp,
     ServiceRead,
     ServiceWritten,
     WriteService,
 )
 from swarmlab.attached.swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
 from swarmlab.attached.swarm.reading import ServiceReading
-from swarmlab.attached.swarm.repair import UPDATE_TIMEOUT, is_deployed_during_move
+from swarmlab.attached.swarm.repair import UPDATE_TIMEOUT, holds_rollback
 from swarmlab.attached.swarm.replica_returns import ReplicaReturns
 from swarmlab.attached.swarm.service_move import (
     MoveRequest,
@@ -134,7 +135,10 @@ _LOST_UPDATE = (
     "an update of {} during a move was taken back for a moment, and a second update has overwritten it; deploy the "
     "service again"
 )
-_LOST_ROLLBACK = "it was deployed during a move, so a rollback does nothing; to go back, deploy the earlier version"
+_LOST_ROLLBACK = (
+    "it was deployed during a move, and only a running 'swarmlab attach' keeps such a rollback; to go back, deploy the "
+    "earlier version"
+)
 #: Key of the delay queue for the next removal of a mark. The others are ids of services.
 _MARKS_KEY = ""
 
@@ -149,6 +153,9 @@ class SwarmMover:
         self._services: dict[api.ServiceId, ServiceMove] = {}
         #: What is known of the logins of services that have left `_services`.
         self._lasting_logins: dict[api.ServiceId, LoginFacts] = {}
+        #: Those of them whose rollback is kept, after a move that this instance has watched.
+        self._watched: set[api.ServiceId] = set()
+        self._keeps_rollbacks = True
         self._marks = NodeMarks()
         self._readings: DelayQueue[str] = DelayQueue()
         self._is_stopped = False
@@ -185,6 +192,10 @@ class SwarmMover:
                 self._marks.on_read(marks, now)
                 for service in services:
                     yield from () if service in self._services else self._read(service)
+            case RollbacksGivenUp(services):
+                self._keeps_rollbacks = False
+                for service in services:
+                    yield from self._read(service)
             case StopMoves():
                 self._is_stopped = True
                 for each in self._services.values():
@@ -222,10 +233,12 @@ class SwarmMover:
         if service not in self._services:
             logins = self._lasting_logins.pop(service, LoginFacts())
             self._services[service] = ServiceMove(service, logins, ReplicaReturns(logins))
+            self._services[service].repair.has_written = service in self._watched
         return self._services[service]
 
-    def _forget(self, moving: ServiceMove) -> Iterator[Effect]:
+    def _forget(self, moving: ServiceMove, reading: ServiceReading) -> Iterator[Effect]:
         del self._services[moving.id]
+        (self._watched.add if reading.has_remains and moving.repair.has_written else self._watched.discard)(moving.id)
         self._readings.schedule(moving.id, None)
         if lasting := moving.logins.to_lasting():
             self._lasting_logins[moving.id] = lasting
@@ -374,18 +387,23 @@ class SwarmMover:
             yield moving.repair.park_update(self._view, reading, repeat, now)
         elif step := moving.returns.next_step(self._view, reading, now):
             yield step
-        # After its own probe, the write for the request replaces the spec for rollbacks anyway.
-        elif reading.has_remains and not (moving.request and moving.logins.has_passed and moving.repair.has_written):
+        elif self._has_remains_to_remove(moving, reading):
             yield from self._remove_remains(moving, reading, now)
         elif moving.request is None and now < moving.monitored_until:
             yield Wait(now)
         elif moving.request is None:
-            yield from self._forget(moving)
+            yield from self._forget(moving, reading)
         elif why := self._find_objection(moving.request, reading):
             yield from report_refusal(moving, why, is_cancelled=bool(load_state(self._view).blocking_reason))
             yield from self._read(moving.id)
         else:
             yield from self._begin(moving, moving.request, reading, now)
+
+    def _has_remains_to_remove(self, moving: ServiceMove, reading: ServiceReading) -> bool:
+        if self._keeps_rollbacks and holds_rollback(reading):
+            return False
+        # After its own probe, the write for the request replaces the spec for rollbacks anyway.
+        return reading.has_remains and not (moving.request and moving.logins.has_passed and moving.repair.has_written)
 
     def _remove_remains(
         self, moving: ServiceMove, reading: ServiceReading, now: api.Instant
@@ -399,7 +417,7 @@ class SwarmMover:
         else:
             if not moving.repair.has_written:
                 yield from report_unwatched_stops(self._view, reading.previous_spec, reading)
-            if is_deployed_during_move(reading):
+            if holds_rollback(reading):
                 yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
         yield step
 

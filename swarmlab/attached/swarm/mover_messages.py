@@ -64,7 +64,16 @@ class ServiceWritten(Event, frozen=True):
 
 
 class RemainsRead(Event, frozen=True):
-    """The services and nodes with temporary parts, of any instance. The store has them without these."""
+    """The services and nodes with temporary parts, of any instance. The store has them without these.
+
+    A service that `holds_rollback` is not among them.
+    """
 
     services: tuple[api.ServiceId, ...] = ()
     marks: Mapping[api.NodeId, str] = {}
+
+
+class RollbacksGivenUp(Event, frozen=True):
+    """No instance will be left to restore a temporary spec, so none may stay for rollbacks. These services have one."""
+
+    services: tuple[api.ServiceId, ...]

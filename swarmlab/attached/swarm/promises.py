@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.repair import holds_rollback
 from swarmlab.attached.swarm.spec_edits import Json, to_owner_spec
 from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.docker_promises import make_spec_promise
@@ -41,7 +42,7 @@ def find_objection(reading: ServiceReading) -> api.Reason | None:
         return api.Reason("policy", "only tasks of replicated services are moved")
     if spec["TaskTemplate"].get("Placement") is None:
         return api.Reason("policy", _NO_PLACEMENT)
-    if reading.has_remains:
+    if _is_moving(reading):
         return None
     if reading.is_updating:
         return api.Reason("update", "its update is {}", (reading.update_state,))
@@ -54,10 +55,14 @@ def find_objection(reading: ServiceReading) -> api.Reason | None:
     return None
 
 
+def _is_moving(reading: ServiceReading) -> bool:
+    return reading.has_remains and not holds_rollback(reading)
+
+
 def _deployed_at(reading: ServiceReading) -> api.Instant | None:
     """Return when the last change ended that a rollback would undo; None if there is none, or it only scaled."""
     before = reading.previous_spec
-    if before is None or reading.has_remains or _without_counts(before) == _without_counts(reading.spec):
+    if before is None or _is_moving(reading) or _without_counts(before) == _without_counts(reading.spec):
         return None
     return api.Instant(round(datetime.fromisoformat(reading.service["UpdatedAt"]).timestamp()) * api.SECOND)
 

@@ -4,10 +4,14 @@
 |---|---|
 | a temporary spec whose attempt has ended | `SpecRepair.restore` |
 | an update that was taken back; see `copied_updates` | `SpecRepair.park_update`, then `SpecRepair.repeat_update` |
-| a temporary spec for rollbacks only | `SpecRepair.remove_remains` |
+| a temporary spec for rollbacks only | `SpecRepair.remove_remains`, unless it `holds_rollback` |
 
 The owner's spec returns only if no running task then stops for one that does not run, or if an update by the owner has
 waited too long.
+
+A deployment during a move makes a temporary spec the one for rollbacks. Only a write of the earlier version could put
+that version there, and Docker would run it. So the temporary spec stays while an instance runs: if a rollback brings it
+back, that instance restores it like any other. Without one, the rollback could stall, so the last instance removes it.
 """
 
 from msgspec import Struct, field
@@ -17,13 +21,15 @@ from swarmlab.attached.swarm import copied_updates
 from swarmlab.attached.swarm.copied_updates import RevertedUpdate, UpdateRepetition
 from swarmlab.attached.swarm.move_attempt import MoveAttempt, SpecWrite, Step, Wait
 from swarmlab.attached.swarm.reading import ServiceReading, is_running
-from swarmlab.attached.swarm.spec_edits import Json, find_label, to_digest, to_owner_spec
+from swarmlab.attached.swarm.spec_edits import Json, find_label, find_repeat_label, to_digest, to_owner_spec
 from swarmlab.attached.swarm.temporary_specs import find_release, find_repair, find_undo, is_restored, to_parked_spec
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.moves import MOVE_TIMEOUT, STOP_FIRST
 
 #: If the owner updates a service during a move, one new task has this time to run before the update goes on.
 UPDATE_TIMEOUT = api.Duration(api.MINUTE)
+#: The fields in which two versions differ. Docker adds defaults to the update settings, so these cannot be compared.
+_VERSION_FIELDS = ("TaskTemplate", "EndpointSpec", "Labels", "Mode")
 
 
 class SpecRepair(Struct):
@@ -159,6 +165,19 @@ def is_deployed_during_move(reading: ServiceReading) -> bool:
     """Return whether the spec for rollbacks is a temporary one of an earlier version."""
     parts = reading.previous_parts
     return parts is not None and parts.digest not in ("", to_digest(reading.spec["TaskTemplate"]))
+
+
+def holds_rollback(reading: ServiceReading) -> bool:
+    """Return whether all that is left of a move is the spec for rollbacks, and that leads to an earlier version."""
+    spec, before = reading.spec, reading.previous_spec
+    if before is None or not reading.has_remains or reading.label or find_repeat_label(spec):
+        return False
+    if copied_updates.find_due_write(reading):
+        return False
+    if is_deployed_during_move(reading.with_spec(before)):  # It is an update that has copied the temporary parts.
+        return is_deployed_during_move(reading)
+    earlier = to_owner_spec(before)
+    return any(earlier.get(key) != spec.get(key) for key in _VERSION_FIELDS)
 
 
 def _is_restore_paused(reading: ServiceReading, *, is_own: bool) -> bool:

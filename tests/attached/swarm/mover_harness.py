@@ -17,6 +17,7 @@ from swarmlab.attached.swarm.mover_messages import (
     NodeRead,
     ReadNode,
     ReadService,
+    RollbacksGivenUp,
     ServiceRead,
     ServiceWritten,
     WriteService,
@@ -333,6 +334,13 @@ class AttachedHarness:
         self._mirror.set_images(facts, swarm.now)
         self.core.report(self._mirror.remains)
         self._read_at = api.after(swarm.now, self.PERIOD)
+
+    def end(self) -> None:
+        """Stop as the last instance does."""
+        self.core.report(RollbacksGivenUp(tuple(sorted(self._mirror.held_rollbacks))))
+        self.core.stop_moves()
+        while self.core.is_moving:
+            self.run(0.1)
 
     def fields_of(self, name: str) -> list[Mapping[str, Any]]:
         """Return the fields of all records with this name."""

@@ -74,7 +74,7 @@ def test_a_broken_update_ends_as_without_a_move(order: str, action: str, delay: 
 def test_a_good_update_reaches_all_tasks_and_no_task_goes_back(order: str, seed: int) -> None:
     swarm = _create(seed, order, "rollback", (2, 0, 0))
     _deploy_during_a_move(swarm, "next").run(90)
-    assert (_images(swarm), has_remains(swarm.services["shop"])) == (["next"] * 2, False)
+    assert (_images(swarm), find_label(_spec(swarm))) == (["next"] * 2, None)
     assert [stop for stop in swarm.stops if stop.task["Spec"]["ContainerSpec"]["Image"] == "next"] == []
 
 
@@ -138,17 +138,6 @@ def test_an_update_or_a_rollback_within_the_repetition_wins(image: str, writes: 
     assert (_images(swarm), has_remains(swarm.services["shop"])) == ([image] * 5, False)
     # An update of the parked spec includes the first one.
     assert ("has overwritten it" in attached.core.rebalance_status().halted) == ((image, writes) == ("third", 2))
-
-
-def test_a_stack_that_is_deployed_during_a_move_is_told_that_it_has_no_rollback() -> None:
-    swarm = _create(0, "start-first", "pause")
-    spec = copy.deepcopy(_spec(swarm))
-    attached = AttachedHarness(swarm, {"mode": "auto"})
-    attached.run(4)
-    spec["TaskTemplate"]["ContainerSpec"]["Image"] = "next"
-    swarm.write("shop", swarm.services["shop"]["Version"]["Index"], spec)
-    attached.run(90)
-    assert (_images(swarm), len(attached.fields_of("rollback-lost"))) == (["next"] * 5, 1)
 
 
 @pytest.mark.parametrize("is_accepted", [False, True])
@@ -292,23 +281,18 @@ def test_a_paused_deployment_does_not_hold_up_the_one_that_mends_it(order: str) 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 def test_a_deployment_that_finds_no_node_does_not_hold_up_the_one_that_mends_it(order: str) -> None:
-    """Docker never pauses such an update. For a minute, it may still be one that ends."""
+    """Docker never pauses such an update."""
     swarm = _create(0, order, "pause")
     stack, attached = copy.deepcopy(_spec(swarm)), AttachedHarness(swarm, {"mode": "auto"})
     while find_label(_spec(swarm)) is None:
         attached.run(0.05)
     attached.run(2)
     stack["TaskTemplate"]["ContainerSpec"]["Image"] = "next"
-    for constraint, seconds, is_left, is_moving in (
-        ("==", 50, True, True),
-        ("", 70, True, False),
-        ("!=", 120, False, False),
-    ):
-        if constraint:
-            stack["TaskTemplate"]["Placement"] = {"Constraints": [f"node.labels.disk{constraint}ssd"]}
-            swarm.write("shop", swarm.services["shop"]["Version"]["Index"], copy.deepcopy(stack))
-        attached.run(seconds)
-        assert (has_remains(swarm.services["shop"]), attached.core.rebalance_status().moving) == (is_left, is_moving)
+    for constraint, is_left in (("==", True), ("!=", False)):
+        stack["TaskTemplate"]["Placement"] = {"Constraints": [f"node.labels.disk{constraint}ssd"]}
+        swarm.write("shop", swarm.services["shop"]["Version"]["Index"], copy.deepcopy(stack))
+        attached.run(120)
+        assert (has_remains(swarm.services["shop"]), attached.core.rebalance_status().moving) == (is_left, False)
     assert _images(swarm) == ["next"] * 5
 
 

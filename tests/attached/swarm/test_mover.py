@@ -351,7 +351,7 @@ def test_remains_wait_for_the_end_of_an_update() -> None:
     while mover.writes < 2:
         if not mover.act() and not swarm.step():
             swarm.pass_time(*mover.timers.values())
-    _spec(swarm, web)["TaskTemplate"]["ContainerSpec"]["Image"] = "v3"
+    _spec(swarm, web)["UpdateConfig"] = DEFAULT_UPDATE
     swarm.services[web]["UpdateStatus"] = {"State": "paused"}
     swarm.node_specs["w1"] = swarm.node_specs["w2"]
     other = _mover(swarm)

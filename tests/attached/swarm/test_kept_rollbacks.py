@@ -1,0 +1,106 @@
+"""A deployment during a move keeps its rollback."""
+
+import copy
+import random
+
+import pytest
+from attached.swarm.mover_harness import AttachedHarness
+from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+
+from swarmlab import api
+from swarmlab.attached.swarm.spec_edits import find_label, has_remains
+
+
+class _Shop:
+    """A service whose first move has just written its first temporary spec."""
+
+    def __init__(self, seed: int = 0, order: str = "start-first", action: str = "pause", replicas: int = 3) -> None:
+        swarm = self.swarm = SwarmKitModel("a", "b", seed=seed)
+        swarm.images = {"v1": ImageModel(3, 1), "v2": ImageModel(3, 1), "bad": ImageModel(3, is_broken=True)}
+        self.service = swarm.services[swarm.create("shop", replicas, 0, ContainerSpec={"Image": "v1"})]
+        self.service["Spec"]["UpdateConfig"] = {"Parallelism": 1, "Order": order, "FailureAction": action}
+        self.service["Spec"]["Labels"]["swarmlab.rebalance.order"] = order
+        self.first: Json = copy.deepcopy(self.service["Spec"])
+        self.attached = AttachedHarness(swarm, {"mode": "auto"})
+        while find_label(self.service["Spec"]) is None:
+            self.attached.run(0.05)
+
+    def deploy(self, image: str, **fields: Json) -> None:
+        """Replace the whole spec, as `docker stack deploy` does."""
+        spec = copy.deepcopy(self.first) | fields
+        spec["TaskTemplate"]["ContainerSpec"]["Image"] = image
+        self.swarm.write("shop", self.service["Version"]["Index"], spec)
+
+    def update(self, image: str) -> None:
+        self.swarm.edit("shop", lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(Image=image))
+
+    @property
+    def images(self) -> list[str]:
+        running = (task for task in self.swarm.live("shop") if task["Status"]["State"] == "running")
+        return [task["Spec"]["ContainerSpec"]["Image"] for task in running]
+
+
+@pytest.mark.search(24)
+def test_a_deployment_at_any_time_of_a_move_can_be_rolled_back(seed: int) -> None:
+    rng = random.Random(seed)
+    replicas, is_broken = rng.choice((2, 3)), rng.random() < 0.3
+    shop = _Shop(seed, rng.choice(("start-first", "stop-first")), "rollback" if is_broken else "pause", replicas)
+    shop.attached.run(rng.uniform(0, 8))
+    rng.choice((shop.deploy, shop.update))("bad" if is_broken else "v2")
+    if not is_broken:
+        shop.attached.run(120)
+        assert (shop.images, shop.attached.core.rebalance_status().moving) == (["v2"] * replicas, False)
+        shop.swarm.roll_back("shop")
+    shop.attached.run(120)
+    assert (shop.images, shop.service["Spec"], has_remains(shop.service)) == (["v1"] * replicas, shop.first, False)
+
+
+def _deploy_during_the_move(**fields: Json) -> _Shop:
+    shop = _Shop()
+    shop.attached.run(3)
+    shop.deploy("v1" if fields else "v2", **fields)
+    shop.attached.run(60)
+    return shop
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"Labels": {"route": "new"}}, {"Mode": {"Replicated": {"Replicas": 2}}}, {"EndpointSpec": {"Mode": "dnsrr"}}],
+    ids=["labels", "replicas", "endpoint"],
+)
+def test_a_stack_that_changes_no_task_can_be_rolled_back(fields: Json) -> None:
+    shop = _deploy_during_the_move(**fields)
+    shop.swarm.roll_back("shop")
+    shop.attached.run(60)
+    assert (shop.service["Spec"], has_remains(shop.service)) == (shop.first, False)
+
+
+def test_the_last_instance_leaves_no_temporary_spec_and_says_so() -> None:
+    shop = _deploy_during_the_move()
+    assert (has_remains(shop.service), shop.attached.fields_of("rollback-lost")) == (True, [])
+    tasks = shop.swarm.live("shop")
+    shop.attached.end()
+    assert (has_remains(shop.service), len(shop.attached.fields_of("rollback-lost"))) == (False, 1)
+    assert (shop.swarm.live("shop"), shop.images) == (tasks, ["v2"] * 3)
+
+
+def test_the_last_instance_waits_for_the_deployment() -> None:
+    shop = _Shop()
+    shop.attached.run(3)
+    shop.deploy("v2")
+    shop.attached.run(4)
+    assert shop.service["UpdateStatus"] == {"State": "updating"}
+    shop.attached.end()
+    assert (has_remains(shop.service), shop.images) == (False, ["v2"] * 3)
+
+
+def test_a_kept_rollback_delays_automatic_moves_only() -> None:
+    shop = _deploy_during_the_move()
+    for task in shop.swarm.live("shop"):
+        task["NodeID"] = "a"
+    attached = AttachedHarness(shop.swarm, {"mode": "auto"})
+    attached.run(60)
+    assert (shop.swarm.spread("shop"), has_remains(shop.service)) == ((3, 0), True)
+    attached.core.rebalance_apply(api.RebalanceOrder())
+    attached.run(60)
+    assert (shop.swarm.spread("shop"), has_remains(shop.service)) == ((2, 1), False)

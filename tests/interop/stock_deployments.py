@@ -1,0 +1,127 @@
+"""Moves in a stock swarm change no version: deployments at any time of a move, and images without a digest."""
+
+import contextlib
+import json
+import random
+import time
+from collections.abc import Iterator
+
+from interop.hosts import until
+from interop.steps import Steps
+from interop.stock_stage import Stage, attached
+from interop.stock_swarm import IMAGE, StockSwarm
+
+from swarmlab.attached.swarm.spec_edits import has_remains
+
+_DEPLOYMENTS = 10
+#: A move of the stack's service takes about this long.
+_MOVE_SECONDS = 6
+
+
+@contextlib.contextmanager
+def stage(steps: Steps) -> Iterator[Stage]:
+    steps.title("a move changes nothing but the node")
+    with StockSwarm(workers=2) as swarm:
+        swarm.docker("swarm", "update", "--dispatcher-heartbeat", "30s")
+        yield Stage(swarm.hosts, swarm, steps)
+
+
+def _deploy(stage: Stage, stack: str, version: int, order: str, action: str = "pause") -> None:
+    """Deploy a service whose command has the version. Version 0 fails."""
+    update = {"monitor": "1s", "order": order, "failure_action": action}
+    labels = {"swarmlab.rebalance.order": order, "swarmlab.rebalance": "auto"}
+    service = {
+        "image": IMAGE,
+        "command": f"sleep 100{version}" if version else "false",
+        "stop_grace_period": "1s",
+        "healthcheck": {"test": ["CMD", "true"], "interval": "2s"},
+        "deploy": {"replicas": 2, "update_config": update, "labels": labels},
+    }
+    file = stage.swarm.manager.home / f"{stack}.yml"
+    file.write_text(json.dumps({"version": "3.8", "services": {"web": service}}))
+    stage.docker("stack", "deploy", "--resolve-image", "never", "-c", str(file), stack)
+
+
+def _wait_version(stage: Stage, name: str, version: int) -> None:
+    """Wait until the update has ended, and the Engines run this version in both containers."""
+
+    def holds() -> bool:
+        words = ("ps", "--no-trunc", "--filter", f"name={name}", "--format", "{{.Command}}")
+        commands = "\n".join(stage.hosts[worker].docker(*words) for worker in stage.swarm.workers)
+        service = stage.read(name)
+        state = service.get("UpdateStatus", {}).get("State", "completed")
+        is_done = state.endswith("completed") and not has_remains({"Spec": service["Spec"]})
+        if not is_done or (commands.count("sleep"), commands.count(f"100{version}")) != (2, 2):
+            raise ValueError(f"{state}: {commands}")
+        return len(stage.swarm.placement(name)) == 2
+
+    until(holds, what=f"{name} runs version {version}")
+    stage.steps.checked(f"100{version}" in str(stage.read(name)["Spec"]), f"{name} runs version {version}")
+
+
+def _begin_move(stage: Stage, stack: str, order: str, action: str = "pause") -> str:
+    """Deploy version 1 on one worker, and wait until a task leaves it. Return the name of the service."""
+    name = f"{stack}_web"
+    stage.swarm.docker("node", "update", "--availability", "drain", "worker2")
+    _deploy(stage, stack, 1, order, action)
+    stage.swarm.wait_spread(name, 2, 0)
+    stage.swarm.docker("node", "update", "--availability", "active", "worker2")
+    stage.wait_move(name)
+    return name
+
+
+def deployments_in_a_move_can_be_rolled_back(stage: Stage) -> None:
+    rng = random.Random(0)
+    with attached(stage.swarm.manager, "deployments", "--auto") as swarmlab:
+        swarmlab("rebalance", "set", "min-age=0s")
+        for number in range(_DEPLOYMENTS):
+            stack, delay = f"shop{number}", rng.uniform(0, _MOVE_SECONDS)
+            order, is_stack = rng.choice(("start-first", "stop-first")), number % 2 == 0
+            stage.steps.step(f"{'stack deploy' if is_stack else 'service update'} {delay:.1f} s into a {order} move")
+            name = _begin_move(stage, stack, order)
+            time.sleep(delay)
+            if is_stack:
+                _deploy(stage, stack, 2, order)
+            else:
+                stage.docker("service", "update", "--detach", "--no-resolve-image", "--args", "sleep 1002", name)
+            _wait_version(stage, name, 2)
+            stage.swarmlab("status")  # A command beside `attach` leaves the rollback alone.
+            stage.docker("service", "rollback", "--detach", name)
+            _wait_version(stage, name, 1)
+            stage.wait_restored(name)
+            stage.swarm.docker("stack", "rm", stack)
+            swarmlab("rebalance", "resume", check=False)
+
+
+def docker_rolls_back_a_deployment_in_a_move(stage: Stage) -> None:
+    stage.steps.step("a broken stack with failure_action: rollback")
+    with attached(stage.swarm.manager, "broken", "--auto"):
+        name = _begin_move(stage, "broken", "start-first", "rollback")
+        time.sleep(2)
+        _deploy(stage, "broken", 0, "start-first", "rollback")
+        _wait_version(stage, name, 1)
+        stage.wait_restored(name)
+    stage.swarm.docker("stack", "rm", "broken")
+
+
+def attach_leaves_a_service_to_docker(stage: Stage) -> None:
+    stage.steps.step("attach ends while it keeps a rollback")
+    with attached(stage.swarm.manager, "ending", "--auto"):
+        name = _begin_move(stage, "ending", "start-first")
+        time.sleep(2)
+        _deploy(stage, "ending", 2, "start-first")
+        _wait_version(stage, name, 2)
+        stage.steps.checked(has_remains(stage.read(name)), "the rollback is kept")
+    stage.steps.checked(not has_remains(stage.read(name)), "nothing of the move is left")
+    _deploy(stage, "ending", 3, "start-first")
+    _wait_version(stage, name, 3)
+    stage.docker("service", "rollback", "--detach", name)
+    _wait_version(stage, name, 2)
+    stage.swarm.docker("stack", "rm", "ending")
+
+
+CHAPTERS = (
+    docker_rolls_back_a_deployment_in_a_move,
+    attach_leaves_a_service_to_docker,
+    deployments_in_a_move_can_be_rolled_back,
+)
