@@ -31,6 +31,7 @@ from swarmlab.plugin import (
     hookimpl,
     place_in_turn,
 )
+from swarmlab.scheduling.rebalancer import room_targets
 from swarmlab.sim import run_scenario
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, conformance, plan_rebalance, tasks_of
 
@@ -246,6 +247,35 @@ def test_the_preference_holds_among_the_zones_that_a_strategy_accepts(strategy):
     assert count_zones(harness) == {"a": 5, "b": 5}
 
 
+def test_a_zone_that_a_planner_declines_for_the_whole_group_is_offered_once():
+    offers = []
+
+    class Noting(BatchWithoutC):
+        def place_group(self, group, view):
+            offers.append((group.count, (view.capacity(group) > 0).tolist()))
+            return super().place_group(group, view)
+
+    web = a_service("web", cpus=1, preferences=[ZONE])
+    objects = [to_node("a1"), to_node("c1")], web, run_on(web, ["a1"] * 4), tasks_of(web, 3)
+    harness = SchedulerHarness(*objects, host=Host(Noting(), strict=True))
+    assert (count_zones(harness), offers) == ({"a": 7}, [(3, [True, True]), (3, [False, True])])
+
+
+def test_an_estimate_corrects_no_plan():
+    host = Host(Tight(), strict=True)
+    host.is_estimate = True
+    assert count_zones(place_web(host, {"a1": 8, "b1": 8}, 4)) == {"a": 4}
+
+
+@pytest.mark.parametrize(("aim", "placed"), [("spread", {"b1": 5, "b2": 5})])
+def test_the_aim_of_a_planner_of_whole_groups_breaks_the_ties_of_a_score(aim, placed):
+    strategy, web = OnlyWhole(), a_service("web", cpus=1)
+    strategy.aim = aim
+    host = Host(strategy, {"p": plugin("swarmlab_score", lambda node: node.labels["zone"] == "b")}, strict=True)
+    harness = SchedulerHarness([*map(to_node, ("a1", "b1", "b2"))], web, tasks_of(web, 10), host=host)
+    assert +Counter(harness.on()) == placed
+
+
 @pytest.mark.parametrize(("strategy", "notes"), [(Tight, 1), (Filling, 0)])
 def test_fill_nodes_avoids_a_failing_node_without_a_correction(strategy, notes):
     web = a_service("web", cpus=1)
@@ -295,6 +325,20 @@ def test_a_later_group_is_checked_again_in_the_room_that_a_correction_leaves():
     harness = SchedulerHarness([to_node("a1", 4), to_node("b1", 8)], web, other, host=Host(Tight(), strict=True))
     harness.create(*tasks_of(web, 4), *tasks_of(other, 4))
     assert count_zones(harness) == count_zones(harness, "zed") == {"a": 2, "b": 2}
+
+
+def test_a_share_gets_another_node_if_a_correction_has_used_the_planned_one():
+    """The plan has the share of zone b for zed on b1. The correction of web takes half of that node."""
+
+    class LateForB2(Tight):
+        def place_group(self, group, view):
+            return Placement.of(group.id, fill(np.array([0, 1, 3, 2]), view.capacity(group), group.count))
+
+    web, other = (a_service(name, cpus=1, preferences=[ZONE]) for name in ("web", "zed"))
+    nodes = [*map(to_node, ("a1", "b1", "b2", "c1"), (3, 2, 8, 8))]
+    harness = SchedulerHarness(nodes, web, other, host=Host(LateForB2(), strict=True))
+    harness.create(*tasks_of(web, 3), *tasks_of(other, 6))
+    assert harness.on("zed") == {"a1": 2, "b1": 1, "b2": 1, "c1": 2}
 
 
 @pytest.mark.parametrize(("trades", "zones"), [(False, {"a": 1, "b": 1}), (True, {"b": 2})])
@@ -427,6 +471,11 @@ def test_the_score_of_a_strategy_that_also_moves_is_not_marked():
     assert [part.only_places for part in view.score_parts(view.group_of("web"))] == [False]
 
 
+def test_without_pending_tasks_no_move_stacks_a_zone_for_another_move():
+    found = plan({"a1": 1, "a2": 1, "b1": 2}, [("a1", "b1"), ("a2", "a1")], preferences=[ZONE])
+    assert [(move.source, move.to) for move in found.refused] == [("a1", "b1")]
+
+
 def test_a_task_that_must_leave_may_worsen_a_spread_preference():
     found = plan({"a1": 1, "b1": 1}, [("a1", "b1")], preferences=[ZONE], constraints=[f"{ZONE}==b"])
     assert len(found.moves) == 1
@@ -470,15 +519,17 @@ def test_the_score_of_a_strategy_that_only_places_holds_back_no_move(mover, tmp_
     assert sorted(move.source for move in plan_rebalance(harness).moves) == ["a1", "a2"]
 
 
-def make_room(sizes, before, moves):
+def make_room(sizes, before, moves, *, pending_labels=None, preferences=(ZONE,)):
     """Return the (source, target) of the plan for a pending task of 4 CPUs. A plugin proposes `moves` for web."""
 
     def propose(cluster):
         return [next(node for node in cluster.nodes if node.id == source).tasks[0].move_to(to) for source, to in moves]
 
-    web, big = a_service("web", len(before), cpus=1, preferences=[ZONE]), a_service("big", cpus=4)
+    web = a_service("web", len(before), cpus=1, preferences=preferences)
+    big = a_service("big", cpus=4, labels=pending_labels)
     mover = SimpleNamespace(swarmlab_rebalance=hookimpl(propose, specname="swarmlab_rebalance"), aim="none")
-    host = Host(Host.load("spread").strategy, {"mover": mover}, strict=True)
+    built_in = Host.load("spread", ["affinity"])
+    host = Host(built_in.strategy, built_in.hooks.plugins | {"mover": mover}, strict=True)
     objects = [*map(to_node, sizes, sizes.values())], web, big, run_on(web, before), tasks_of(big, 1)
     harness = SchedulerHarness(*objects, host=host)
     harness.pass_time(api.HOUR)
@@ -500,6 +551,27 @@ def test_a_move_that_makes_room_stacks_a_zone_only_if_it_must(sizes, moves, made
 def test_a_better_target_takes_no_room_from_the_pending_task():
     chain = [("a1", "b1"), ("a2", "a1")]
     assert make_room({"a1": 1, "a2": 4, "b1": 3}, ["a1", "a2", "b1"], chain) == chain
+
+
+def test_a_move_may_stack_a_zone_to_make_room_for_another_move():
+    chain = [("a1", "b1"), ("a2", "a1")]
+    assert make_room({"a1": 1, "a2": 4, "b1": 3}, ["a1", "a2", "b1", "b1"], chain) == chain
+
+
+def test_a_move_may_stack_a_zone_to_open_another_node_to_the_pending_task():
+    apart, moves = {"swarmlab.affinity.a": "service!=web domain=zone"}, [("a1", "b1")]
+    assert make_room({"a1": 1, "a2": 4, "b1": 3}, ["a1", "b1"], moves, pending_labels=apart) == moves
+
+
+def test_a_needless_move_stacks_no_zone_in_a_plan_that_makes_room():
+    moves = [("a1", "b1"), ("c1", "b1")]
+    assert make_room({"a1": 4, "b1": 3, "c1": 1}, ["a1", "b1", "c1"], moves) == moves[:1]
+
+
+def test_a_move_of_a_service_without_rules_keeps_its_target_without_a_ranking(monkeypatch):
+    monkeypatch.setattr(room_targets, "rank_targets", None)
+    moves = [("a1", "b1")]
+    assert make_room({"a1": 4, "a2": 2, "b1": 3}, ["a1", "b1"], moves, preferences=[]) == moves
 
 
 def test_a_budget_leaves_no_half_of_a_pair_that_stacks_a_zone(tmp_path):

@@ -254,6 +254,31 @@ def test_a_score_of_the_node_alone_takes_no_call_for_a_pair_however_slow_it_is(m
         assert remove({"a1": 2, "a2": 2, "b1": 2}, 2, plugins={"p": hooks(score=score)})[0] in ({"a2": 2}, {"b1": 2})
 
 
+def test_an_impure_score_of_the_node_alone_is_called_once_for_each_node_and_removal():
+    calls = []
+
+    def score(node):
+        calls.append(node.id)
+        return node.id == "a2"
+
+    assert remove({"a1": 2, "a2": 2}, 2, plugins={"p": hooks(score=score)})[0] == {"a2": 2}
+    assert Counter(calls) == {"a1": 2, "a2": 2}
+
+
+def test_an_impure_score_that_only_breaks_ties_takes_no_call_for_a_pair(monkeypatch):
+    monkeypatch.setattr(replica_scores, "_find_finalists", None)
+    plugins = {
+        "p": hooks(score=lambda node: node.id == "a2"),
+        "q": hooks(score=lambda nodes, view: Scores(np.full(len(nodes), view.rng.random()))),
+    }
+    assert remove({"a1": 2, "a2": 2}, 2, plugins=plugins)[0] == {"a2": 2}
+
+
+def test_a_live_manager_completes_a_quick_scale_down_at_once():
+    plugins = {"p": hooks(score=lambda node: node.id == "a2")}
+    assert remove({"a1": 4, "a2": 2}, 2, plugins=plugins, watch=CallRunner())[0] == {"a2": 2}
+
+
 def test_a_live_manager_ends_a_slow_scale_down_after_one_removal():
     runner = CallRunner()
 
@@ -358,3 +383,71 @@ def test_ladders_change_no_removal(score, seed, monkeypatch):
     with_ladders = shrink_unequal(score, *case)
     monkeypatch.setattr(replica_scores.ReplicaScorer, "look_ahead", lambda *_: None)
     assert shrink_unequal(score, *case) == with_ladders
+
+
+def test_a_score_that_only_breaks_ties_has_no_say_in_a_long_scale_down():
+    plugins = {"p": hooks(score=lambda node: 1), "q": hooks(score=lambda nodes: Scores(nodes.label("zone") == "b"))}
+    assert remove({"a1": 6, "b1": 6}, 4, plugins=plugins)[0] == {"a1": 2, "b1": 2}
+
+
+def a1_then_fullest(task, node):
+    return node.id == "a1", node.count(task.service)
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        {"plugins": {"q": hooks(score=lambda node: node.id == "b1")}},
+        {"labels": term("node.id==b1 decides=yes")},
+    ],
+    ids=["score", "term"],
+)
+def test_a_tuple_breaks_no_tie_that_its_first_entry_has_with_another_rule(other):
+    asks = other | {"plugins": {"p": hooks(score=a1_then_fullest), **other.get("plugins", {})}}
+    assert remove({"a1": 9, "b1": 9}, 8, **asks)[0] == {"a1": 4, "b1": 4}
+
+
+def test_a_scale_down_keeps_no_ladder_above_the_limit_of_entries(monkeypatch):
+    monkeypatch.setattr(replica_scores, "MOST_ENTRIES", 7)
+    monkeypatch.setattr(replica_scores, "_ScoreLadders", None)
+    assert remove({"a1": 6, "b1": 6}, 6, plugins={"p": hooks(score=lambda node: node.id == "b1")})[0] == {"b1": 6}
+
+
+def test_a_replica_of_an_earlier_spec_frees_what_it_has_reserved():
+    """Without one of its large replicas, a1 has 4, 8 and then 12 free CPUs. a2 has at least 10."""
+    web, old = a_service("web", 4, cpus=1), a_service("web", cpus=4)
+    tasks = on_nodes(old, *["a1"] * 4) + on_nodes(web, *["a2"] * 8)[4:]
+    host = Host(Spread(), {"p": hooks(score=lambda node: node.free_cpus)}, strict=True)
+    harness = SchedulerHarness([a_node("a1", cpus=16), a_node("a2", cpus=13)], web, tasks, host=host)
+    context, slots = ServiceContext(web, harness.view, harness.now), {task.slot: [task] for task in tasks}
+    removals = scale_down.choose_removals(context, slots, 4, harness.seen(host), host)
+    assert [slots[number][0].node_id for number in removals] == ["a1", "a1", "a2", "a2"]
+
+
+def test_a_ladder_has_a_row_for_each_replica_that_a_node_may_lose(monkeypatch):
+    heights = []
+
+    def compute(*arguments, **options):
+        heights.append(len((ladder := ladders.compute_ladder(*arguments, **options)).rows))
+        return ladder
+
+    monkeypatch.setattr(replica_scores, "compute_ladder", compute)
+    remove({"a1": 4, "a2": 4}, 2, plugins={"p": hooks(score=lambda node: node.id == "a2")})
+    assert max(heights) == 4
+
+
+def test_a_score_that_fails_late_in_a_scale_down_is_reported_beside_a_sound_one():
+    plugins = {"p": hooks(score=lambda task, node: 1 / node.count(task.service)), "q": hooks(score=lambda node: 1)}
+    with pytest.raises(api.PluginError, match="division by zero"):
+        remove({"a1": 4}, 0, plugins=plugins)
+
+
+def test_replicas_that_were_starting_count_for_no_score_once_they_are_removed():
+    web = a_service("web", 4)
+    running = on_nodes(web, *["a1"] * 2, *["a2"] * 4)
+    starting = [a_task(f"s{slot}", web, node="a1", slot=slot, state=api.TaskState.STARTING) for slot in range(7, 12)]
+    host = Host(Spread(), {"p": hooks(score=lambda task, node: -node.count(task.service))}, strict=True)
+    harness = SchedulerHarness([a_node("a1"), a_node("a2")], web, tasks := running + starting, host=host)
+    context, slots = ServiceContext(web, harness.view, harness.now), {task.slot: [task] for task in tasks}
+    removals = scale_down.choose_removals(context, slots, 4, harness.seen(host), host)
+    assert Counter(task.node_id for task in tasks if task.slot not in removals) == {"a1": 2, "a2": 2}

@@ -159,6 +159,10 @@ def test_a_mistake_in_a_strategy_has_its_place_and_a_remedy(text: str, message: 
             "is a coroutine (mine.py, line 2); write it as a plain function, without 'async'",
         ),
         (
+            "@hookimpl\nasync def swarmlab_rebalance(cluster): yield\n",
+            "is a coroutine (mine.py, line 2); write it as a plain function, without 'async'",
+        ),
+        (
             "@hookimpl(wrapper=True)\ndef swarmlab_score(nodes): yield\n",
             "is a hook wrapper (mine.py, line 2), which has no effect here; write a plain hook implementation",
         ),

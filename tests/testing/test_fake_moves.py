@@ -121,6 +121,7 @@ def test_the_view_has_the_usage_and_suits_a_vectorized_rebalancer():
         ({"web": 1.5}, 'usage has 1.5 for web, wanted: {"cpus": cores'),
         ({"web": {"cpu": 1}}, "usage has {'cpu': 1} for web"),
         ({"web": {"cpus": -1}}, "usage has {'cpus': -1} for web"),
+        ({"web": {"cpus": 1, "memory": -1}}, "usage has {'cpus': 1, 'memory': -1} for web"),
         ({"web": {"memory": "1GiB"}}, "usage has {'memory': '1GiB'} for web"),
     ],
 )
@@ -134,3 +135,10 @@ def test_place_may_take_only_the_nodes(tmp_path):
     (file := tmp_path / "last.py").write_text("\n".join(["from swarmlab.plugin import Strategy", *lines]))
     harness = SchedulerHarness(OBJECTS, tasks_of(OBJECTS[2], 2), host=Host.load(str(file), strict=True))
     assert harness.on() == {"w1": 0, "w2": 2}
+
+
+def test_a_rebalancer_of_the_vectorized_api_is_not_wrapped():
+    def swarmlab_rebalance(view):
+        return None
+
+    assert hookimpl(swarmlab_rebalance) is swarmlab_rebalance

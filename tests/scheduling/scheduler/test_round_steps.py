@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import Host, Limit, Plan, Strategy, apart
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_RELEASES, MOVE_TO, REPLACES
+from swarmlab.scheduling.scheduler.arrival_order import split_by_arrival
 from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
 from swarmlab.scheduling.scheduler.round import SchedulingRound
@@ -263,6 +264,28 @@ def test_a_task_without_room_is_offered_if_a_scorer_would_miss_it(spares_scorers
     backlog.add(PendingTasks(harness.view.tasks()).for_round().unassigned, harness.view)
     shortcuts = harness.host.shortcuts._replace(spares_scorers=spares_scorers)
     assert any(backlog.offer(shortcuts, harness.seen)) != spares_scorers
+
+
+@pytest.mark.parametrize(("is_stateless", "split"), [(True, ["a0"]), (False, ["a0", "b0"])])
+def test_only_a_filter_with_a_state_has_all_entries_with_room_split_before_a_plan(is_stateless, split, monkeypatch):
+    """A split calls the filters."""
+    harness, backlog, found = SchedulerHarness([N1], lead=False), Backlog(), []
+    for number in range(2):
+        for name, cpus in {"a": 1, "b": 2, "c": 9}.items():
+            harness.create(a_task(f"{name}{number}", cpus=cpus))
+            harness.pass_time(api.SECOND)
+    refused = [replace(task, status=replace(task.status, err="no room")) for task in harness.view.tasks()]
+    backlog.add(PendingTasks(refused).for_round().unassigned, harness.view)
+
+    def note_split(batch, view):
+        found.append(batch.tasks[0].id)
+        return split_by_arrival(batch, view)
+
+    monkeypatch.setattr("swarmlab.scheduling.scheduler.backlog.split_by_arrival", note_split)
+    harness.columns.reset(harness.view)
+    shortcuts = harness.host.shortcuts._replace(has_filters=True, is_stateless=is_stateless)
+    [first] = next(backlog.offer(shortcuts, harness.seen))
+    assert ([task.id for task in first.tasks], found) == (["a0"], split)
 
 
 @pytest.mark.parametrize("has_shortcuts", [True, False])

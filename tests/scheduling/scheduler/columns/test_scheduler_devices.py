@@ -199,6 +199,31 @@ def test_a_strategy_chooses_the_devices() -> None:
     assert assigned_devices(harness, "t") == "gpu_1=100"
 
 
+class LastDevice(Strategy):
+    """Fills the first node with room. It names the last device, but only on the nodes of `naming`."""
+
+    name = "last"
+    naming: Any = ()
+
+    def place(self, groups: Any, view: Any) -> Plan:
+        [group] = groups
+        node = int((view.capacity(group) > 0).argmax())
+        devices = {"gpu": ((1,),) * group.count} if node in self.naming else {}
+        return Plan((Placement(group.id, np.array([node]), np.array([group.count]), devices),))
+
+
+@pytest.mark.parametrize(("naming", "device"), [((0, 1), "gpu_1"), ((0,), "gpu_0")])
+def test_a_corrected_plan_keeps_its_devices_if_each_part_names_them(naming: Any, device: str) -> None:
+    strategy = LastDevice()
+    strategy.naming = naming
+    web = a_service("web", 4, generic="gpu_any=100", preferences=["node.labels.zone"])
+    nodes = [a_node(zone, generic=TWO, labels={"zone": zone}) for zone in "ab"]
+    tasks = [a_task(f"t{slot}", web, slot=slot) for slot in range(1, 5)]
+    harness = SchedulerHarness(nodes, web, tasks, host=Host(strategy, strict=True))
+    assert harness.on() == {"a": 2, "b": 2}
+    assert [assigned_devices(harness, task.id) for task in tasks] == [f"{device}=100"] * 4
+
+
 @pytest.mark.parametrize(
     ("rows", "why"),
     [
