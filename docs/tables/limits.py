@@ -124,6 +124,7 @@ def _cluster() -> list[_Row]:
     return [
         ("local cluster", f"{run_arguments.MOST_WORKERS:,} workers, {run_arguments.MOST_MANAGERS} managers", ""),
         ("replicas of a service", replicas, ""),
+        ("placement preferences of a service", f"{api.MOST_PREFERENCES}", "of a stored service, the rest is ignored"),
         ("service name", f"{validation.SERVICE_NAME_LENGTH} characters", ""),
         ("secret or config name", f"{validation.PAYLOAD_NAME_LENGTH} characters", ""),
         ("secret", f"under {_size(validation.SECRET_SIZE)}", "use a volume"),

@@ -72,6 +72,10 @@ class PlacementPreference(Value, frozen=True):
     spread: SpreadOver | None = None
 
 
+#: Most placement preferences of a service. Each is a level of a tree that every decision for the service descends.
+MOST_PREFERENCES = 32
+
+
 class Placement(Value, frozen=True, kw_only=True):
     """Constraints, preferences and limits for the placement of tasks."""
 
@@ -83,3 +87,8 @@ class Placement(Value, frozen=True, kw_only=True):
     platforms: tuple[Platform, ...] = ()
     #: Limit of the service's tasks per node; 0: no limit.
     max_replicas: int = 0
+
+
+def spread_descriptors(placement: Placement) -> tuple[str, ...]:
+    """Return the descriptors of the preferences that count. A stock Swarm or an earlier release may store more."""
+    return tuple(each.spread.spread_descriptor for each in placement.preferences[:MOST_PREFERENCES] if each.spread)

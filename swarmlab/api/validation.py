@@ -32,7 +32,7 @@ from swarmlab.api.enums import (
 from swarmlab.api.errors import InvalidSpec, Unsupported
 from swarmlab.api.networks import NetworkAttachmentConfig, PortConfig
 from swarmlab.api.quantities import MAX_INT64, format_cpus, format_duration
-from swarmlab.api.resources import GenericResource, Placement, ResourceRequirements
+from swarmlab.api.resources import MOST_PREFERENCES, GenericResource, Placement, ResourceRequirements
 from swarmlab.api.specs import (
     ClusterSpec,
     ConfigSpec,
@@ -345,6 +345,9 @@ def check_placement(placement: Placement | None) -> None:
     """Check preferences and platforms. The control API checks constraints."""
     if placement is None:
         return
+    if len(placement.preferences) > MOST_PREFERENCES:
+        seen = f"{len(placement.preferences)} preferences"
+        raise_invalid("task.placement.preferences", seen, f"at most {MOST_PREFERENCES}, so remove the others")
     for index, preference in enumerate(placement.preferences):
         if preference.spread is None or not preference.spread.spread_descriptor:
             raise_invalid(

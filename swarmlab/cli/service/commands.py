@@ -118,8 +118,8 @@ async def scale(options: argparse.Namespace) -> None:
         for service, spec in updates:
             await update_spec(client, service, spec)
             print_line(f"{api.name_of(service)} scaled to {replicas(spec)}")
-            if replicas(spec) > replicas(service.spec) and spec.task.container and spec.task.container.mounts:
-                await warn(client, spec)  # A replica may wait for its data.
+            if replicas(spec) > replicas(service.spec):
+                await warn(client, spec)  # A new replica may have no room, or wait for its data.
         await wait_for_services(client, options, *(service.id for service, _ in updates))
 
 

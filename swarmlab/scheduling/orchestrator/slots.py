@@ -349,7 +349,7 @@ class ServiceContext:
         placement, node = self.service.spec.task.placement, self.view.node(node_id)
         if placement is None or not placement.preferences or is_attached(self.view):
             return ()
-        keys = spread_keys(tuple(each.spread.spread_descriptor for each in placement.preferences if each.spread))
+        keys = spread_keys(api.spread_descriptors(placement))
         return tuple(node_attribute(node, canonical_key(key) or key) if node is not None else "" for key in keys)
 
     def new_task(

@@ -40,6 +40,10 @@ from swarmlab.scheduling.facts.mounts import find_engine_socket
 from swarmlab.scheduling.scheduler.columns.demand import generic_supplies, held_units
 from swarmlab.settings import SERVICE_SETTINGS
 
+#: Tasks of one service for which a node counts as having room, unless the service's settings allow fewer.
+_TASKS_PER_NODE = 250
+#: Replicas are far beyond the room if they exceed it by this factor, and also by this number.
+_FAR_FACTOR, _FAR_EXCESS = 2, 10
 #: Directory of secrets in containers.
 _SECRETS = PurePosixPath("/run/secrets")
 #: The Docker API of a node process with the default state directory.
@@ -52,9 +56,10 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str =
     """Return warnings about a valid spec. They do not prevent the request.
 
     Nodes may still join or get labels, so these are no errors: a constraint that no node meets, with the most similar
-    key or value that exists; a preference for a label that no node has; a reservation that exceeds every node; an order
-    of updates that host ports prevent; a missing command, or a path that only containers have, where all tasks are
-    processes; a network that does not connect the whole cluster; an affinity term that refers to a missing object.
+    key or value that exists; a preference for a label that no node has; a reservation that exceeds every node; far more
+    replicas than fit; an order of updates that host ports prevent; a missing command, or a path that only containers
+    have, where all tasks are processes; a network that does not connect the whole cluster; an affinity term that refers
+    to a missing object.
     Constraints and terms must be valid. `docker_socket` is as for `find_wrong_socket`.
     """
     nodes = view.nodes()
@@ -63,11 +68,11 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str =
     if placement is not None:
         for constraint in Constraints.parse(placement.constraints).items:
             found += _constraint_warnings(constraint, nodes)
-        descriptors = [preference.spread.spread_descriptor for preference in placement.preferences if preference.spread]
-        for descriptor in descriptors:
+        for descriptor in api.spread_descriptors(placement):
             found += _preference_warnings(descriptor, nodes)
     if spec.task.resources is not None and spec.task.resources.reservations is not None:
         found += _reservation_warnings(spec.task.resources.reservations, nodes)
+    found += _replica_warnings(spec, nodes)
     found += _order_warnings(spec, view)
     found += find_data_warnings(spec, view)
     found += _process_warnings(spec, nodes)
@@ -308,13 +313,45 @@ def _reservation_warnings(wanted: api.Resources, nodes: Sequence[api.Node]) -> I
         yield "reservation: every part of it fits on some node, but no node can hold all of it"
 
 
-def _order_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
-    """Yield a warning if a start-first update needs a host port that the old tasks hold on all suitable nodes."""
-    ports = [
+def _replica_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
+    """Yield a warning if the replicas would be far too many even for empty nodes. No room at all has other warnings."""
+    replicas = spec.replicated.replicas if spec.replicated is not None else 0
+    constraints = Constraints.parse(spec.task.placement.constraints if spec.task.placement is not None else ())
+    suitable = [node for node in nodes if node.spec.availability is api.Availability.ACTIVE and constraints.match(node)]
+    room = sum(_count_room(spec, node) for node in suitable)
+    if room and replicas > max(_FAR_FACTOR * room, room + _FAR_EXCESS):
+        yield (
+            f"{replicas} replicas: the cluster has room for about {room}; "
+            f"'swarmlab service scale {spec.annotations.name}=N' corrects that"
+        )
+
+
+def _count_room(spec: api.ServiceSpec, node: api.Node) -> int:
+    """Return how many tasks of the service fit on the node if it is empty."""
+    wanted = (spec.task.resources or api.ResourceRequirements()).reservations or api.Resources()
+    offer = (node.description or api.NodeDescription()).resources or api.Resources()
+    supplies = _largest_requests(node)
+    amounts = [(offer.nano_cpus, wanted.nano_cpus), (offer.memory_bytes, wanted.memory_bytes)]
+    amounts += [(supplies.get(kind, 0), sum(units.values())) for kind, units in held_units(wanted.generic).items()]
+    limits = [_TASKS_PER_NODE, *(has // needs for has, needs in amounts if needs)]
+    if spec.task.placement is not None and spec.task.placement.max_replicas:
+        limits.append(spec.task.placement.max_replicas)
+    if _list_host_ports(spec):
+        limits.append(1)
+    return min(limits)
+
+
+def _list_host_ports(spec: api.ServiceSpec) -> list[str]:
+    return [
         f"{port.published_port}/{port.protocol.name.lower()}"
         for port in (spec.endpoint.ports if spec.endpoint is not None else ())
         if port.publish_mode == api.PublishMode.HOST and port.published_port
     ]
+
+
+def _order_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
+    """Yield a warning if a start-first update needs a host port that the old tasks hold on all suitable nodes."""
+    ports = _list_host_ports(spec)
     replicas = spec.replicated.replicas if spec.replicated is not None else 0
     if not ports or api.update_config(spec).order != api.UpdateOrder.START_FIRST:
         return

@@ -208,7 +208,7 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
         count=count,
         reservation=reservation_of(first.spec),
         constraints=placement.constraints,
-        preferences=_preferences(placement) if placement.preferences else (),
+        preferences=api.spread_descriptors(placement) if placement.preferences else (),
         platforms=tuple(map(_PLATFORM_PAIR, placement.platforms)),
         max_replicas=placement.max_replicas,
         host_ports=host_ports(first.endpoint) if first.endpoint else (),
@@ -280,12 +280,6 @@ def group_id(service: str, spec_version: int) -> str:
 def group_prefix(service: str) -> str:
     """Return the beginning of the ids of all groups of a service."""
     return f"{service}@"
-
-
-def _preferences(placement: api.Placement) -> tuple[str, ...]:
-    return tuple(
-        preference.spread.spread_descriptor for preference in placement.preferences if preference.spread is not None
-    )
 
 
 #: Key of equal tasks: service and spec version. Without a version, all that the filters read and the job.
