@@ -148,7 +148,7 @@ def test_help_shows_the_exit_codes_of_plan(words: list[str], capsys: pytest.Capt
     assert capsys.readouterr().out.partition("exit codes:\n")[2].splitlines() == [
         "  0    nothing would change",
         "  1    something would change, and every task would have a node",
-        "  2    some tasks would have no node",
+        "  2    some tasks would have no node, or the managers no quorum",
         "  130  stopped by Ctrl-C",
         "  255  any failure, including a usage error or a stale --check-index",
     ]
