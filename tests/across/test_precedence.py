@@ -267,7 +267,7 @@ def test_an_estimate_corrects_no_plan():
     assert count_zones(place_web(host, {"a1": 8, "b1": 8}, 4)) == {"a": 4}
 
 
-@pytest.mark.parametrize(("aim", "placed"), [("spread", {"b1": 5, "b2": 5})])
+@pytest.mark.parametrize(("aim", "placed"), [("pack", {"b1": 10}), ("spread", {"b1": 5, "b2": 5})])
 def test_the_aim_of_a_planner_of_whole_groups_breaks_the_ties_of_a_score(aim, placed):
     strategy, web = OnlyWhole(), a_service("web", cpus=1)
     strategy.aim = aim
