@@ -71,5 +71,6 @@ def test_far_too_many_replicas_get_a_warning(
 
 def test_no_warning_without_nodes_or_replicas() -> None:
     assert service_warnings(EMPTY, a_service("web", 20_000).spec) == ()
-    view = SchedulerHarness([a_node("n1")]).view
+    view = SchedulerHarness([api.Node(id=api.NodeId("never-seen"))]).view
+    assert service_warnings(view, a_service("web", 20_000, cpus=1).spec) == ()
     assert service_warnings(view, a_service("job", 20_000, mode="replicated-job").spec) == ()

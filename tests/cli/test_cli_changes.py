@@ -112,6 +112,12 @@ def test_service_update_scale_rollback_rm(ground: CliHarness) -> None:
     assert ground.view.services() == ()
 
 
+def test_a_service_that_grows_far_beyond_the_room_gets_a_warning(ground: CliHarness) -> None:
+    ground.put(a_node("w1"), a_service("web", 2))
+    assert "20000 replicas: the cluster has room for about 250" in ground.cli("service", "scale", "web=20000").err
+    assert ground.cli("service", "scale", "web=20000").err == ""
+
+
 def test_nothing_is_scaled_when_one_of_them_cannot_be(ground: CliHarness) -> None:
     ground.put(a_service("web", 2))
     assert ground.cli("service", "scale", "web=5", "api=2").code == Exit.NOT_FOUND

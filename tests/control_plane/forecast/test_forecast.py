@@ -116,12 +116,13 @@ def test_nothing_restarts_without_a_quorum(
 
 
 def test_the_output_of_a_lost_quorum(capsys: pytest.CaptureFixture[str]) -> None:
-    """One replica already waits, one has ended, and a global task ends with its node. The manager n3 has no task."""
+    """One replica already waits, one is stopping, and a global task ends with its node. The manager n3 has no task."""
     service, agent = a_service("web", 3, cpus=3, constraints=("node.id!=n3",)), a_service("agent", 1)
     nodes = [a_node(name, cpus=4) for name in ("n1", "n2", "n3")]
     harness = idle_cluster(nodes, service, tasks_of(service, 3))
     harness.create(agent, replace(a_task("agent-1", agent), slot=0, node_id=NodeId("n1")))
     harness.create(replace(a_task("old", service), node_id=NodeId("n1"), desired_state=TaskState.SHUTDOWN))
+    harness.report("old", TaskState.RUNNING)
     state, managers = decision_state(harness), managers_of("n1", "n3")
     found = compute_forecasts(
         state, WhatIf(failed=(NodeId("n1"), NodeId("n3")), each=True), harness.host.clone, managers

@@ -5,7 +5,9 @@ from collections import Counter
 
 import pytest
 
-from swarmlab.api import NodeId, Peer, Precondition
+from swarmlab.api import SECOND, NodeDescription, NodeId, Peer, Precondition
+from swarmlab.control_plane.agent.agent import BACKOFF_LONGEST, CALL_TIMEOUT, AgentSession
+from swarmlab.control_plane.agent.worker import Reporter, Worker
 from swarmlab.edges.grpc.remotes import Remotes
 
 
@@ -28,6 +30,24 @@ def test_managers_that_have_not_failed_are_chosen_alike():
     counts = chosen(remotes)
     assert set(counts) == {"a:1", "b:1", "c:1"}
     assert min(counts.values()) > 900
+
+
+@pytest.mark.parametrize("faults", [["hangs"], ["refuses"], ["hangs", "hangs"], ["hangs", "refuses"]])
+def test_a_new_leader_is_found_in_time(faults):
+    """With a fake clock. The other managers hang until the election. Each lost manager costs one back-off at most."""
+    for seed in range(200):
+        rng = random.Random(seed)
+        kinds = {f"m:{number}": kind for number, kind in enumerate([*faults, *["works"] * (len(faults) + 1)])}
+        remotes, reporter = Remotes(rng, map(peer, kinds), print), Reporter()
+        session = AgentSession(rng, NodeId("w"), "manager", Worker(reporter), reporter, CALL_TIMEOUT)
+        elected_at, now = rng.randrange(60 * SECOND), 0
+        session.describe(NodeDescription(), now)
+        while kinds[(manager := remotes.select()).addr] != "works" or now + CALL_TIMEOUT < elected_at:
+            now += 0 if kinds[manager.addr] == "refuses" else CALL_TIMEOUT
+            remotes.record_failure(manager)
+            now = session.on_failure(Precondition("no answer"), now)[-1].at
+            session.on_timer("session", now)
+        assert now - elected_at <= BACKOFF_LONGEST * (len(faults) + 1) - CALL_TIMEOUT, seed
 
 
 def test_the_oldest_failure_comes_first():

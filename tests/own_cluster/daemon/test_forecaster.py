@@ -1,9 +1,12 @@
-"""Forecasts use the manager's present plugins."""
+"""Forecasts use the manager's present plugins, and know its Raft group."""
 
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from swarm_harness import SwarmHarness
+
+from swarmlab import api
 from swarmlab.plugin import Host, reload_plugins
 from swarmlab.serving.lab_service import Forecaster
 from swarmlab.testing import SchedulerHarness, a_node
@@ -18,6 +21,14 @@ class Mine(Strategy):
     def formula(self):
         return "{}"
 """
+
+
+async def test_a_forecast_knows_the_raft_group(tmp_path: Path) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        await swarm.init("m1")
+        async with swarm.client() as client:
+            [forecast] = await client.forecast(api.WhatIf(failed=(swarm.node("m1").id,)))
+    assert forecast.loses_quorum
 
 
 def test_a_reload_reaches_forecasts(tmp_path: Path) -> None:

@@ -75,6 +75,15 @@ def test_a_node_is_lost(browser: Any, cluster: LiveCluster) -> None:
         cluster.ok("node", "start", "--wait", "w2")
 
 
+def test_a_loss_ends_the_quorum(browser: Any, cluster: LiveCluster) -> None:
+    create(cluster, "web", "--replicas 4")
+    unplaced = [{"service_name": "web", "tasks": 1, "reason": "the managers have no quorum"}]
+    with open_live_page(browser, cluster) as page:
+        page.route("**/page/loss/*", lambda route: route.fulfill(json={"loses_quorum": True, "unplaced": unplaced}))
+        wait_for_picture(page, cluster, real_places(cluster))
+        assert point_at(page, "w2").startswith("If w2 is lost, the quorum is lost, so nothing restarts; 1 of web would")
+
+
 def test_a_node_is_drained(browser: Any, cluster: LiveCluster) -> None:
     """The keyboard alone asks, and the address has the question."""
     create(cluster, "web", "--replicas 8")
