@@ -31,6 +31,7 @@ from swarmlab.plugin import (
     hookimpl,
     place_in_turn,
 )
+from swarmlab.plugin.hosting.round_pause import LONGEST_ROUND
 from swarmlab.scheduling.rebalancer import room_targets
 from swarmlab.sim import run_scenario
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, conformance, plan_rebalance, tasks_of
@@ -261,6 +262,32 @@ def test_a_zone_that_a_planner_declines_for_the_whole_group_is_offered_once():
     assert (count_zones(harness), offers) == ({"a": 7}, [(3, [True, True]), (3, [False, True])])
 
 
+@pytest.mark.parametrize(
+    ("before", "liked", "offers"),
+    [
+        (["b1", "c1", "c1"], "", [["a1"], ["b1"], ["c1"]]),
+        ([], "", [["a1", "b1", "c1"]]),
+        ([], "b1", [["b1"], ["a1", "b1", "c1"]]),
+    ],
+)
+def test_a_strategy_gets_no_nodes_again_that_it_has_declined(before, liked, offers):
+    found = []
+
+    class Declining(Strategy):
+        name = "declining"
+
+        def place(self, nodes):
+            found.append([node.id for node in nodes])
+            return nodes[0] if found[-1] == ["c1"] else None
+
+    web = a_service("web", preferences=[ZONE])
+    harness = SchedulerHarness([*map(to_node, ("a1", "b1", "c1"))], web, run_on(web, before))
+    plugins = {"p": plugin("swarmlab_score", lambda node: node.id == liked)} if liked else {}
+    view = harness.seen(host := Host(Declining(), plugins, strict=True))
+    host.place_alone(host.strategy, view.group_of("web"), view)
+    assert found == offers
+
+
 def test_an_estimate_corrects_no_plan():
     host = Host(Tight(), strict=True)
     host.is_estimate = True
@@ -354,6 +381,7 @@ def test_only_a_strategy_that_trades_may_leave_the_emptiest_domain_to_a_later_gr
     harness = SchedulerHarness([to_node("a1", 1), to_node("b1")], web, other, host=Host(Reserving(), strict=True))
     harness.create(*tasks_of(web, 2), *tasks_of(other, 1))
     assert count_zones(harness) == zones
+    assert count_zones(harness, "zed") == {"a" if trades else "b": 1}
 
 
 @pytest.mark.parametrize(("services", "replicas"), [(1, 24), (20, 12)])
@@ -369,6 +397,21 @@ def test_a_live_round_pauses_its_corrections(services, replicas):
     harness.pass_time(api.MINUTE)
     assert [count_zones(harness, each.id) for each in all_] == [dict.fromkeys(zones, replicas // 12)] * services
     assert {record.fields["strategy"] for record in harness.records if record.name == "placed"} == {"tight"}
+
+
+def test_a_live_round_that_completes_a_slow_correction_needs_no_rest():
+    class SlowInB(Tight):
+        def place_group(self, group, view):
+            if not view.capacity(group)[0]:
+                runner.clock.go_on(LONGEST_ROUND + 1)
+            return super().place_group(group, view)
+
+    runner, web, other = CallRunner(), a_service("web", preferences=[ZONE]), a_service("zed")
+    host = Host(SlowInB(), fallback=Plain(), watch=runner)
+    harness = SchedulerHarness([to_node("a1"), to_node("b1")], web, other, host=host, hurried=True)
+    harness.create(*tasks_of(web, 4))
+    harness.create(*tasks_of(other, 1))
+    assert (count_zones(harness), count_zones(harness, "zed")) == ({"a": 2, "b": 2}, {"a": 1})
 
 
 @pytest.mark.parametrize(("preferences", "is_paused"), [([ZONE], True), ([], False)])
@@ -436,6 +479,7 @@ def plan(before, moves, plugins=None, failing=(), **asks):
     [
         ({"a1": 2, "b1": 1}, "b1", True),
         ({"a1": 1, "b1": 1}, "b1", False),
+        ({"a1": 2, "b1": 2}, "b1", False),
         ({"a1": 1, "a2": 1, "b1": 1}, "a2", False),
         ({"a1": 2, "a2": 1, "b1": 1}, "a2", True),
         ({"a1": 1, "a2": 1, "b1": 1, "b2": 0}, "b1", False),
@@ -487,7 +531,13 @@ def two_in_a_zone(group, nodes):
 
 
 @pytest.mark.parametrize(
-    "rule", [{"max_replicas": 2}, {"plugins": {"swarmlab_limit": two_in_a_zone}}], ids=["replicas", "limit"]
+    "rule",
+    [
+        {"max_replicas": 2},
+        {"plugins": {"swarmlab_limit": two_in_a_zone}},
+        {"max_replicas": 9, "plugins": {"swarmlab_limit": two_in_a_zone}},
+    ],
+    ids=["replicas", "limit", "both"],
 )
 def test_a_task_that_leaves_frees_its_place_under_a_limit_only_for_the_next_round(rule):
     found = plan({"a1": 0, "b1": 1, "c1": 1, "d1": 1}, [("b1", "a1"), ("c1", "b1"), ("d1", "b1")], **rule)
@@ -633,6 +683,14 @@ def test_no_note_blames_a_mover_that_has_stopped_at_its_targets(tmp_path, monkey
     events = "[{at: 1m, stop: a2}, {at: 3m, start: a2}]"
     run = run_with_mover(text, ["a1", "a2", "b1"], 8, events)
     assert (run.moves, [*run.held_back.to_notes()]) == (2, [])
+
+
+def test_a_mover_that_works_gets_a_note_about_the_node_that_it_cannot_empty(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    text = "    return [task.move_to(to) for task in cluster.movable_tasks for to in task.targets if to.name == 'a1']"
+    run = run_with_mover(text, ["a1", "a2", "b1"], 4)
+    [note] = run.held_back.to_notes()
+    assert (run.moves, note.endswith("to empty b1, pause that node")) == (1, True)
 
 
 def test_the_note_about_a_hidden_move_names_the_preference(tmp_path, monkeypatch):

@@ -451,3 +451,10 @@ def test_replicas_that_were_starting_count_for_no_score_once_they_are_removed():
     context, slots = ServiceContext(web, harness.view, harness.now), {task.slot: [task] for task in tasks}
     removals = scale_down.choose_removals(context, slots, 4, harness.seen(host), host)
     assert Counter(task.node_id for task in tasks if task.slot not in removals) == {"a1": 2, "a2": 2}
+
+
+def test_a_ladder_of_columns_that_takes_too_long_is_given_up(monkeypatch):
+    monkeypatch.setattr(ladders, "LONGEST_LADDER", -1)
+    monkeypatch.setattr(replica_scores, "_ScoreLadders", None)
+    plugins = {"p": hooks(score=lambda nodes: Scores(nodes.label("zone") == "b", decides=True))}
+    assert remove({"a1": 6, "b1": 6}, 6, plugins=plugins)[0] == {"b1": 6}

@@ -17,6 +17,7 @@ from swarmlab.plugin import (
     Plan,
     Strategy,
     TaskId,
+    place_in_turn,
     room_of,
     split_device_request,
     tightest,
@@ -206,10 +207,12 @@ class LastDevice(Strategy):
     naming: Any = ()
 
     def place(self, groups: Any, view: Any) -> Plan:
-        [group] = groups
+        return place_in_turn(groups, view, self.place_group)
+
+    def place_group(self, group: Any, view: Any) -> Placement:
         node = int((view.capacity(group) > 0).argmax())
-        devices = {"gpu": ((1,),) * group.count} if node in self.naming else {}
-        return Plan((Placement(group.id, np.array([node]), np.array([group.count]), devices),))
+        devices = {"gpu": ((1,),) * group.count} if node in self.naming and group.reservation.devices else {}
+        return Placement(group.id, np.array([node]), np.array([group.count]), devices)
 
 
 @pytest.mark.parametrize(("naming", "device"), [((0, 1), "gpu_1"), ((0,), "gpu_0")])
@@ -222,6 +225,16 @@ def test_a_corrected_plan_keeps_its_devices_if_each_part_names_them(naming: Any,
     harness = SchedulerHarness(nodes, web, tasks, host=Host(strategy, strict=True))
     assert harness.on() == {"a": 2, "b": 2}
     assert [assigned_devices(harness, task.id) for task in tasks] == [f"{device}=100"] * 4
+
+
+def test_a_group_after_a_corrected_one_keeps_its_devices() -> None:
+    strategy = LastDevice()
+    strategy.naming = (0,)
+    web, other = a_service("web", 2, preferences=["node.labels.zone"]), a_service("zed", generic="gpu_any=100")
+    nodes = [a_node(zone, generic=TWO, labels={"zone": zone}) for zone in "ab"]
+    harness = SchedulerHarness(nodes, web, other, host=Host(strategy, strict=True))
+    harness.create(a_task("w1", web), a_task("w2", web, slot=2), a_task("z", other))
+    assert (harness.on("web"), assigned_devices(harness, "z")) == ({"a": 1, "b": 1}, "gpu_1=100")
 
 
 @pytest.mark.parametrize(
