@@ -248,6 +248,16 @@ def test_the_preference_holds_among_the_zones_that_a_strategy_accepts(strategy):
     assert count_zones(harness) == {"a": 5, "b": 5}
 
 
+def test_the_share_of_a_declined_zone_goes_to_the_rest_of_the_plan():
+    class ThreeOnEach(Tight):
+        def place_group(self, group, view):
+            room = np.minimum(view.capacity(group), 3) * (view.nodes.label("zone") != "c")
+            return Placement.of(group.id, fill(np.arange(len(room)), room, group.count))
+
+    harness = place_web(Host(ThreeOnEach(), strict=True), dict.fromkeys(("a1", "a2", "c1"), 16), 6)
+    assert harness.on() == {"a1": 3, "a2": 3, "c1": 0}
+
+
 def test_a_zone_that_a_planner_declines_for_the_whole_group_is_offered_once():
     offers = []
 
