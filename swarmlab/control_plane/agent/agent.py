@@ -57,7 +57,8 @@ _TASK_RETRY = "retry/"
 #: It includes the wait for a session that did not open, so a manager that hangs costs no more time than one that
 #: refuses.
 BACKOFF_FIRST = api.Duration(100 * api.MILLISECOND)
-BACKOFF_LONGEST = api.Duration(8 * api.SECOND)
+#: As long as `CALL_TIMEOUT`. Even past two lost managers, a node then finds a new leader before that gives it up.
+BACKOFF_LONGEST = api.Duration(5 * api.SECOND)
 #: Default timeout of unary calls, and of the first message of a session.
 CALL_TIMEOUT = api.Duration(5 * api.SECOND)
 

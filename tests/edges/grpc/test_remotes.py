@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from swarmlab.api import SECOND, NodeDescription, NodeId, Peer, Precondition
-from swarmlab.control_plane.agent.agent import BACKOFF_LONGEST, CALL_TIMEOUT, AgentSession
+from swarmlab.control_plane.agent.agent import CALL_TIMEOUT, AgentSession
 from swarmlab.control_plane.agent.worker import Reporter, Worker
 from swarmlab.edges.grpc.remotes import Remotes
 
@@ -34,7 +34,7 @@ def test_managers_that_have_not_failed_are_chosen_alike():
 
 @pytest.mark.parametrize("faults", [["hangs"], ["refuses"], ["hangs", "hangs"], ["hangs", "refuses"]])
 def test_a_new_leader_is_found_in_time(faults):
-    """With a fake clock. The other managers hang until the election. Each lost manager costs one back-off at most."""
+    """With a fake clock. The other managers hang until the election. Each lost manager costs 5 s at most."""
     for seed in range(200):
         rng = random.Random(seed)
         kinds = {f"m:{number}": kind for number, kind in enumerate([*faults, *["works"] * (len(faults) + 1)])}
@@ -47,7 +47,7 @@ def test_a_new_leader_is_found_in_time(faults):
             remotes.record_failure(manager)
             now = session.on_failure(Precondition("no answer"), now)[-1].at
             session.on_timer("session", now)
-        assert now - elected_at <= BACKOFF_LONGEST * (len(faults) + 1) - CALL_TIMEOUT, seed
+        assert now - elected_at <= 5 * SECOND * (len(faults) + 1), seed
 
 
 def test_the_oldest_failure_comes_first():
