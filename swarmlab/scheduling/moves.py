@@ -76,8 +76,6 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     picks_task: bool = False
     #: It writes the placement of the service, and may write the node of a task; see `guards/bystanders.py`.
     edits_placement: bool = False
-    #: It removes the task, and the cluster's own scheduler chooses any node for the new one.
-    removes_task: bool = False
     #: Why it cannot move single tasks: {task: reason}.
     staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.

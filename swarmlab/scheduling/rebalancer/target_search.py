@@ -163,7 +163,7 @@ class TargetSearch:
         if self._rules.is_moved_by_docker(group.service):
             # Docker takes a node with the fewest tasks of the service. Only nodes without any can be excluded.
             counts = view.nodes.tasks_of(group.service)
-            rivals = counts[allowed & ((counts > 0) | self._rules.promise_of(group.service).removes_task)]
+            rivals = counts[allowed & (counts > 0)]
             allowed &= counts <= rivals.min(initial=counts.max())
         return np.flatnonzero(allowed)
 

@@ -34,19 +34,18 @@ _ROLLED_BACK = (
 _TWO_MISSING = "a deployment during a move would stop a second replica, since both stop first"
 
 
-def make_spec_promise(spec: Mapping[str, Any], *, removes: bool = False, recent: str = "") -> MovePromise:
+def make_spec_promise(spec: Mapping[str, Any], *, recent: str = "") -> MovePromise:
     """Return the promise for a service whose replicas all run.
 
     Args:
         spec: Its spec.
-        removes: Moves remove its tasks, and leave the spec as it is.
         recent: Why automatic moves leave it alone after its last deployment.
     """
     refused = {START_FIRST: _USES_SLOT} if _uses_slot(spec) else {}
     grace = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("StopGracePeriod")
     if (_DEFAULT_GRACE if grace is None else grace) > LONGEST_GRACE:
         refused[STOP_FIRST] = _LONG_GRACE
-    copies_order = not removes and _has_safer_updates(spec)
+    copies_order = _has_safer_updates(spec)
     container, labels = spec["TaskTemplate"].get("ContainerSpec") or {}, spec.get("Labels") or {}
     writes = bool(container.get("Mounts")) and find_shared_writes(service_spec_from_json(spec).task) is not None
     risk, on_request = _find_deployment_risk(spec, writes=writes), recent
@@ -65,8 +64,7 @@ def make_spec_promise(spec: Mapping[str, Any], *, removes: bool = False, recent:
         f"{own_name} changes with the move, so the new task misses any data that is kept under that name": bool(
             own_name
         ),
-        "a new task may start before the old one has ended": removes,
-        "a new registry login after the move restarts the moved task once": not removes,
+        "a new registry login after the move restarts the moved task once": True,
         f"a new task may serve only after its first health check, in {format_duration(wait)}": wait >= _LONG_CHECK,
     }
     return MovePromise(
@@ -76,23 +74,9 @@ def make_spec_promise(spec: Mapping[str, Any], *, removes: bool = False, recent:
         default_order=START_FIRST,
         prepares_first=False,
         picks_task=True,
-        edits_placement=not removes,
-        removes_task=removes,
+        edits_placement=True,
         notes=tuple(note for note, holds in notes.items() if holds),
     )
-
-
-def is_removable(spec: Mapping[str, Any]) -> bool:
-    """Return whether a move may remove a task, and leave the spec as it is.
-
-    SwarmKit then starts the new task while the old one still stops, so the two must not share a volume or a name. And
-    it chooses the node, which is good enough only for one of several replicas.
-    """
-    template = spec["TaskTemplate"]
-    has_mounts = bool((template.get("ContainerSpec") or {}).get("Mounts"))
-    needs_no_steering = spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1 or template.get("Placement") is None
-    stops_first = (spec.get("Labels") or {}).get(ORDER) == STOP_FIRST
-    return stops_first and needs_no_steering and not has_mounts and not _uses_slot(spec)
 
 
 def _find_deployment_risk(spec: Mapping[str, Any], *, writes: bool) -> str:

@@ -106,20 +106,16 @@ class MoveChecks:
         such a task, since that task would be replaced. `earlier`: moves that are made before this one.
         `excluded`: nodes that swarmlab's own hard rules refuse, of which Docker has none.
         """
-        view, promise = self._snapshot, self.rules.promise_of(move.service)
+        view = self._snapshot
         service = view.service(move.service)
-        if service is None or not (promise.edits_placement or promise.removes_task):
+        if service is None or not self.rules.is_moved_by_docker(move.service):
             return None
         count = Counter(task.node_id for task in view.tasks_of(move.service) if is_live(task))
         for each in (each for each in earlier if each.service == move.service):
             count.update({each.source: -1, each.to: 1})
-        # A removal does not exclude the source. In other plans, that has more tasks than the target.
-        may_return = promise.removes_task and move.source in self._emptied
-        count[move.source] -= 1
-        for node in view.nodes() if promise.removes_task else filter(None, map(view.node, sorted(+count))):
+        for node in filter(None, map(view.node, sorted(+count))):
             if (
-                node.id != move.to
-                and (may_return or node.id != move.source)
+                node.id not in (move.to, move.source)
                 and count[node.id] <= count[move.to]
                 and api.node_takes_tasks(node)
                 and (node.id in excluded or self._check_target(move.service, node))

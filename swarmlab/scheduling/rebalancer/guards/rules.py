@@ -321,7 +321,7 @@ class SlotRules(MoveRules):
 
     def _check_spec(self, view: TaskView, service: ServiceView) -> api.Reason | None:
         task, promise = self._snapshot.task(view.id), self.promise_of(service.id)
-        is_docker = promise.edits_placement or promise.removes_task
+        is_docker = promise.edits_placement
         if task is self._harmless.get((service.id, view.slot)) and not (is_docker or promise.staying_tasks):
             return None
         owner = self._snapshot.service(service.id)
@@ -348,8 +348,7 @@ class SlotRules(MoveRules):
 
     def is_moved_by_docker(self, service: api.ServiceId) -> bool:
         """Return whether the managers of a Docker Swarm replace the tasks of the service."""
-        promise = self.promise_of(service)
-        return promise.edits_placement or promise.removes_task
+        return self.promise_of(service).edits_placement
 
     def _find_bystander(self, node: api.NodeId) -> str:
         if node not in self._node_effects:
@@ -360,13 +359,12 @@ class SlotRules(MoveRules):
         """Return which other task Docker would stop if a task of the service left the node."""
         view, key = self._snapshot, (service.id, node)
         if key not in self._effects:
-            edits = self.promise_of(service.id).edits_placement
-            why = find_misplaced_sibling(view, service, node) if edits else None
+            why = find_misplaced_sibling(view, service, node)
             if node not in self._displaced:
                 self._displaced[node] = find_displaced(view, node)
             effect, displaced = self._find_bystander(node), self._displaced[node] - {service.id}
             if why is None and (effect or displaced):
-                if edits and needs_mark(view, service.id, node, self.order_of(service)):
+                if needs_mark(view, service.id, node, self.order_of(service)):
                     why = explain_node_write(view, node, effect) if effect else explain_pause(view, node, displaced)
                 elif effect and not has_siblings(view, service.id, node):
                     overlay = find_changed_overlay(view, service.id, node, (service.id,))
