@@ -10,7 +10,7 @@ from swarmlab.plugin.objects import ServiceView, TaskView
 
 #: What `MoveRules.ALLOW` can let move.
 ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE = "one-replica", "volumes", "jobs", "unknown-image"
-NODE_ADDRESS = "node-address"
+NODE_ADDRESS, UNPINNED_IMAGE = "node-address", "unpinned-image"
 
 #: A value of the reasons that suggest this flag.
 SHARED_FLAG = "--shared"
@@ -47,7 +47,7 @@ class MoveRules:
     #: Service label, its policy: `auto`, `plan` (move tasks on request only) or `never`. A node may have `never`.
     POLICY: ClassVar[str] = "swarmlab.rebalance"
     #: Service label that lifts exclusions, separated by commas: `one-replica`, `volumes`, `jobs`, `unknown-image`,
-    #: `node-address`.
+    #: `unpinned-image`, `node-address`.
     ALLOW: ClassVar[str] = "swarmlab.rebalance.allow"
     #: Service label: folders and volumes that have the same data on all nodes, separated by commas.
     SHARED: ClassVar[str] = "swarmlab.rebalance.shared"

@@ -76,6 +76,8 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     picks_task: bool = False
     #: It writes the placement of the service, and may write the node of a task; see `guards/bystanders.py`.
     edits_placement: bool = False
+    #: The image has no digest, so the new task runs whatever its node has under that tag.
+    has_unpinned_image: bool = False
     #: Why it cannot move single tasks: {task: reason}.
     staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.

@@ -129,8 +129,8 @@ def test_a_setting_or_a_flag_names_shared_storage(swarm):
     ("words", "error"),
     [
         ("rebalance plan --allow volumes", "only the label swarmlab.rebalance.allow of a service allows that"),
-        ("rebalance apply --allow all", "'all', wanted: one-replica or unknown-image"),
-        ("rebalance set allow=jobs", "'jobs', wanted: one-replica or unknown-image"),
+        ("rebalance apply --allow all", "'all', wanted: one-replica, unknown-image or unpinned-image"),
+        ("rebalance set allow=jobs", "'jobs', wanted: one-replica, unknown-image or unpinned-image"),
         ("rebalance plan --shared /", "'/', wanted: the absolute path of a directory below /"),
         ("rebalance set shared=./data", "'./data', wanted: the absolute path"),
     ],

@@ -134,6 +134,7 @@ def stack_moves_the_surplus(stage: Stage) -> None:
     swarm.docker("node", "update", "--availability", "active", "manager")
     text = (REPOSITORY / "examples" / "attach.yml").read_text()
     file, socket = manager.home / "attach.yml", manager.docker_host.removeprefix("unix://")
+    text = text.replace('["--auto",', '["--auto", "--allow", "unpinned-image",')
     file.write_text(text.replace("- /var/run/docker.sock:", f"- {socket}:"))
     stage.docker("stack", "deploy", "--resolve-image", "never", "-c", str(file), "swarmlab")
 

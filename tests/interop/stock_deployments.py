@@ -3,13 +3,14 @@
 import contextlib
 import json
 import random
+import shlex
 import time
 from collections.abc import Iterator
 
-from interop.hosts import until
+from interop.hosts import REGISTRY, loopback_registry, until
 from interop.steps import Steps
 from interop.stock_stage import Stage, attached
-from interop.stock_swarm import IMAGE, StockSwarm
+from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 
 from swarmlab.attached.swarm.spec_edits import has_remains
 
@@ -120,7 +121,45 @@ def attach_leaves_a_service_to_docker(stage: Stage) -> None:
     stage.swarm.docker("stack", "rm", "ending")
 
 
+def _rejoin(stage: Stage, *words: str) -> None:
+    """Create the service `web` while the second worker is away."""
+    stage.swarm.docker("node", "update", "--availability", "drain", "worker2")
+    stage.docker("service", "create", "--name", "web", "--replicas", "2", *words, "sleep", "1000")
+    stage.swarm.wait_spread("web", 2, 0)
+    stage.swarm.docker("node", "update", "--availability", "active", "worker2")
+
+
+def an_image_with_a_digest_moves_by_default(stage: Stage) -> None:
+    stage.steps.step("the commands of README, with an image from a registry")
+    image = f"{REGISTRY}/web:1"
+    with loopback_registry(*stage.hosts):
+        stage.swarm.docker("tag", IMAGE, image)
+        stage.swarm.docker("push", image)
+        for worker in stage.swarm.workers:  # These Engines pull nothing by themselves.
+            stage.hosts[worker].docker("pull", image)
+        _rejoin(stage, "--detach", "--stop-grace-period", "1s", image)
+        with stage.moving("web", 1, 1, 1):
+            stage.wait_plan(stage.type, 1)
+            stage.says(stage.type("rebalance", "apply"), "1 of 1")
+    stage.swarm.docker("service", "rm", "web")
+
+
+def a_local_image_moves_after_the_printed_command(stage: Stage) -> None:
+    stage.steps.step("the commands of README, with an image that has no digest")
+    _rejoin(stage, *QUICK, IMAGE)
+    command = "swarmlab rebalance apply --allow unpinned-image"
+    with stage.moving("web", 0, 2, 0):
+        stage.wait_plan(stage.swarmlab, 1)
+        stage.says(stage.type("rebalance", "plan"), "0 moves", "no digest", command)
+        stage.says(stage.type("rebalance", "apply"), "no digest")
+    with stage.moving("web", 1, 1, 1):
+        stage.says(stage.type(*shlex.split(command)[1:]), "1 of 1")
+    stage.swarm.docker("service", "rm", "web")
+
+
 CHAPTERS = (
+    an_image_with_a_digest_moves_by_default,
+    a_local_image_moves_after_the_printed_command,
     docker_rolls_back_a_deployment_in_a_move,
     attach_leaves_a_service_to_docker,
     deployments_in_a_move_can_be_rolled_back,

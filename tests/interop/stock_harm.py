@@ -17,7 +17,7 @@ from pathlib import Path
 from fleet.earlier_release import unpack_release
 from interop.hosts import SWARMLAB, end, until
 from interop.stock_relay import DockerRelay
-from interop.stock_stage import SLOW, Stage, attached
+from interop.stock_stage import LOCAL_IMAGES, SLOW, Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
 from swarmlab.attached.swarm.spec_edits import find_label
@@ -231,7 +231,7 @@ def a_kill_after_the_mark_hides_no_stop(stage: Stage) -> None:
 
     with DockerRelay(path, Path(manager.docker_host.removeprefix("unix://")), on_write).serving():
         own = {"XDG_RUNTIME_DIR": str(manager.home / "killed"), "DOCKER_HOST": f"unix://{path}"}
-        process = manager.start(SWARMLAB, "rebalance", "apply", log="swarmlab.log", env=own)
+        process = manager.start(SWARMLAB, "rebalance", "apply", *LOCAL_IMAGES, log="swarmlab.log", env=own)
         until(lambda: process.poll() == -signal.SIGKILL, what="the kill")
     stage.swarmlab("rebalance", "status", check=False)
     stage.says(stage.swarmlab("doctor", check=False), "Docker has stopped a task of db on worker1")
@@ -386,7 +386,9 @@ def a_rollback_to_the_temporary_spec_stops_no_replica(stage: Stage) -> None:
 
     with DockerRelay(socket, Path(swarm.docker_host.removeprefix("unix://")), kill).serving():
         environment = {"DOCKER_HOST": f"unix://{socket}", "XDG_RUNTIME_DIR": str(swarm.manager.home)}
-        process = swarm.manager.start(SWARMLAB, "rebalance", "apply", log="rollback.log", env=environment)
+        process = swarm.manager.start(
+            SWARMLAB, "rebalance", "apply", *LOCAL_IMAGES, log="rollback.log", env=environment
+        )
         swarm.wait_spread("web", 2, 0, 1)
     running = swarm.placement("web")
     with contextlib.closing(swarm.api()) as client:

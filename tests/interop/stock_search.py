@@ -40,7 +40,7 @@ from interop.stock_scenarios import (
     draw_paused_deployments,
     draw_scenario,
 )
-from interop.stock_stage import Stage
+from interop.stock_stage import LOCAL_IMAGES, Stage
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 
 from swarmlab.attached.swarm.state_config import NAME as STATE_CONFIG
@@ -223,7 +223,7 @@ class StockScenarioRun:
     def _start_swarmlab(self) -> None:
         program, folder = os.environ.get("STOCK_SEARCH_SWARMLAB", SWARMLAB), self._folder
         sockets = {"DOCKER_HOST": f"unix://{folder}/docker.sock", "SWARMLAB_SOCKET": f"{folder}/control.sock"}
-        words = ("attach", "--auto", "--metrics", "off", "--state-dir", f"{folder}/state")
+        words = ("attach", "--auto", *LOCAL_IMAGES, "--metrics", "off", "--state-dir", f"{folder}/state")
         self._process = self._host.start(program, *words, log=self._log, env=sockets)
 
     def _kill_swarmlab(self) -> None:

@@ -15,6 +15,8 @@ from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 from swarmlab.attached.swarm.spec_edits import find_label, has_remains
 from swarmlab.attached.swarm.state_config import NAME as STATE_CONFIG
 
+#: Images that no registry has get no digest.
+LOCAL_IMAGES = ("--allow", "unpinned-image")
 #: The new task of a move needs this long, so that something can happen meanwhile.
 SLOW = ("--health-cmd", "true", "--health-interval", "4s")
 
@@ -35,6 +37,11 @@ class Stage(NamedTuple):
         return self.steps.shown(f"docker {' '.join(words)}", self.swarm.docker(*words))
 
     def swarmlab(self, *words: str, docker_host: str = "", check: bool = True) -> str:
+        """Return the output of `type`, with the flag that lets the local images of these chapters move."""
+        flags = LOCAL_IMAGES if words[:2] in (("rebalance", "plan"), ("rebalance", "apply")) else ()
+        return self.type(*words, *flags, docker_host=docker_host, check=check)
+
+    def type(self, *words: str, docker_host: str = "", check: bool = True) -> str:
         """Return the output of `swarmlab WORDS` on the manager, where no cluster of swarmlab runs."""
         manager = self.swarm.manager
         # The socket of this user is there. So no other cluster is found.
@@ -203,7 +210,7 @@ class Attached:
         self.host = host
         folder = host.home / name
         self._environment = {"SWARMLAB_SOCKET": str(folder / "control.sock")}
-        words = ("attach", "--state-dir", str(folder / "state"), *flags)
+        words = ("attach", "--state-dir", str(folder / "state"), *LOCAL_IMAGES, *flags)
         folder.mkdir(exist_ok=True)
         self._process = host.start(SWARMLAB, *words, log="swarmlab.log", env=self._environment)
         # Not with a command: on a busy machine, that takes longer than the first moves.

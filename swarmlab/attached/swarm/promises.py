@@ -5,6 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import is_pinned
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.repair import holds_rollback
 from swarmlab.attached.swarm.spec_edits import Json, to_owner_spec
@@ -30,7 +31,8 @@ def make_promise(reading: ServiceReading, now: api.Instant, rollback_time: api.D
     if deployed is not None and now < api.after(deployed, rollback_time):
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
         recent += "; 'swarmlab attach --rollback-time' sets this time"
-    promise = make_spec_promise(spec, recent=recent)
+    container = spec["TaskTemplate"].get("ContainerSpec") or {}
+    promise = make_spec_promise(spec, is_unpinned=not is_pinned(container.get("Image", "")), recent=recent)
     return replace(promise, objection=str(find_objection(reading) or ""))
 
 

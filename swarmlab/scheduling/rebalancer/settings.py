@@ -9,7 +9,16 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration, parse_duration
-from swarmlab.plugin.move_rules import JOBS, NODE_ADDRESS, ONE_REPLICA, UNKNOWN_IMAGE, VOLUMES, MoveRules, split_list
+from swarmlab.plugin.move_rules import (
+    JOBS,
+    NODE_ADDRESS,
+    ONE_REPLICA,
+    UNKNOWN_IMAGE,
+    UNPINNED_IMAGE,
+    VOLUMES,
+    MoveRules,
+    split_list,
+)
 
 DAY = api.Duration(24 * api.HOUR)
 #: A node of Kubernetes is usually added for certain pods. Automatic moves leave them so long to arrive.
@@ -144,10 +153,10 @@ def _mode(text: str) -> str:
 
 def _check_allowances(text: str) -> None:
     for word in split_list(text):
-        if word not in (ONE_REPLICA, UNKNOWN_IMAGE):
+        if word not in (ONE_REPLICA, UNKNOWN_IMAGE, UNPINNED_IMAGE):
             needs_label = word in (VOLUMES, JOBS, NODE_ADDRESS)
             hint = f"; only the label {MoveRules.ALLOW} of a service allows that" if needs_label else ""
-            raise api.InvalidSpec(f"{word!r}, wanted: {ONE_REPLICA} or {UNKNOWN_IMAGE}{hint}")
+            raise api.InvalidSpec(f"{word!r}, wanted: {ONE_REPLICA}, {UNKNOWN_IMAGE} or {UNPINNED_IMAGE}{hint}")
 
 
 def _check_shared(text: str) -> None:

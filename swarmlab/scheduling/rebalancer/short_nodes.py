@@ -1,8 +1,8 @@
 """Finds the nodes that stay far below their target load, and the step of the owner that would refill them.
 
-There are three steps, each for all services: to let single replicas move, to declare a folder as shared, and to accept
-unreadable images. What a step brings is not estimated. The plan is made again with it, and without the guards that time
-alone ends.
+There are four steps, each for all services: to let single replicas move, to declare a folder as shared, to accept
+unreadable images, and to accept those without a digest. What a step brings is not estimated. The plan is made again
+with it, and without the guards that time alone ends.
 """
 
 import re
@@ -21,7 +21,7 @@ from swarmlab import api
 from swarmlab.plugin import Move, NodeTable, Trigger
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.plugin.hosting.registry import MOVER, MoveProposer
-from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, is_below, split_list
+from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, UNPINNED_IMAGE, is_below, split_list
 from swarmlab.scheduling.facts.mounts import find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import ORDER, takes_service_down
@@ -150,11 +150,12 @@ def find_short_nodes(
 def _list_steps(context: VettingContext) -> list[_Remedy]:
     """Return the steps that might help, and then their combinations, the largest last."""
     view, rules = context.snapshot, SlotRules(context)
-    has_single, has_unknown, folders = False, False, Counter[str]()
+    has_single, has_unknown, has_unpinned, folders = False, False, False, Counter[str]()
     for service in (to_service_view(each) for each in view.services() if each.spec.replicated is not None):
         if task := next(filter(is_live, view.tasks_of(service.id)), None):
             has_single |= service.replicas < 2 and not rules.allows(service, ONE_REPLICA)
             has_unknown |= rules.waits_for_image(task, service)
+            has_unpinned |= rules.waits_for_digest(service)
             shared = (*rules.shared, *split_list(service.labels.get(rules.SHARED, "")))
             sources = [source for _, source, _ in find_local_volumes(task) if not is_below(source, shared)]
             # A folder frees a service only if it has all of its data.
@@ -166,6 +167,8 @@ def _list_steps(context: VettingContext) -> list[_Remedy]:
         steps.append(_Remedy(shared=(max(common, key=lambda folder: (folder.count("/"), folders[folder])),)))
     if has_unknown:
         steps.append(_Remedy(allow=(UNKNOWN_IMAGE,)))
+    if has_unpinned:
+        steps.append(_Remedy(allow=(UNPINNED_IMAGE,)))
     return [
         _Remedy(*(sum(values, ()) for values in zip(*some, strict=True)))
         for size in range(1, len(steps) + 1)
@@ -212,6 +215,8 @@ def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingC
     if images := sorted({each.image for each in unread if each is not None}):
         risks.append("moved tasks lose the data of any volume that an unreadable image declares")
         safer.append(f"in place of {UNKNOWN_IMAGE}, run docker pull on the manager for {format_names(images, 3)}")
+    if UNPINNED_IMAGE in step.allow:
+        risks.append("a moved task runs whatever its new node has under the tag, since its image has no digest")
     effect = f" would move {api.count_of(gain, 'task')} there" + (f", but {' and '.join(risks)}" if risks else "")
     return command, f"{effect} ({', and '.join(safer)})" if safer else effect
 

@@ -36,6 +36,7 @@ from swarmlab.control_plane.node import Ports
 from swarmlab.framework.component import CancelTimer, Effect, Event, PostEvent, Record, SetTimer, TimerFired
 from swarmlab.framework.store import BecameLeader, ImmediateProposer, Store
 from swarmlab.plugin import Host, Move
+from swarmlab.plugin.move_rules import UNPINNED_IMAGE
 from swarmlab.scheduling.moves import (
     MoveBegun,
     MoveEnded,
@@ -252,6 +253,7 @@ class AttachedHarness:
         settings: Those of the rebalancer.
         state: What an earlier instance has saved.
         host: The strategies.
+        allows_tags: Add `unpinned-image` to the settings. The images of the model have no digests.
     """
 
     LATENCY = api.seconds(0.02)
@@ -259,7 +261,13 @@ class AttachedHarness:
     PERIOD = api.seconds(2)
 
     def __init__(
-        self, swarm: SwarmKitModel, settings: Mapping[str, str], state: bytes = b"", host: Host | None = None
+        self,
+        swarm: SwarmKitModel,
+        settings: Mapping[str, str],
+        state: bytes = b"",
+        host: Host | None = None,
+        *,
+        allows_tags: bool = True,
     ) -> None:
         self._swarm = swarm
         #: (time, name, fields)
@@ -276,6 +284,8 @@ class AttachedHarness:
         self.refresh()
         if state:
             self.core.store.commit(restore_state(self.core.view, state))
+        if allows_tags:
+            settings = {**settings, "allow": ",".join(filter(None, (settings.get("allow"), UNPINNED_IMAGE)))}
         self.core.store.commit(configure_start(self.core.view, settings))
         self.core.become_leader()
         self.core.report(self._mirror.remains)

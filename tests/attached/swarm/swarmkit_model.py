@@ -20,6 +20,8 @@ Json = dict[str, Any]
 ENDED = ("complete", "failed", "shutdown", "rejected")
 #: Longer delays of the updater never end here.
 LONG = api.HOUR
+#: An image with a digest. Without one, tasks move only if that is allowed.
+PINNED = f"web@sha256:{'0' * 64}"
 RESTART_DELAY = 5 * api.SECOND
 #: A new task waits no longer for the old one to stop.
 OLD_TASK_TIMEOUT = api.MINUTE

@@ -8,12 +8,14 @@ from pathlib import Path
 
 import pytest
 from attached.swarm.fake_engine import model_engine
-from attached.swarm.swarmkit_model import ImageModel, SwarmKitModel
+from attached.swarm.swarmkit_model import PINNED, ImageModel, SwarmKitModel
 from msgspec.structs import replace
 from waiting import until
 
 from swarmlab import api
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig, SwarmConnection, attached_swarm
+from swarmlab.attached.swarm.reading import ServiceReading
+from swarmlab.attached.swarm.temporary_specs import to_probe_spec
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
@@ -104,7 +106,8 @@ async def attach_to(swarm: SwarmKitModel, folder: Path, **settings: object) -> A
 def uneven_swarm() -> SwarmKitModel:
     """Return a swarm with 2, 1 and no tasks of web."""
     swarm = SwarmKitModel("w1", "w2", "w3")
-    swarm.services[swarm.create("web", 2, 1, 0)]["Spec"]["UpdateConfig"] = {"Monitor": api.seconds(0.1)}
+    web = swarm.create("web", 2, 1, 0, ContainerSpec={"Image": PINNED})
+    swarm.services[web]["Spec"]["UpdateConfig"] = {"Monitor": api.seconds(0.1)}
     return swarm
 
 
@@ -198,7 +201,7 @@ async def test_a_deployment_between_two_requests_of_a_reading_halts_nothing(tmp_
         model_engine(tmp_path, swarm) as address,
         AttachedSwarm(config, SwarmConnection(DeployingEngine(address))) as attached,
     ):
-        attached.core.rebalance_apply(api.RebalanceOrder())
+        attached.core.rebalance_apply(api.RebalanceOrder(allow=("unpinned-image",)))
         await until(is_over, pause=0.05)
         assert attached.core.rebalance_status().halted == ""
 
@@ -266,3 +269,23 @@ async def test_attach_keeps_the_halt_of_a_single_command_until_it_is_resumed(tmp
             swarm.core.store.commit(resume(swarm.core.view)[0])
         async with AttachedSwarm(command) as swarm:
             assert swarm.core.rebalance_status().halted == ""
+
+
+async def test_a_command_leaves_a_kept_rollback_to_attach(tmp_path: Path) -> None:
+    """Once `attach` has ended, nobody would restore the temporary spec after a rollback."""
+    swarm = uneven_swarm()
+    service = swarm.services["web"]
+    temporary = to_probe_spec(ServiceReading(*swarm.read("web")), swarm.nodes)
+    service["Spec"]["Labels"]["route"] = "new"
+    async with model_engine(tmp_path, swarm) as address:
+        command = SwarmConfig(socket=tmp_path / "command.sock", docker=address)
+        service["PreviousSpec"] = temporary
+        async with AttachedSwarm(replace(command, socket=tmp_path / "attach.sock", state_dir=tmp_path / "state")):
+            async with AttachedSwarm(command):
+                pass
+            assert service["PreviousSpec"] == temporary
+        assert service["PreviousSpec"] == service["Spec"]
+        service["PreviousSpec"] = temporary
+        async with AttachedSwarm(command):
+            pass
+        assert service["PreviousSpec"] == service["Spec"]

@@ -169,11 +169,11 @@ async def test_plans_and_workloads_have_the_volumes_from_the_registry(registries
     own, other = registries
     unread = {"built": f"{own.host}/built:7", "unlisted": other.push("1")}
     swarm = create_swarm(web=own.push("web"), db=own.push("db", "/data"), **unread)
-    async with attach_to(swarm, tmp_path) as client:
+    async with attach_to(swarm, tmp_path, settings={"allow": "unpinned-image"}) as client:
         assert [move.service for move in (await client.rebalance_plan(api.RebalanceOrder())).moves] == ["web"]
         status = await client.rebalance_status()
     assert sorted(status.unknown_images) == sorted(unread)
-    assert "--allow unknown-image' would move 2 tasks there" in status.advice
+    assert "--allow unpinned-image,unknown-image' would move 2 tasks there" in status.advice
     assert f"docker pull on the manager for {unread['built']}" in status.advice
     async with model_engine(tmp_path, swarm) as address:
         await asyncio.to_thread(read_swarm, address)

@@ -10,7 +10,7 @@ from itertools import count
 import msgspec
 import pytest
 from attached.swarm.fake_engine import MANAGER, engine, model_engine
-from attached.swarm.swarmkit_model import SwarmKitModel
+from attached.swarm.swarmkit_model import PINNED, SwarmKitModel
 from msgspec.structs import replace
 from waiting import until
 
@@ -111,7 +111,8 @@ async def test_a_command_shows_and_changes_the_service_but_never_moves_by_itself
 
 @pytest.mark.slow
 async def test_a_pause_from_the_host_is_confirmed_only_after_the_last_move(start, swarm):
-    swarm.services[swarm.create("web", 2, 1, 0)]["Spec"]["UpdateConfig"] = {"Monitor": api.seconds(0.1)}
+    web = swarm.create("web", 2, 1, 0, ContainerSpec={"Image": PINNED})
+    swarm.services[web]["Spec"]["UpdateConfig"] = {"Monitor": api.seconds(0.1)}
     swarm.hanging.add("w3")
 
     async def is_at_rest():

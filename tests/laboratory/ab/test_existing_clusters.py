@@ -19,11 +19,12 @@ from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
+DIGEST = f"sha256:{'0' * 64}"
 ROLLBACK = {"UpdateConfig": {"Parallelism": 1, "Order": "start-first", "FailureAction": "rollback"}}
 NEVER = {"Labels": {"swarmlab.rebalance": "never"}}
 ONCE = {"RestartPolicy": {"Condition": "none"}}
 NOT_ON_C = {"Placement": {"Constraints": ["node.hostname != c"]}}
-VOLUME = {"ContainerSpec": {"Image": "db", "Mounts": [{"Type": "volume", "Source": "db", "Target": "/db"}]}}
+VOLUME = {"ContainerSpec": {"Image": f"db@{DIGEST}", "Mounts": [{"Type": "volume", "Source": "db", "Target": "/db"}]}}
 LARGE = {"Resources": {"Reservations": {"MemoryBytes": 2**31}}}
 
 
@@ -34,7 +35,7 @@ def in_directory(tmp_path, monkeypatch):
 
 def service(name, on, template=(), state="running", desired="running", **spec):
     """Return a service of a stack, and its tasks. `on` has a letter for the node of each."""
-    task = {"ContainerSpec": {"Image": "app"}, "Placement": {}, **dict(template)}
+    task = {"ContainerSpec": {"Image": f"app@{DIGEST}"}, "Placement": {}, **dict(template)}
     usual = {"Mode": {"Replicated": {"Replicas": len(on)}}, "Labels": {"com.docker.stack.namespace": "shop"}}
     same = {"ServiceID": name, "Spec": task, "Status": {"State": state}, "DesiredState": desired}
     tasks = [{"ID": f"{name}.{slot}", "Slot": slot, "NodeID": node, **same} for slot, node in enumerate(on, 1)]
@@ -121,6 +122,13 @@ def advise(*services, **sizes):
     export(*services, **sizes)
     result = simulate(Run(workload="swarm.json", strategy="rebalance", platform="docker"))
     return _describe_standstill(Arm(strategy="rebalance"), [result])
+
+
+def test_an_export_moves_an_image_without_a_digest_only_if_that_is_allowed():
+    assert "rebalancer.allow=unpinned-image" in str(advise(service("web", "aaabbb", {"ContainerSpec": {"Image": "a"}})))
+    run = {"workload": "swarm.json", "strategy": "rebalance", "platform": "docker"}
+    allowed = simulate(Run(**run, parameters={"rebalancer.allow": "unpinned-image"}))
+    assert (simulate(Run(**run)).metrics["moves"], allowed.metrics["moves"]) == (0, 2)
 
 
 @pytest.mark.parametrize(

@@ -196,7 +196,7 @@ def test_a_deployment_by_docker_interrupts_nothing_until_a_node_changes():
     def check():
         context = cluster.manager._rebalancer.term.vetting_context(Trigger("drift"), cluster.events.now)
         rules = SlotRules(context)
-        rules._promises = {service.id: MovePromise(removes_task=True)}
+        rules._promises = {service.id: MovePromise(edits_placement=True)}
         [task] = cluster.view.tasks_of(service.id)
         return rules.check_task(to_task_view(task, context.now), to_service_view(service))
 

@@ -9,7 +9,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.formats.docker_json.specs import service_spec_to_json
 from swarmlab.framework.store import Committed
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, PROMISE_KIND, MovePromise, to_promise_resource
-from swarmlab.scheduling.rebalancer.guards.docker_promises import make_spec_promise
+from swarmlab.scheduling.rebalancer.guards.docker_promises import UNPINNED_LABEL, make_spec_promise
 
 #: With the id of `PROMISE_EXTENSION`, tasks would also be replaced otherwise than in an arm without moves.
 _EXTENSION = replace(PROMISE_EXTENSION, id=api.ExtensionId("swarmlabpromise0000000001"))
@@ -35,7 +35,9 @@ def follow_docker_promises(cluster: VirtualCluster) -> None:
 
     def on_commit(event: Committed) -> None:
         promises = {
-            service.id: make_spec_promise(service_spec_to_json(service.spec))
+            service.id: make_spec_promise(
+                service_spec_to_json(service.spec), is_unpinned=UNPINNED_LABEL in service.spec.annotations.labels
+            )
             for change in event.changes
             if type(service := change.object) is api.Service and service.spec.replicated is not None
         }

@@ -18,6 +18,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import is_pinned
 from swarmlab.formats.docker_json import TaskReader, node_from_json, service_from_json
 from swarmlab.laboratory.traces.cluster_objects import (
     service_rules,
@@ -29,8 +30,17 @@ from swarmlab.laboratory.traces.cluster_objects import (
 from swarmlab.laboratory.traces.documents import ObjectFilter, read_documents
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.start_nodes import to_start
-from swarmlab.laboratory.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace, join_names
+from swarmlab.laboratory.traces.trace import (
+    ENDLESS,
+    MachineEvent,
+    SkippedRows,
+    TaskKind,
+    Trace,
+    build_trace,
+    join_names,
+)
 from swarmlab.scheduling.facts.task_states import has_stopped
+from swarmlab.scheduling.rebalancer.guards.docker_promises import UNPINNED_LABEL
 from swarmlab.scheduling.rebalancer.guards.rules import JOB_RESTART_DELAY, list_movable_images
 
 if TYPE_CHECKING:
@@ -143,6 +153,12 @@ def _read_node(data: Any) -> api.Node:
     return replace(node, role=node.spec.desired_role)
 
 
+def _with_move_rules(kind: TaskKind, service: api.Service) -> TaskKind:
+    """Return the kind with what decides whether the tasks of this replicated service may move."""
+    labels = kind.labels if is_pinned(kind.image) else {**kind.labels, UNPINNED_LABEL: "true"}
+    return replace(kind, rules=service_rules(service.spec), labels=labels)
+
+
 def _number_of_tasks(service: api.Service, nodes: Iterable[api.Node]) -> int:
     """Return the number of tasks that a service should have on these nodes at the same time."""
     spec = service.spec
@@ -203,7 +219,7 @@ def _build_trace(
     labels = unusual_attributes(nodes)  # As --cluster, the nodes get the services of another source.
     kinds = [task_kind(service, service.spec.task, labels, nodes) for service in services]
     kinds = [
-        replace(kind, rules=service_rules(service.spec)) if service.spec.replicated is not None else kind
+        _with_move_rules(kind, service) if service.spec.replicated is not None else kind
         for kind, service in zip(kinds, services, strict=True)
     ]
     hostnames = Counter(map(api.node_name, nodes))

@@ -12,6 +12,8 @@ from swarmlab.plugin import MoveRules
 from swarmlab.scheduling.facts.mounts import SLOT_TEMPLATE, find_own_name, find_shared_writes
 from swarmlab.scheduling.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
 
+#: Label that an export gives a service whose image has no digest. A stack file has none either, but its deployment has.
+UNPINNED_LABEL = "swarmlab.unpinned-image"
 #: SwarmKit starts a new task a minute after its creation, even if the old one still stops. The old one gets its signal
 #: some seconds after that creation.
 LONGEST_GRACE = api.Duration(55 * api.SECOND)
@@ -34,11 +36,12 @@ _ROLLED_BACK = (
 _TWO_MISSING = "a deployment during a move would stop a second replica, since both stop first"
 
 
-def make_spec_promise(spec: Mapping[str, Any], *, recent: str = "") -> MovePromise:
+def make_spec_promise(spec: Mapping[str, Any], *, is_unpinned: bool, recent: str = "") -> MovePromise:
     """Return the promise for a service whose replicas all run.
 
     Args:
         spec: Its spec.
+        is_unpinned: Its image has no digest.
         recent: Why automatic moves leave it alone after its last deployment.
     """
     refused = {START_FIRST: _USES_SLOT} if _uses_slot(spec) else {}
@@ -75,6 +78,7 @@ def make_spec_promise(spec: Mapping[str, Any], *, recent: str = "") -> MovePromi
         prepares_first=False,
         picks_task=True,
         edits_placement=True,
+        has_unpinned_image=is_unpinned,
         notes=tuple(note for note, holds in notes.items() if holds),
     )
 

@@ -4,6 +4,7 @@
 |---|---|---|
 | data stays behind | a task with local data stays, also with a volume of its image | `MoveRules.check_task` |
 | the same, unnoticed | a task whose image cannot be read stays | `check_task` |
+| another version starts | on a Docker Swarm, a task whose image has no digest stays | `check_task` |
 | clients lose the address | a task whose address belongs to its node stays | `check_task` |
 | two writers | a task with a writable mount stops first | `order_of` |
 | work is lost | a job stays | `check_service`, `check_task` |
@@ -38,6 +39,7 @@ from swarmlab.plugin.move_rules import (
     ONE_REPLICA,
     ONLY_REPLICA,
     UNKNOWN_IMAGE,
+    UNPINNED_IMAGE,
     VOLUMES,
     split_list,
 )
@@ -85,7 +87,7 @@ _LABELS = {
     MoveRules.POLICY: (),
     MoveRules.STATEFUL: (),
     MoveRules.SHARED: (),
-    MoveRules.ALLOW: (ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE, NODE_ADDRESS),
+    MoveRules.ALLOW: (ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE, UNPINNED_IMAGE, NODE_ADDRESS),
     ORDER: (START_FIRST, STOP_FIRST),
     MAX_UNAVAILABLE: (),
     f"{MoveRules.POLICY}.return": (),
@@ -107,6 +109,11 @@ UNREADABLE_IMAGE = api.Reason(
     "volume",
     "its image cannot be read, and may declare a volume, so it stays; pull the image on the manager of a Docker Swarm, "
     f"or accept the risk with --allow {UNKNOWN_IMAGE} or the label {MoveRules.ALLOW}={UNKNOWN_IMAGE}",
+)
+NO_DIGEST = api.Reason(
+    "policy",
+    "its image has no digest, so another node may have another version under that tag; "
+    f"--allow {UNPINNED_IMAGE} or the label {MoveRules.ALLOW}={UNPINNED_IMAGE} lets it move",
 )
 
 
@@ -343,6 +350,8 @@ class SlotRules(MoveRules):
             return api.Reason("policy", text)
         if self.waits_for_image(task, service):
             return UNREADABLE_IMAGE
+        if self.waits_for_digest(service):
+            return NO_DIGEST
         self._harmless[service.id, view.slot] = task
         return self._check_writes(owner, node.id) if is_docker else None
 
@@ -376,6 +385,10 @@ class SlotRules(MoveRules):
         """Return whether the task's image may declare a volume, and nobody has accepted that."""
         is_unknown = runs_containers(self._snapshot.node(task.node_id)) and find_image(task) is None
         return is_unknown and not self.allows(service, UNKNOWN_IMAGE) and not self.allows(service, VOLUMES)
+
+    def waits_for_digest(self, service: ServiceView) -> bool:
+        """Return whether a move might start another version of the image, and nobody has accepted that."""
+        return self.promise_of(service.id).has_unpinned_image and not self.allows(service, UNPINNED_IMAGE)
 
     # --- targets
 

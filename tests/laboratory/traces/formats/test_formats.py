@@ -277,7 +277,7 @@ def test_swarm_becomes_a_trace() -> None:
             resources=Resources(S // 2, 1 << 20),
             constraints=("node.labels.node.role == manager", "node.labels.zone != b"),
             max_replicas=2,
-            labels={"team": "a"},
+            labels={"team": "a", "swarmlab.unpinned-image": "true"},
             service=True,
         ),
     )
