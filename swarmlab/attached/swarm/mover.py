@@ -153,7 +153,7 @@ class SwarmMover:
         self._services: dict[api.ServiceId, ServiceMove] = {}
         #: What is known of the logins of services that have left `_services`.
         self._lasting_logins: dict[api.ServiceId, LoginFacts] = {}
-        #: Those of them whose rollback is kept, after a move that this instance has watched.
+        #: Those of them whose rollback this instance keeps. It has watched their move to its end.
         self._watched: set[api.ServiceId] = set()
         self._keeps_rollbacks = True
         self._marks = NodeMarks()
@@ -238,7 +238,7 @@ class SwarmMover:
 
     def _forget(self, moving: ServiceMove, reading: ServiceReading) -> Iterator[Effect]:
         del self._services[moving.id]
-        (self._watched.add if reading.has_remains and moving.repair.has_written else self._watched.discard)(moving.id)
+        (self._watched.add if reading.has_remains else self._watched.discard)(moving.id)
         self._readings.schedule(moving.id, None)
         if lasting := moving.logins.to_lasting():
             self._lasting_logins[moving.id] = lasting

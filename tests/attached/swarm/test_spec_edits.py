@@ -299,3 +299,14 @@ def test_a_node_is_as_before_after_its_mark(availability: str) -> None:
 def test_the_pause_of_an_earlier_release_is_undone() -> None:
     paused = {"Labels": {PAUSED: "1f,2e"}, "Availability": "pause"}
     assert to_owner_node(paused, find_mark(paused)) == {"Labels": {}, "Availability": "active"}
+
+
+def test_a_slot_with_two_tasks_is_an_objection() -> None:
+    service, tasks = _web()
+    assert find_objection(ServiceReading(service, [*tasks, {**tasks[0], "ID": "second"}])) is not None
+
+
+def test_a_service_of_engine_plugins_has_no_pinned_image() -> None:
+    service, _ = _web()
+    del service["Spec"]["TaskTemplate"]["ContainerSpec"]
+    assert _promise(service, []).has_unpinned_image
