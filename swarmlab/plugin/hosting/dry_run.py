@@ -29,13 +29,14 @@ def dry_run(host: Host, requested: Iterable[Strategy] = ()) -> Iterator[None]:
     Raises:
         PluginError: The plugin process has ended or timed out.
     """
-    registry, process = host.registry, host.caller.deadlines
+    registry, process = host.registry, host.registry.catalog.loader
     owners = [*registry.strategies_in_use(), *requested, *registry.hooks.plugins.values()]
     local = [owner for owner in owners if not hasattr(owner, "remote") and not _is_shipped(owner)]
     remote = [owner for owner in owners if hasattr(owner, "remote")]
     call = partial(host.caller.call_with_timeout, plugin="plugins", hook="dry run", span=host.caller.limits.decision)
     with copied_attributes(local), ExitStack() as stack:
-        if remote and isinstance(process, DryRunProcess):
+        if remote:
+            assert isinstance(process, DryRunProcess), "it has loaded them"
             call(partial(process.set_dry_run, True))
             stack.callback(call, partial(process.set_dry_run, False))
         yield
