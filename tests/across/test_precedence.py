@@ -298,6 +298,15 @@ def test_a_strategy_gets_no_nodes_again_that_it_has_declined(before, liked, offe
     assert found == offers
 
 
+def test_only_a_group_that_breaks_a_rule_as_a_whole_is_corrected():
+    class InParts(Tight):
+        def place(self, groups, view):
+            return Plan(tuple(Placement.of(groups[0].id, counts) for counts in ([2, 0], [0, 2])))
+
+    harness = place_web(Host(InParts(), strict=True), {"a1": 8, "b1": 8}, 4)
+    assert (count_zones(harness), [*harness.host.list_notes()]) == ({"a": 2, "b": 2}, [])
+
+
 def test_an_estimate_corrects_no_plan():
     host = Host(Tight(), strict=True)
     host.is_estimate = True
@@ -328,6 +337,24 @@ def test_plugin_check_reports_a_correction(strategy, is_reported, tmp_path):
     (file := tmp_path / "own.py").write_text(HEAD + NAIVE[strategy])
     report = conformance(str(file), cases=20, checks=["contract"])
     assert (report.passed, "use fill_nodes" in report.warning) == (True, is_reported)
+
+
+def test_plugin_check_reports_no_correction_beside_a_failed_check(tmp_path):
+    (file := tmp_path / "own.py").write_text("""
+from swarmlab.plugin import Placement, Strategy, fill, place_in_turn
+class Own(Strategy):
+    name = "own"
+    def place(self, groups, view):
+        return place_in_turn([group for group in groups if group.count > 1], view, self.place_group)
+    def place_group(self, group, view):
+        order = view.nodes.cpu_free.argsort(kind="stable")
+        return Placement.of(group.id, fill(order, view.capacity(group), group.count))
+""")
+    report = conformance(str(file), cases=20, checks=["contract", "all-placed"])
+    assert ([bool(each.broken) for each in report.results], "use fill_nodes" in report.warning) == (
+        [False, True],
+        False,
+    )
 
 
 def test_the_shortcut_for_a_single_task_avoids_a_failing_node():

@@ -265,6 +265,16 @@ def test_an_impure_score_of_the_node_alone_is_called_once_for_each_node_and_remo
     assert Counter(calls) == {"a1": 2, "a2": 2}
 
 
+def test_an_impure_score_that_reads_other_nodes_through_the_view_keeps_its_zones():
+    def score(node, cluster):
+        nodes = cluster.view.nodes
+        calls.append(node.id)
+        return not nodes.tasks_of("web")[nodes.label("zone") == node.labels["zone"]].any(), node.free_cpus
+
+    calls, sizes = [], {"a1": 16, "a2": 12, "a3": 8, "b1": 10, "b2": 6, "c1": 2}
+    assert {name[0] for name in shrink_unequal(score, sizes, dict.fromkeys(sizes, 1), 3)} == {*"abc"}
+
+
 def test_an_impure_score_that_only_breaks_ties_takes_no_call_for_a_pair(monkeypatch):
     monkeypatch.setattr(replica_scores, "_find_finalists", None)
     plugins = {
