@@ -42,7 +42,9 @@ def test_limit(with_plugin):
     """)
     cluster.type("service create --name web --replicas 3 nginx")
     assert sum(cluster.running("web").values()) == 2
-    assert "two are enough" in cluster.type("explain web")
+    explanation = cluster.type("explain web")
+    assert "two are enough" in explanation
+    assert "1 unschedulable, for example" in explanation
 
 
 def test_gang(with_plugin):

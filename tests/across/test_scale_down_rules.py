@@ -286,7 +286,8 @@ def test_an_impure_score_that_only_breaks_ties_takes_no_call_for_a_pair(monkeypa
 
 def test_a_live_manager_completes_a_quick_scale_down_at_once():
     plugins = {"p": hooks(score=lambda node: node.id == "a2")}
-    assert remove({"a1": 4, "a2": 2}, 2, plugins=plugins, watch=CallRunner())[0] == {"a2": 2}
+    (runner := CallRunner()).clock.go_on(api.HOUR)
+    assert remove({"a1": 4, "a2": 2}, 2, plugins=plugins, watch=runner)[0] == {"a2": 2}
 
 
 def test_a_live_manager_ends_a_slow_scale_down_after_one_removal():
@@ -434,7 +435,13 @@ def test_a_replica_of_an_earlier_spec_frees_what_it_has_reserved():
     assert [slots[number][0].node_id for number in removals] == ["a1", "a1", "a2", "a2"]
 
 
-def test_a_ladder_has_a_row_for_each_replica_that_a_node_may_lose(monkeypatch):
+@pytest.mark.parametrize(
+    "score",
+    [lambda node: node.id == "a2", lambda nodes: Scores(nodes.cpu_free, decides=True)],
+    ids=["plain", "columns"],
+)
+def test_a_ladder_has_a_row_for_each_replica_that_a_node_may_lose(score, monkeypatch):
+    monkeypatch.setattr(ladders, "LONGEST_LADDER", np.inf)
     heights = []
 
     def compute(*arguments, **options):
@@ -442,7 +449,7 @@ def test_a_ladder_has_a_row_for_each_replica_that_a_node_may_lose(monkeypatch):
         return ladder
 
     monkeypatch.setattr(replica_scores, "compute_ladder", compute)
-    remove({"a1": 4, "a2": 4}, 2, plugins={"p": hooks(score=lambda node: node.id == "a2")})
+    remove({"a1": 4, "a2": 4}, 2, plugins={"p": hooks(score=score)})
     assert max(heights) == 4
 
 
