@@ -182,7 +182,7 @@ class SimulatedSwarm:
         plane = _SimControlPlane(self.cluster)
         async with asyncio.TaskGroup() as group:
             events = EventLog(self.cluster.events.clock)
-            lab = LabService(self.cluster.manager, self.cluster.host, events, group)
+            lab = LabService(self.cluster.manager, self.cluster.host, events, group, managers=dict)
             async with control_server(self._socket, plane, None, lab):
                 self._ready.set()
                 await self._stop.wait()
