@@ -88,7 +88,7 @@ async def a_manager(
             folder,
             OwnPolicy(host, names_strategy=False),
             process,
-            create_lab=lambda manager: LabService(manager, host, events, process.group, managers=dict),
+            create_lab=lambda manager, replica: LabService(manager, host, events, process.group, replica.managers),
             serve_locally=serve,
             parts=parts,
         )
