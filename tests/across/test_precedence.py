@@ -205,11 +205,16 @@ def place_web(host, sizes, count):
 
 
 @pytest.mark.parametrize("has_filter", [False, True])
-@pytest.mark.parametrize("strategy", [InPairs, OnlyWhole, Patient, Never])
+@pytest.mark.parametrize("strategy", [InPairs, OnlyWhole, Patient])
 def test_a_correction_places_all_that_a_planner_of_whole_groups_has_agreed_to(strategy, has_filter):
     plugins = {"open": SimpleNamespace(swarmlab_filter=hookimpl(lambda node: True))} if has_filter else {}
     harness = place_web(Host(strategy(), plugins, strict=True), dict.fromkeys(("a1", "a2", "b1", "b2"), 16), 10)
     assert +Counter(harness.on()) == {"a1": 5, "b1": 5}
+
+
+def test_a_planner_that_declines_each_single_zone_keeps_the_nodes_of_its_plan():
+    harness = place_web(Host(Never(), strict=True), dict.fromkeys(("a1", "a2", "b1", "b2"), 16), 10)
+    assert +Counter(harness.on()) == {"a1": 10}
 
 
 def test_a_correction_keeps_the_proportions_within_each_zone():
@@ -313,13 +318,11 @@ def test_an_estimate_corrects_no_plan():
     assert count_zones(place_web(host, {"a1": 8, "b1": 8}, 4)) == {"a": 4}
 
 
-@pytest.mark.parametrize(("aim", "placed"), [("pack", {"b1": 10}), ("spread", {"b1": 5, "b2": 5})])
-def test_the_aim_of_a_planner_of_whole_groups_breaks_the_ties_of_a_score(aim, placed):
+def test_a_planner_of_whole_groups_chooses_among_the_nodes_that_a_score_prefers():
     strategy, web = OnlyWhole(), a_service("web", cpus=1)
-    strategy.aim = aim
     host = Host(strategy, {"p": plugin("swarmlab_score", lambda node: node.labels["zone"] == "b")}, strict=True)
     harness = SchedulerHarness([*map(to_node, ("a1", "b1", "b2"))], web, tasks_of(web, 10), host=host)
-    assert +Counter(harness.on()) == placed
+    assert +Counter(harness.on()) == {"b1": 10}
 
 
 @pytest.mark.parametrize(("strategy", "notes"), [(Tight, 1), (Filling, 0)])
@@ -372,7 +375,7 @@ def test_the_shortcut_for_a_single_task_avoids_a_failing_node():
     assert placement.nodes.tolist() == [1]
 
 
-def test_the_plan_for_the_tasks_that_a_corrected_one_has_left_is_checked_too():
+def test_a_correction_leaves_pending_what_the_plan_has_left_beside_free_room():
     class Modest(Tight):
         def place_group(self, group, view):
             return Placement.of(group.id, fill(np.arange(3), view.capacity(group), min(3, group.count)))
@@ -380,7 +383,7 @@ def test_the_plan_for_the_tasks_that_a_corrected_one_has_left_is_checked_too():
     web = a_service("web", preferences=[ZONE])
     nodes = [to_node(f"{zone}1") for zone in "abc"]
     harness = SchedulerHarness(nodes, web, tasks_of(web, 6), host=Host(Modest(), strict=True))
-    assert count_zones(harness) == dict.fromkeys("abc", 2)
+    assert count_zones(harness) == dict.fromkeys("abc", 1)
 
 
 def test_a_later_group_is_checked_again_in_the_room_that_a_correction_leaves():

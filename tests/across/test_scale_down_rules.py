@@ -210,26 +210,19 @@ def prefer_one_on_the_first(tasks):
     return (np.arange(len(tasks)) == 0) == (tasks[0] == 0)
 
 
-def test_one_pair_decides_for_a_score_that_names_the_next_kind_of_node():
-    counts = {f"a{number:02}": 1 for number in range(20)}
-    left, calls = count_calls(prefer_one_on_the_first, counts, len(counts) - 1, strategy=BinPack)
-    assert ("a00" in left, calls) == (True, 3)
+@pytest.mark.parametrize("first", [1, 2])
+def test_a_pair_decides_for_a_score_that_names_the_next_kind_of_node(first):
+    counts = {"a0": first, "a1": 3, "a2": 3}
+    assert count_calls(prefer_one_on_the_first, counts, 2, strategy=BinPack)[0]["a0"] == 1
 
 
-def test_a_score_that_keeps_its_order_with_fewer_replicas_needs_no_pair():
-    assert count_calls(lambda tasks: -tasks, {"a1": 4, "a2": 2, "a3": 1}, 5) == ({"a1": 2, "a2": 2, "a3": 1}, 4)
-
-
-def test_a_pair_corrects_an_order_on_which_both_other_calls_agree():
-    def prefer_a1_only_at_four(tasks):
-        return (np.arange(3) == 0) == (tasks.sum() == 4)
-
-    assert count_calls(prefer_a1_only_at_four, {"a1": 2, "a2": 2, "a3": 2}, 5)[0]["a1"] == 2
+def test_a_vectorized_score_is_called_again_only_for_nodes_that_have_changed():
+    assert count_calls(lambda tasks: -tasks, {"a1": 4, "a2": 2, "a3": 1}, 5) == ({"a1": 2, "a2": 2, "a3": 1}, 7)
 
 
 @pytest.mark.search(10, quick=3)
 @pytest.mark.parametrize("by_zone", [False, True])
-def test_an_impure_score_is_kept_with_three_calls_for_each_removal(by_zone, seed):
+def test_an_impure_score_is_kept_with_few_calls_for_each_removal(by_zone, seed):
     """The replicas that stay have the highest scores, each as it was when that replica came."""
     rng = random.Random(seed)
     counts = {zone + str(number): rng.randint(1, 5) for zone in "abcd" for number in range(rng.randint(1, 6))}
@@ -243,11 +236,12 @@ def test_an_impure_score_is_kept_with_three_calls_for_each_removal(by_zone, seed
     keep = rng.randint(1, sum(counts.values()) - 1)
     left, calls = count_calls(lambda tasks: (sizes / (1 + np.bincount(domains, tasks)))[domains], counts, keep)
     assert list_scores(left) == list_scores(counts)[-keep:]
-    assert calls <= 3 * (sum(counts.values()) - keep)
+    # Each node is scored at first, and the single replicas again whenever a node is emptied.
+    assert calls <= 4 * (sum(counts.values()) - keep) + len(counts) * (1 + len(counts) - len(left))
 
 
 def test_a_score_of_the_node_alone_takes_no_call_for_a_pair_however_slow_it_is(monkeypatch):
-    monkeypatch.setattr(replica_scores, "_find_deciding_pair", None)
+    monkeypatch.setattr(replica_scores, "HolderScores", None)
     for module in (ladders, plain_calls):
         monkeypatch.setattr(module, "LONGEST_LADDER", -1)
     for score in (lambda node: node.id == "a2", lambda nodes: Scores(nodes.label("zone") == "b", decides=True)):
@@ -276,7 +270,7 @@ def test_an_impure_score_that_reads_other_nodes_through_the_view_keeps_its_zones
 
 
 def test_an_impure_score_that_only_breaks_ties_takes_no_call_for_a_pair(monkeypatch):
-    monkeypatch.setattr(replica_scores, "_find_finalists", None)
+    monkeypatch.setattr(replica_scores, "HolderScores", None)
     plugins = {
         "p": hooks(score=lambda node: node.id == "a2"),
         "q": hooks(score=lambda nodes, view: Scores(np.full(len(nodes), view.rng.random()))),
@@ -299,7 +293,7 @@ def test_a_live_manager_ends_a_slow_scale_down_after_one_removal():
 
     counts = {f"a{number:02}": 1 for number in range(16)}
     left, calls = count_calls(score, counts, 1, watch=runner)
-    assert ([*counts.keys() - left], calls) == (["a00"], 3)
+    assert ([*counts.keys() - left], calls) == (["a00"], 2 + len(counts))
 
 
 # Scores that protect a zone, and the calls of a pure score
@@ -315,11 +309,11 @@ def one_in_each_zone_by_columns(group, nodes):
     return 1000 * (np.bincount(zones, nodes.tasks_of(group.service)) == 0)[zones] + nodes.cpu_free / 10**9
 
 
-def shrink_unequal(score, sizes, counts, keep):
-    """Return the replicas that remain on nodes with these CPUs. Each node has a label of its own."""
+def shrink_unequal(score, sizes, counts, keep, labels=lambda name: {}):
+    """Return the replicas that remain on nodes with these CPUs."""
     web = a_service("web", keep, cpus=1)
     tasks = on_nodes(web, *Counter(counts).elements())
-    nodes = [a_node(name, cpus=cpus, labels={"zone": name[0], "serial": name}) for name, cpus in sizes.items()]
+    nodes = [a_node(name, cpus=cpus, labels={"zone": name[0], **labels(name)}) for name, cpus in sizes.items()]
     host = Host(Spread(), {"p": hooks(score=score)}, strict=True)
     harness = SchedulerHarness(nodes, web, tasks, host=host)
     context, slots = ServiceContext(web, harness.view, harness.now), {task.slot: [task] for task in tasks}
@@ -336,11 +330,16 @@ def test_the_last_replica_of_a_protected_zone_stays_on_the_fullest_node(score):
 
 @pytest.mark.search(10, quick=3)
 @pytest.mark.parametrize("score", [one_in_each_zone, one_in_each_zone_by_columns])
-def test_no_scale_down_empties_a_protected_zone(score, seed):
+@pytest.mark.parametrize(
+    "labels",
+    [lambda name: {}, lambda name: {"serial": name}, lambda name: {"rack": name[1], "disk": "ssd" * (name < "b2")}],
+    ids=["zone", "serial", "mixed"],
+)
+def test_no_scale_down_empties_a_protected_zone(labels, score, seed):
     rng = random.Random(seed)
     counts = {zone + str(number): rng.choice((1, 1, 3)) for zone in "abcd" for number in range(rng.randint(1, 4))}
     sizes = {name: rng.choice((4, 4, 8, 16)) for name in counts}
-    left = shrink_unequal(score, sizes, counts, rng.randint(4, 6))
+    left = shrink_unequal(score, sizes, counts, rng.randint(4, 6), labels)
     assert {name[0] for name in left} == {*"abcd"}
 
 

@@ -18,7 +18,7 @@ from swarmlab.plugin.hosting.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.plain.plain_calls import LONGEST_LADDER, PlainCalls, ResultLadder
 from swarmlab.plugin.hosting.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.purity import find_doubt
-from swarmlab.plugin.hosting.validation import validate_refusals, validate_scores
+from swarmlab.plugin.hosting.validation import call_located, validate_refusals, validate_scores
 from swarmlab.plugin.views import ClusterView
 
 _UNEVEN = "it is slow, fails for some nodes, depends on time, or the tasks need devices"
@@ -44,6 +44,17 @@ def compute_ladder(
             return _climb(hook, group, view, options, depths, is_filter)
     except Exception:  # The call for each task raises it again, if the tasks get that far.
         return ResultLadder(doubt=_UNEVEN)
+
+
+def score_node(
+    hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], node: int
+) -> tuple[float, ...]:
+    """Return `PlainCalls.score_node` for a plugin's plain score."""
+    function: Any = hook.function
+    if hasattr(function, "score_node"):  # It stands for one in another process.
+        return cast("tuple[float, ...]", function.score_node(group, view, options, node))
+    calls: PlainCalls = function.find_calls(*((function.__self__,) if inspect.ismethod(function) else ()))
+    return call_located(calls.score_node, group, view, PluginOptions(options, hook.plugin), node)
 
 
 def _climb(

@@ -4,7 +4,7 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 
-from swarmlab.plugin.decisions import Ints, Move, Moves, Placement, Plan, Refusals
+from swarmlab.plugin.decisions import Flags, Ints, Move, Moves, Placement, Plan, Refusals
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.views import ClusterView
 
@@ -49,6 +49,10 @@ class StepwiseView(ClusterView):
         self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
     ) -> AbstractContextManager["StepwiseView"]:
         """Yield a new branch with further refusals, which also hold on its branches until the context ends."""
+
+    @abstractmethod
+    def with_full_nodes(self, nodes: Flags) -> "StepwiseView":
+        """Return the branch in which these nodes have no free CPUs and no free memory."""
 
     @abstractmethod
     def count_active(self) -> Ints:

@@ -18,23 +18,28 @@ from swarmlab.scheduling.scheduler.view import SchedulerView
 
 def redirect_moves(view: SchedulerView, moves: Sequence[Move], waiting: Mapping[api.ServiceId, int]) -> list[Move]:
     """Return the moves with better targets for those that worsen a rule. `waiting`: {service: its pending tasks}."""
-    found = list(moves)
-    for at, move in enumerate(moves):
-        group, task = view.group_of(move.service), view.task(move.task)
-        if task is None or not view._has_service_rules(group):
-            continue
-        source, target = index_of(view, move.source), index_of(view, move.to)
-        before = view.after(Moves(moves=tuple(found[:at])))
-        others = before.after(Moves(moves=tuple(found[at + 1 :])))
-        ranks, _ = rank_targets(others, group, source, has_scores=False)
-        if ranks[target] <= ranks[source]:
-            continue
-        end = _place_waiting(others.after(move), waiting)
-        is_better = (ranks < ranks[target]) & view.nodes.ready & before.move_targets(task) & find_targets(end, move)
-        if is_better.any():
-            best = np.lexsort((end.nodes.tasks_of(move.service), ranks, ~is_better)).item(0)
-            found[at] = replace(move, to=view.nodes.ids[best])
+    found, before, end = list[Move](), view, view.after(Moves(moves=tuple(moves)))
+    for move in moves:
+        found.append(chosen := _redirect_move(move, before, end, waiting))
+        before, end = before.after(chosen), end if chosen is move else end.after(chosen)
     return found
+
+
+def _redirect_move(move: Move, before: SchedulerView, end: SchedulerView, waiting: Mapping[api.ServiceId, int]) -> Move:
+    """Return the move with its best target. `before` is the branch after the earlier moves, and `end` after all."""
+    group, task = end.group_of(move.service), before.task(move.task)
+    if task is None or not end._has_service_rules(group):
+        return move
+    source, target = index_of(end, move.source), index_of(end, move.to)
+    ranks, _ = rank_targets(end, group, target, has_scores=False)
+    if ranks[target] <= ranks[source]:
+        return move
+    filled = _place_waiting(end, waiting)
+    is_better = (ranks < ranks[target]) & end.nodes.ready & before.move_targets(task) & find_targets(filled, move)
+    if not is_better.any():
+        return move
+    best = np.lexsort((filled.nodes.tasks_of(move.service), ranks, ~is_better)).item(0)
+    return replace(move, to=end.nodes.ids[best])
 
 
 def _place_waiting(view: SchedulerView, waiting: Mapping[api.ServiceId, int]) -> SchedulerView:

@@ -5,12 +5,9 @@ would score without it, and that is another branch of the cluster for each node.
 
 **The idea.** Most rules read only one node or one domain. One branch then serves all replicas: it has one replica less
 in each domain. A pure score of one node needs no further call either, since its ladder has all numbers of replicas.
-Any other score takes up to three calls. The present cluster has the right order if the score counts replicas by domain,
-and the thinned one if it reads only its node. A few *finalists* test both orders: on the branch that lacks a replica of
-each, the node that the score would fill last loses its replica. If both orders are wrong, that node still goes first.
+Only a score that reads other nodes needs a branch for each node; see `holder_scores`.
 """
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import compress
@@ -31,6 +28,7 @@ from swarmlab.plugin.placing import rank_nodes
 from swarmlab.plugin.running_problem import count_followers
 from swarmlab.scheduling.orchestrator.removal_order import NamedColumn, ReplicaScores, count_ahead
 from swarmlab.scheduling.scheduler import affinity
+from swarmlab.scheduling.scheduler.holder_scores import HolderScores
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
@@ -65,6 +63,8 @@ class ReplicaScorer:
         #: Whether the last call of each score has read only its node, and whether ladders were requested.
         self._are_local = self._has_looked_ahead = False
         self._ladders: _ScoreLadders | None = None
+        #: Set once a score has read other nodes.
+        self._holders: HolderScores | None = None
         self._call_deciders = lru_cache(maxsize=1)(self._call_scores)
         has_plain_score = any(each.is_plain for each in host.hooks.scorers)  # It always takes precedence.
         #: Whether a limit, a score or a term ranks the group's nodes before its strategy does.
@@ -102,6 +102,26 @@ class ReplicaScorer:
             by_rule=[*fallbacks, *excesses, *_to_columns(hooks), *dislikes, *_to_columns(own)],
             domains=[*self._list_domains(view)],
         )
+
+    def confirm(self, batch: Ints, nodes: Ints, tasks: Sequence[api.TaskId | None], view: SchedulerView) -> Ints:
+        """Return the batch up to the first replica whose score is no longer the one by which it was chosen.
+
+        `nodes` and `tasks`: those of the batch; None for a slot without a score. After the first replica, only the
+        last one of a node is checked, since no other empties a domain.
+        """
+        if self._holders is None:
+            return batch
+        service, gone = self._group.service, list[api.TaskId]()
+        held = view.nodes.tasks_of(service)
+        for at, (node, task) in enumerate(zip(nodes.tolist(), tasks, strict=True)):
+            if task is None:
+                continue
+            if not gone or held[node] == 1:
+                branch = view.without_tasks(gone, service) if gone else view
+                if not self._holders.confirm(node, task, branch):
+                    return batch[:at]
+            gone.append(task)
+        return batch
 
     def look_ahead(self, tasks: Sequence[api.TaskId], nodes: Ints, surplus: int, view: SchedulerView) -> None:
         """Compute the ladders for up to `surplus` more removals of these replicas, once. That changes no decision."""
@@ -188,82 +208,35 @@ class ReplicaScorer:
         """Return a total for each node of `samples` without its replica, and the plugins with a preference."""
         service, holders = self._group.service, np.array([*samples])
         parts = self._ladders.read(view.nodes.tasks_of(service).astype(np.int64), holders) if self._ladders else None
-        if parts is None and self._host.hooks.scorers:
+        if parts is None and self._holders is None and self._host.hooks.scorers:
             thinned = view.without_tasks(samples.values(), service)
             parts, others = self._call_scores(thinned), self._find_nonlocal(thinned)
             self._are_local = not others
             if others and any(part.plugin in others for part in self._call_deciders(view)):
-                return self._choose_order(samples, terms, (parts, self._call_deciders(view)), view)
+                self._holders = HolderScores(self._group, self._host)
+        if self._holders is not None:
+            return self._score_on_own_branches(self._holders, samples, terms, view)
         return merge_scores([*(parts or ()), *terms], len(view.nodes))[holders], _name_uneven(parts or (), holders)
 
-    def _choose_order(
-        self,
-        samples: Mapping[int, api.TaskId],
-        terms: Sequence[Scores],
-        estimates: Sequence[Sequence[Scores]],
-        view: SchedulerView,
+    def _score_on_own_branches(
+        self, scores: HolderScores, samples: Mapping[int, api.TaskId], terms: Sequence[Scores], view: SchedulerView
     ) -> tuple[Floats, list[str]]:
-        """As `_score_without_each`, but only the order counts. `estimates`: in the thinned cluster and in this one."""
-        holders = np.array([*samples])
-
-        def add_up(parts: Sequence[Scores]) -> Floats:
-            return merge_scores([*parts, *terms], len(view.nodes)).take(holders)
-
-        thinned, present = map(add_up, estimates)
-        last_of = self._count_emptied_domains(holders, view)
-        rows = _find_finalists(present, thinned, last_of)
-        if len(rows) < 2:
-            return thinned, _name_uneven(estimates[0], holders)
-        branch = view.without_tasks((samples[node] for node in holders[rows].tolist()), self._group.service)
-        final = self._call_deciders(branch)
-        ranks = rank_nodes((add_up(final)[rows],))
-        for totals, parts in zip((thinned, present), estimates, strict=True):
-            if np.array_equal(rank_nodes((totals[rows],)), ranks):
-                return totals, _name_uneven(parts, holders)
-        # Nodes that are like a loser in all that is known tie with it.
-        kinds = rank_nodes((present, thinned, last_of))
-        is_spared = ~np.isin(kinds, kinds[rows[ranks == 0]])
-        order = rank_nodes((is_spared.astype(np.int64), thinned * is_spared))
-        return order.astype(np.float64), _name_uneven(final, holders[rows])
-
-    def _count_emptied_domains(self, holders: Ints, view: SchedulerView) -> Ints:
-        """Return for each of these nodes the number of its labels in whose domain it has the last replica."""
-        nodes = (view.snapshot.node(view.nodes.ids[at]) for at in holders.tolist())
-        labels = [{*_list_labels(node)} if node else set[tuple[str, str]]() for node in nodes]
-        held = Counter[tuple[str, str]]()
-        for own, replicas in zip(labels, view.nodes.tasks_of(self._group.service)[holders].tolist(), strict=True):
-            held.update(dict.fromkeys(own, replicas))
-        return np.array([sum(held[label] == 1 for label in own) for own in labels], np.int64)
-
-
-def _list_labels(node: api.Node) -> Iterator[tuple[str, str]]:
-    yield from node.spec.annotations.labels.items()
-    if node.description and node.description.engine:
-        yield from node.description.engine.labels.items()
-
-
-def _find_finalists(present: Floats, thinned: Floats, last_of: Ints) -> Ints:
-    """Return the rows that a further call compares. `last_of`: the result of `_count_emptied_domains`.
-
-    A score may protect the last replica of a zone. Neither order shows that: no zone is empty in the present cluster,
-    and too many are in the thinned one. So before such a replica goes, it meets one that leaves its domains in use.
-    """
-    worst = np.lexsort((-last_of, thinned, present)).item(0), np.lexsort((-last_of, present, thinned)).item(0)
-    safest = np.lexsort((thinned, present, last_of)).item(0)
-    if last_of[[*worst]].max() > last_of[safest]:
-        return np.unique([*worst, safest])
-    return np.array(_find_deciding_pair(present, thinned) or (), np.int64)
-
-
-def _find_deciding_pair(present: Floats, thinned: Floats) -> tuple[int, int] | None:
-    """Return two rows that test the orders, such as the worst that these scores order differently."""
-    by_present, by_thinned = np.lexsort((-thinned, present)), np.lexsort((-present, thinned))
-    if (differs := by_present != by_thinned).any():
-        return by_present.item(differs.argmax()), by_thinned.item(differs.argmax())
-    if (present != thinned).any():  # The score follows the counts, and has one order before and after.
-        return None
-    better = by_present[present[by_present] > present.min()]  # It may turn at a count between the two.
-    return (by_present.item(0), better.item(0)) if len(better) else None
+        """As `_score_without_each`, for scores that read other nodes. Only the order of the totals counts."""
+        holders, size = np.array([*samples]), len(view.nodes)
+        present = merge_scores(self._call_deciders(view), size)
+        parts = scores.read(samples, present, view)
+        totals, names = merge_scores([*parts, *terms], size)[holders], _name_uneven(parts, holders)
+        tied = np.flatnonzero(totals == totals.min())
+        _, firsts, kinds = np.unique(present[holders[tied]], return_index=True, return_inverse=True)
+        if len(firsts) == 1:
+            return totals, names
+        # A score that only says which kind of node is next gives each replica its highest value. So the kinds meet on
+        # the branch that lacks a replica of each, and the one that the score would fill last loses.
+        finalists = holders[tied[firsts]]
+        final = self._call_scores(view.without_tasks(map(samples.__getitem__, finalists.tolist()), self._group.service))
+        second = np.zeros(len(holders))
+        second[tied] = merge_scores([*final, *terms], size)[finalists][kinds]
+        return rank_nodes((totals, second)).astype(np.float64), [*names, *_name_uneven(final, finalists)]
 
 
 def _name_uneven(parts: Sequence[Scores], nodes: Ints) -> list[str]:

@@ -51,6 +51,9 @@ def choose_removals(
         order = sort_replicas(replicas, scores)
         size = _count_ordered_batch(surplus, is_scored) if is_ordered else _count_batch(surplus, len(order))
         batch = _thin_batch(order[:size], surplus, [domains[replicas.node] for domains in scores.domains])
+        scored = [slots[replicas.slot.item(row)][0].id if is_scored[row] else None for row in batch.tolist()]
+        if not len(batch := scorer.confirm(batch, replicas.node[batch], scored, view)):
+            continue
         removed = replicas.slot[batch].tolist()
         for number, rules in zip(removed, _name_rules(batch, is_scored, scores), strict=True):
             removals[number] = ", ".join(rules)

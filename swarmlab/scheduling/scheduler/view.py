@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.plugin import (
+    Flags,
     Group,
     Ints,
     Limit,
@@ -320,6 +321,10 @@ class SchedulerView(PlacementRules):
         table = self.table
         for room in rooms:
             table = table.with_room(room, sign)
+        return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
+
+    def with_full_nodes(self, nodes: Flags) -> "SchedulerView":
+        table = self.table.with_full_nodes(nodes)
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_replaced(self, task_id: api.TaskId) -> "SchedulerView":

@@ -461,6 +461,17 @@ class BranchNodeTable(NodeTable):
         table._devices, table.last_change, table.unreserved = self._devices, self.last_change, self.unreserved
         return table
 
+    def with_full_nodes(self, nodes: Flags) -> "BranchNodeTable":
+        """Return the branch in which these nodes have no free CPUs and no free memory."""
+        cpu_free, memory_free = (read_only(np.where(nodes, 0, free)) for free in (self.cpu_free, self.memory_free))
+        table = BranchNodeTable(
+            self.base, cpu_free, memory_free, self.tasks, self._generic, self._services, self._ports
+        )
+        table.least_cpu, table.least_memory = find_least(cpu_free), find_least(memory_free)
+        table.lineage, table.replaced = (api.ServiceId(""), self.lineage), self.replaced
+        table._devices, table.last_change, table.unreserved = self._devices, self.last_change, self.unreserved
+        return table
+
     def with_replaced(self, group: Group, node: int) -> "BranchNodeTable":
         """Return the branch in which a newer task replaces one of the group on the node at this place.
 
