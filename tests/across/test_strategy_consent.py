@@ -1,6 +1,7 @@
 """A correction keeps what a batch planner has decided, and a scale-down what a score protects."""
 
 from collections import Counter
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -9,7 +10,8 @@ from test_precedence import ZONE, BatchWithoutC, Tight, count_zones, make_room, 
 from test_scale_down_rules import one_in_each_zone, one_in_each_zone_by_columns, shrink_unequal
 
 from swarmlab import api
-from swarmlab.plugin import Host, Placement, fill
+from swarmlab.plugin import Host, Placement, Trigger, fill, level
+from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
 from swarmlab.scheduling.scheduler import view as scheduler_view
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
@@ -114,3 +116,33 @@ def test_a_score_that_prefers_zones_in_use_empties_one_first():
 
     sizes = {"a1": 2, "a2": 16, "b1": 4, "b2": 8}
     assert shrink_unequal(in_use, sizes, dict.fromkeys(sizes, 1), 2) == {"b1": 1, "b2": 1}
+
+
+def test_a_zone_of_the_plan_keeps_its_share_if_it_is_too_small_for_a_whole_group():
+    harness = place_web(Host(AllOrNothing(), strict=True), {"a1": 8, "b1": 16}, 10)
+    assert count_zones(harness) == {"a": 5, "b": 5}
+
+
+def test_a_share_gets_other_devices_if_those_of_the_answer_are_too_small():
+    class OnLast(Tight):
+        def place_group(self, group, view):
+            counts = level(view.nodes.tasks, view.capacity(group), group.count, (view.nodes.cpu_free,))
+            return Placement.of(group.id, counts, {"gpu": ((1,),) * int(counts.sum())})
+
+    web, names = a_service("web", generic="gpu_any=600", preferences=[ZONE]), ("a1", "a2", "a3", "b1")
+    nodes = [a_node(name, generic="gpu_0=1000,gpu_1=1000", labels={"zone": name[0]}) for name in names]
+    harness = SchedulerHarness(nodes, web, tasks_of(web, 4), host=Host(OnLast(), strict=True))
+    assert count_zones(harness) == {"a": 2, "b": 2}
+
+
+def test_no_score_binds_a_plan_for_pending_tasks():
+    web = a_service("web", labels={"swarmlab.affinity.a": "node.id==a1 decides=yes"})
+    host = Host.load("spread", ["affinity"], strict=True)
+    view = SchedulerHarness([to_node("a1"), to_node("b1")], web, a_service("big"), host=host).seen()
+
+    def applies(waiting):
+        guard = ScoreGuard(view, SimpleNamespace(is_emptying=False, trigger=Trigger("pending", waiting=waiting)))
+        guard.proposer = "mover"
+        return guard.applies("web")
+
+    assert (applies({}), applies({"big": 1})) == (True, False)
