@@ -13,7 +13,7 @@ from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 
 SERVICES = [f"app{number}" for number in range(8)]
 #: Single replicas wait for the cooldown after the last reboot.
-SETTINGS = {"allow": "one-replica", "cooldown": "2m"}
+SETTINGS = {"allow": "one-replica,unpinned-image", "cooldown": "2m"}
 
 
 @contextlib.contextmanager
