@@ -55,7 +55,7 @@ _TASK_RETRY = "retry/"
 
 #: Back-off after a failure: the bound becomes `min(FIRST + 2 x bound, LONGEST)`. The delay is uniform below it.
 #: It includes the wait for a session that did not open, so a manager that hangs costs no more time than one that
-#: refuses.
+#: refuses. A random part below `FIRST` always remains, so that nodes that time out together do not retry together.
 BACKOFF_FIRST = api.Duration(100 * api.MILLISECOND)
 #: As long as `CALL_TIMEOUT`. Even past two lost managers, a node then finds a new leader before that gives it up.
 BACKOFF_LONGEST = api.Duration(5 * api.SECOND)
@@ -192,7 +192,8 @@ class AgentSession:
         waited = 0 if self.is_open else api.between(self._requested_at, now)
         effects = self._drop()
         self._bound = min(BACKOFF_FIRST + 2 * self._bound, BACKOFF_LONGEST)
-        wait = max(0, self._rng.randrange(self._bound) - waited)
+        delay = self._rng.randrange(self._bound)
+        wait = max(delay - waited, delay % BACKOFF_FIRST)
         failure = f"{type(error).__name__}: {error}"
         if failure != self._failure:
             self._failure = failure

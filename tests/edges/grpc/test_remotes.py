@@ -8,6 +8,7 @@ import pytest
 from swarmlab.api import SECOND, NodeDescription, NodeId, Peer, Precondition
 from swarmlab.control_plane.agent.agent import CALL_TIMEOUT, AgentSession
 from swarmlab.control_plane.agent.worker import Reporter, Worker
+from swarmlab.control_plane.manager.dispatcher.assignments import HUNG_MANAGER_DELAY
 from swarmlab.edges.grpc.remotes import Remotes
 
 
@@ -34,7 +35,7 @@ def test_managers_that_have_not_failed_are_chosen_alike():
 
 @pytest.mark.parametrize("faults", [["hangs"], ["refuses"], ["hangs", "hangs"], ["hangs", "refuses"]])
 def test_a_new_leader_is_found_in_time(faults):
-    """With a fake clock. The other managers hang until the election. Each lost manager costs 5 s at most."""
+    """With a fake clock. The other managers hang until the election. Each lost manager costs 5.1 s at most."""
     for seed in range(200):
         rng = random.Random(seed)
         kinds = {f"m:{number}": kind for number, kind in enumerate([*faults, *["works"] * (len(faults) + 1)])}
@@ -47,7 +48,22 @@ def test_a_new_leader_is_found_in_time(faults):
             remotes.record_failure(manager)
             now = session.on_failure(Precondition("no answer"), now)[-1].at
             session.on_timer("session", now)
-        assert now - elected_at <= 5 * SECOND * (len(faults) + 1), seed
+        assert now - elected_at <= 5.1 * SECOND * (len(faults) + 1), seed
+
+
+def test_nodes_that_time_out_together_do_not_retry_together():
+    waits = set()
+    for seed in range(20):
+        reporter = Reporter()
+        session = AgentSession(random.Random(seed), NodeId("w"), "manager", Worker(reporter), reporter, CALL_TIMEOUT)
+        session.describe(NodeDescription(), 0)
+        waits.add(session.on_timer("session/late", CALL_TIMEOUT)[-1].at - CALL_TIMEOUT)
+    assert len(waits) == 20
+    assert max(waits) < SECOND / 10
+
+
+def test_a_leader_knows_how_long_a_worker_waits():
+    assert HUNG_MANAGER_DELAY == CALL_TIMEOUT
 
 
 def test_the_oldest_failure_comes_first():

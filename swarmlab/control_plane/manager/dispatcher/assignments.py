@@ -35,6 +35,14 @@ GRACE_UNKNOWN = 6
 MIN_GRACE_UNKNOWN = api.Duration(20 * api.SECOND)
 
 
+#: Heartbeat periods without a heartbeat before another manager may hang.
+SILENT_AFTER = 1.5
+
+
+#: How long a manager that hangs keeps a worker waiting: the agent's `CALL_TIMEOUT`.
+HUNG_MANAGER_DELAY = api.Duration(5 * api.SECOND)
+
+
 #: Part of a period by which a late timer extends the deadline at least, because heartbeats may wait behind it.
 RECHECK_DELAY = 0.25
 
@@ -265,6 +273,7 @@ class NodeSession:
         "_registrations",
         "absence",
         "call",
+        "heard_at",
         "heartbeat_deadline",
         "id",
         "is_established",
@@ -287,6 +296,8 @@ class NodeSession:
         #: The last report of its relay, as the message of a READY node.
         self.port_failures = ""
         self.stream: AssignmentStream | None = None
+        #: Time of its last heartbeat or request for a session; 0 before the first.
+        self.heard_at = api.Instant(0)
         #: The node is DOWN if no heartbeat arrives by this time.
         self.heartbeat_deadline = api.Instant(0)
         #: The timer fired late, so the deadline was extended once.

@@ -11,8 +11,10 @@ from swarmlab.api.dispatcher import NO_ENGINE, RESTARTING
 from swarmlab.control_plane.manager.dispatcher.assignments import (
     GRACE,
     GRACE_UNKNOWN,
+    HUNG_MANAGER_DELAY,
     MIN_GRACE_UNKNOWN,
     RECHECK_DELAY,
+    SILENT_AFTER,
     AssignmentStream,
     CompleteTaskList,
     IncrementalAssignments,
@@ -74,7 +76,7 @@ class Dispatcher:
     A node is READY while it has a session, DISCONNECTED once its connection breaks, and DOWN after three heartbeat
     periods without a heartbeat. A disconnected node keeps its tasks and gets no new ones. The tasks of a node that is
     DOWN for `orphan_after` become ORPHANED. That time starts with the commit of the state, and continues after a change
-    of leader.
+    of leader. While other managers are silent too, a node first gets the time that it may lose by waiting for them.
 
     A node is also DISCONNECTED while its heartbeats report an absence. Those of a restarting node process keep it from
     going DOWN, and a node without its Engine gets `ENGINE_GRACE` once.
@@ -116,6 +118,7 @@ class Dispatcher:
         self._connected_grace = connected_grace
         self._rng = rng
         self._managers = managers
+        self._manager_id = manager_id
         self._orphan_after = orphan_after
         self._address_of = address_of
         self._withdrawing = withdrawing
@@ -259,6 +262,7 @@ class Dispatcher:
         if not session.id or request.session_id != session.id:
             session.register(self._rng, now)
         self._sessions[sender] = session
+        session.heard_at = now
         superseded = api.InvalidSpec(f"node {sender} opened another session")
         # A restarted agent counts its calls from 1 again, so its new call may have the number of an old one.
         effects: list[Effect] = [Send(sender, superseded, old) for old in session.connect(call) if old != call]
@@ -316,6 +320,7 @@ class Dispatcher:
         session = self._sessions.get(sender)
         if session is None or not request.is_restarting or (session.call and session.id != request.session_id):
             session = self._session(sender, request.session_id)
+        session.heard_at = now
         if request.lacks_engine and session.absence != NO_ENGINE:
             self._extend_deadline(session, max(session.heartbeat_deadline, api.after(now, ENGINE_GRACE)))
         self._set_absence(session, NO_ENGINE if request.lacks_engine else RESTARTING if request.is_restarting else "")
@@ -352,6 +357,7 @@ class Dispatcher:
         if kind == _ASSIGN:
             return self._send(self._view, session, now)
         due = api.after(session.heartbeat_deadline, api.Duration(self._stalled - session.stalled_before))
+        due = max(due, self._end_of_search(self._view, session, now))
         if now < due:
             self._extend_deadline(session, due)
             return []
@@ -365,6 +371,24 @@ class Dispatcher:
         message = NO_ENGINE if session.absence == NO_ENGINE else "heartbeat failure"
         self._batch.queue_node_status(node_id, NodeStatusUpdate(api.NodeState.DOWN, message))
         return self._end(session, api.NotFound(f"node {node_id} sent no heartbeat in time and is no longer registered"))
+
+    def _end_of_search(self, view: Snapshot, session: NodeSession, now: api.Instant) -> api.Instant:
+        """Return the time by which a healthy node has got past all managers that may hang.
+
+        Followers pass on the calls of nodes. One that hangs sends no heartbeats of its own either.
+        """
+        period = api.heartbeat_period(self._cluster)
+        others = {one.peer.node_id for one in self._list_managers() if one.peer} - {self._manager_id, session.node_id}
+        silent = 0
+        for node_id in others:
+            other = self._sessions.get(node_id)
+            is_heard = other is not None and api.between(other.heard_at, now) < SILENT_AFTER * period
+            silent += view.node(node_id) is not None and not is_heard
+        # One period passes until the heartbeat that gets no answer. The other is a margin.
+        return api.after(session.heard_at, api.Duration(2 * period + silent * HUNG_MANAGER_DELAY))
+
+    def _list_managers(self) -> tuple[api.WeightedPeer, ...]:
+        return tuple(self._managers() if callable(self._managers) else self._managers)
 
     def _extend_after_pause(self, session: NodeSession, now: api.Instant) -> bool:
         """Extend the node's deadline once if this manager checks it late. Return whether it did.
@@ -495,7 +519,7 @@ class Dispatcher:
     def _update_sessions(self, view: Snapshot, nodes: Iterable[api.NodeId]) -> list[Effect]:
         """Send session messages to those of `nodes` with an established session, if there is anything new."""
         effects: list[Effect] = []
-        managers = tuple(self._managers() if callable(self._managers) else self._managers)
+        managers = self._list_managers()
         keys, root = _shared_session_data(self._cluster)
         for node_id in nodes:
             session, node = self._sessions.get(node_id), view.node(node_id)
