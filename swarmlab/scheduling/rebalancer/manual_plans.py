@@ -10,10 +10,10 @@ from msgspec.structs import asdict, replace
 from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import Host, Move, ServiceView, Strategy, Trigger
+from swarmlab.plugin import Host, Move, ServiceView, Trigger
 from swarmlab.plugin.hosting.caller import GROUP_HOOKS
-from swarmlab.plugin.hosting.dry_run import dry_run
 from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.plugin.hosting.undone_calls import undo_calls
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import is_healthy, load_promise
@@ -73,7 +73,7 @@ class ManualPlans(Struct, eq=False):
         """
         scope = _scope(view, order)
         proposers = self._find_proposers(order.strategy) if order.strategy else self.host.registry.proposers
-        with dry_run(self.host, (each.source for each in proposers if isinstance(each.source, Strategy))):
+        with undo_calls(self.host, proposers):
             return self._show_plan(view, now, order, scope)
 
     def _show_plan(

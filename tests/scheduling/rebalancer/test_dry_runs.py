@@ -1,25 +1,33 @@
 """A dry run changes neither the next one nor the next real plan, whatever state a strategy or plugin keeps."""
 
+import gzip
 import os
-import threading
+import random
+import signal
 import time
+from collections import Counter, OrderedDict, deque
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from types import ModuleType, SimpleNamespace
 
+import msgspec
+import numpy as np
 import pytest
 from rebalancer_harness import RebalancerHarness, node, service, setting, task
 
-from swarmlab.api import Instant, RebalanceOrder
+from swarmlab.api import Instant, PluginError, RebalanceOrder
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.attribute_copies import copied_attributes
+from swarmlab.plugin.hosting import state_record
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.state_record import StateRecord
 from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer
-from swarmlab.testing import a_node
 
 CODE = """
 import threading
 from swarmlab.plugin import Strategy, hookimpl
+
+UNSET = object()
 
 class Mine{base}:
     name = "mine"
@@ -27,12 +35,14 @@ class Mine{base}:
 
     def __init__(self):
         self.state = {{"lock": threading.Lock(), "moved": []}}
+        self.limit, self.weights = UNSET, {{UNSET: 1}}
 
     {mark}
     def {hook}(self, cluster):
         task = next(task for task in cluster.movable_tasks if task.id not in self.state["moved"])
         self.state["moved"].append(task.id)
-        self.calls += 1
+        assert self.limit is UNSET
+        self.calls += self.weights[UNSET]
         self.last_cluster = cluster
         return task.move_to(task.targets[0], f"call {{self.calls}} drew {{cluster.rng.random()}}")
 """
@@ -42,21 +52,25 @@ FORMS = {
 }
 
 
+def start_plans(host):
+    """Return the plans of a cluster with all tasks on one node, and the arguments of a request."""
+    harness, web = RebalancerHarness(), service(replicas=4)
+    harness.rebalancer = Rebalancer(host)
+    harness.put(node("n1"), node("n2"), web, *(task(slot, "n1", web) for slot in range(1, 5)))
+    harness.become_leader()
+    setting(harness, mode="plan")
+    harness.wait(600)
+    return ManualPlans(host, harness.rebalancer), (harness.view, Instant(harness.now), RebalanceOrder())
+
+
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("has_process", [False, True])
 def test_dry_runs_leave_the_next_plan_unchanged(tmp_path, form, has_process):
     (tmp_path / "mine.py").write_text(FORMS[form])
-    spec, web = f"{tmp_path}/mine.py:Mine", service(replicas=4)
+    spec = f"{tmp_path}/mine.py:Mine"
     with closing(PluginProcess(time.monotonic_ns)) as process:
         strategy, plugins = (spec, []) if form == "strategy" else ("spread", [spec])
-        host = Host.load(strategy, plugins, watch=process if has_process else None)
-        harness = RebalancerHarness()
-        harness.rebalancer = Rebalancer(host)
-        harness.put(node("n1"), node("n2"), web, *(task(slot, "n1", web) for slot in range(1, 5)))
-        harness.become_leader()
-        setting(harness, mode="plan")
-        harness.wait(600)
-        plans, request = ManualPlans(host, harness.rebalancer), (harness.view, Instant(harness.now), RebalanceOrder())
+        plans, request = start_plans(Host.load(strategy, plugins, watch=process if has_process else None))
         seen = []
         for number in (1, 2):
             dry = [[(move.task, move.reason) for move in plans.plan(*request).moves] for _ in range(4)]
@@ -67,47 +81,112 @@ def test_dry_runs_leave_the_next_plan_unchanged(tmp_path, form, has_process):
         assert seen[0] != seen[1]
 
 
-class Pipe:
-    def __init__(self):
-        self.ends = os.pipe()
-
-    def __del__(self):
-        for end in self.ends:
-            os.close(end)
-
-
-class Model:
-    def __deepcopy__(self, memo):
-        raise NotImplementedError
+def test_the_first_dry_run_of_a_new_process_is_undone(tmp_path):
+    (tmp_path / "mine.py").write_text(FORMS["strategy"])
+    with closing(PluginProcess(time.monotonic_ns)) as process:
+        plans, request = start_plans(Host.load(f"{tmp_path}/mine.py:Mine", [], watch=process))
+        process.close()
+        assert [plans.plan(*request).moves[0].reason[:6] for _ in range(2)] == ["call 1"] * 2
+        os.kill(process._connection.pid, signal.SIGKILL)
+        with pytest.raises(PluginError, match="mine: rebalance: its process was killed"):
+            plans.plan(*request)
 
 
-def test_what_is_copied():
-    numbers, module = [1], ModuleType("mine")
-    shared = [Pipe(), threading.Event(), a_node("n1"), module, (each for each in numbers)]
-    owner = SimpleNamespace(model=[numbers, Model()], first=numbers, second=numbers, shared=shared)
-    owner.back, module.seen = [owner], numbers
-    before = dict(vars(owner))
-    with copied_attributes([owner, module]):
-        assert owner.first is owner.second is not numbers
-        assert (owner.model is before["model"], owner.back[0] is owner, module.seen is numbers) == (True, True, True)
-        assert owner.shared is not shared
-        assert [*map(id, owner.shared)] == [*map(id, shared)]
-        del owner.first
-        owner.new = 1
-    assert {name: id(value) for name, value in vars(owner).items()} == {name: id(one) for name, one in before.items()}
+@dataclass(slots=True)
+class Slots:
+    count: int = 0
 
 
-def test_slots_are_restored_also_after_an_error():
-    @dataclass(frozen=True, slots=True)
-    class Counter:
-        seen: list[int]
+class Fields(msgspec.Struct):
+    count: int = 0
 
-    def fail():
-        with copied_attributes([counter]):
-            counter.seen.append(1)
-            raise KeyError
 
-    counter = Counter([])
-    with pytest.raises(KeyError):
-        fail()
-    assert counter.seen == []
+class Names(list):
+    pass
+
+
+def increment(value):
+    value.count = getattr(value, "count", 0) + 1
+    return value.count
+
+
+def append(value):
+    value.append(len(value))
+    return list(value)
+
+
+def rotate(value):
+    key = next(iter(value))
+    value[key] = value.pop(key) + 1
+    value[len(value)] = 0
+    return list(value.items())
+
+
+#: {name: (function that returns a state, function that changes it and returns what it sees)}
+STATES = {
+    "list": (list, append),
+    "subclass": (Names, append),
+    "deque": (lambda: deque([5], maxlen=2), append),
+    "set": (set, lambda value: (value.add(len(value)), len(value))),
+    "dict": (lambda: {"a": 1, "b": 2}, rotate),
+    "ordered": (lambda: OrderedDict(a=1, b=2), rotate),
+    "counter": (lambda: Counter(a=1, b=2), rotate),
+    "key": (lambda: {type("Key", (), {})(): 1}, lambda value: increment(next(iter(value)))),
+    "tuple": (lambda: ([],), lambda value: append(value[0])),
+    "slots": (Slots, increment),
+    "empty slot": (lambda: Slots.__new__(Slots), increment),
+    "struct": (Fields, increment),
+    "namespace": (SimpleNamespace, increment),
+    "class": (lambda: type("Mine", (), {"count": 3})(), lambda value: increment(type(value))),
+    "new in class": (lambda: type("Mine", (), {}), increment),
+    "list of class": (lambda: type("Mine", (), {"moved": []})(), lambda value: append(value.moved)),
+    "builtin method": (lambda: random.Random(1).random, lambda draw: draw()),
+    "partial": (lambda: partial(random.Random(1).randrange, 10**9), lambda draw: draw()),
+    "generator": (lambda: np.random.default_rng(1), lambda value: value.random()),
+    "random state": (lambda: np.random.RandomState(1), lambda value: value.normal()),
+    "array": (lambda: np.zeros(2), lambda value: np.add(value, 1, out=value).tolist()),
+}
+
+
+@pytest.mark.parametrize("name", STATES)
+def test_a_state_is_restored_in_place(name):
+    create, advance = STATES[name]
+    owner, untouched = Slots([state := create(), np.zeros(1)]), create()
+    for _ in range(3):
+        record = StateRecord(owner)
+        seen = advance(state)
+        record.restore()
+        assert owner.count[0] is state
+        assert seen == advance(state) == advance(untouched)
+
+
+def test_libraries_and_modules_are_left_alone(tmp_path):
+    module, frozen, resized = ModuleType("mine"), np.broadcast_to(1, 3), np.zeros(2)
+    with gzip.open(tmp_path / "log", "wb") as log:
+        record = StateRecord(Slots([module, log, frozen, resized, random.SystemRandom(), Slots.__new__(Slots)]))
+        log.write(b"plan")
+        increment(module)
+        resized.resize(3, refcheck=False)
+        record.restore()
+    assert (gzip.decompress((tmp_path / "log").read_bytes()), module.count) == (b"plan", 1)
+
+
+@pytest.mark.parametrize("name", [name for name in STATES if "class" not in name and name != "array"])
+def test_nothing_is_recorded_past_the_limit(monkeypatch, name):
+    monkeypatch.setattr(state_record, "MOST_VALUES", 1)
+    create, advance = STATES[name]
+    record = StateRecord(Slots([state := create()]))
+    seen = advance(state)
+    record.restore()
+    assert advance(state) != seen
+
+
+def test_what_is_too_large_is_left_out_and_the_rest_is_restored(monkeypatch):
+    monkeypatch.setattr(state_record, "MOST_VALUES", 100)
+    fits, second, array, small, draw = [0] * 60, [0] * 60, np.zeros(10_000), [], random.Random(1).random
+    record = StateRecord(Slots([fits, second, array, draw, small]))
+    for each in fits, second, small:
+        each.append(1)
+    array[0] = first = draw()
+    record.restore()
+    assert (len(fits), len(second), array[0], small, draw() == first) == (60, 61, first, [], False)

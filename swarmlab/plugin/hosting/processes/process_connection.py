@@ -89,6 +89,8 @@ class ProcessConnection(PluginConnection):
         self.depth = 0
         #: Numbers of the strategies and plugins that it has.
         self.created: dict[int, RemotePlugin] = {}
+        #: Numbers of those whose state it has recorded for a dry run.
+        self.recorded: set[int] = set()
         #: Tells it from earlier processes.
         self.number = next(NUMBERS)
         #: Counts the messages before which code may have changed what a pure function reads.
@@ -165,6 +167,11 @@ class ProcessConnection(PluginConnection):
         found: LoadedPlugin = self.call(SERVER, "load_plugin", (number, spec, source), LoadedPlugin)
         self.created[number] = RemotePlugin(number, found.name, spec, found.source)
         return found
+
+    def record_state(self, number: int) -> None:
+        """Let the process make a `StateRecord` of a strategy or plugin."""
+        self.call(SERVER, "record_state", (number,), None)
+        self.recorded.add(number)
 
     def forget_plugins(self, numbers: Sequence[int]) -> list[RemotePlugin]:
         """Drop what is known about strategies and plugins that the process has released, and return them."""
