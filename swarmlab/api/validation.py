@@ -158,8 +158,8 @@ def check_cluster_spec(spec: ClusterSpec, present: ClusterSpec = CLUSTER) -> Non
         raise_unsupported("acceptance_policy.policies", "set", "none: the join token decides who joins, and as what")
 
 
-def check_service_spec(spec: ServiceSpec) -> None:
-    """Check a service spec.
+def check_service_spec(spec: ServiceSpec, stored: ServiceSpec | None = None) -> None:
+    """Check a service spec. `stored`: the one that it replaces.
 
     Raises:
         InvalidSpec: A field is invalid.
@@ -168,9 +168,19 @@ def check_service_spec(spec: ServiceSpec) -> None:
     check_service_name(spec.annotations.name)
     _check_settings(_LIMITED_SETTINGS, spec)
     check_task_spec(spec.task)
+    _check_preference_count(spec, stored)
     check_endpoint(spec.endpoint)
     check_networks("networks", spec.networks)
     check_mode(spec)
+
+
+def _check_preference_count(spec: ServiceSpec, stored: ServiceSpec | None) -> None:
+    """Check the limit of preferences. A service that was stored with more may keep them, but gets no further ones."""
+    count = len((spec.task.placement or Placement()).preferences)
+    before = 0 if stored is None else len((stored.task.placement or Placement()).preferences)
+    if count > max(MOST_PREFERENCES, before):
+        way_out = "" if stored is None else "; remove others with --placement-pref-rm"
+        raise_invalid("task.placement.preferences", f"{count} preferences", f"at most {MOST_PREFERENCES}{way_out}")
 
 
 def check_task_spec(spec: TaskSpec) -> None:
@@ -345,9 +355,6 @@ def check_placement(placement: Placement | None) -> None:
     """Check preferences and platforms. The control API checks constraints."""
     if placement is None:
         return
-    if len(placement.preferences) > MOST_PREFERENCES:
-        seen = f"{len(placement.preferences)} preferences"
-        raise_invalid("task.placement.preferences", seen, f"at most {MOST_PREFERENCES}, so remove the others")
     for index, preference in enumerate(placement.preferences):
         if preference.spread is None or not preference.spread.spread_descriptor:
             raise_invalid(

@@ -1,12 +1,16 @@
 """A service with too many placement preferences or replicas does not stop the others."""
 
+import json
 import random
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.control_plane.manager.controlapi import create_service, service_warnings, update_service
+from swarmlab.formats.compose.stack_file import read_stack
 from swarmlab.framework.store import EMPTY
 from swarmlab.plugin import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, tasks_of
@@ -21,7 +25,7 @@ def with_preferences(number: int) -> api.Service:
 
 def test_preferences_have_a_limit() -> None:
     create_service(EMPTY, with_preferences(32).spec, random.Random(1), api.Instant(0))
-    with pytest.raises(api.InvalidSpec, match=r"33 preferences, wanted:? at most 32"):
+    with pytest.raises(api.InvalidSpec, match=r"33 preferences, wanted:? at most 32$"):
         create_service(EMPTY, with_preferences(33).spec, random.Random(1), api.Instant(0))
 
 
@@ -35,6 +39,42 @@ def test_a_stored_service_with_more_is_placed_and_can_be_corrected(strategy: str
     assert sum(task.node_id == "n0" for task in harness.view.tasks_of(deep.id)) == 2
     version = harness.view.service(deep.id).meta.version.index
     update_service(harness.view, deep.id, version, with_preferences(1).spec, api.Rollback.NONE, harness.now)
+
+
+def test_a_stored_service_with_more_can_be_updated_but_gets_no_further_ones() -> None:
+    deep = with_preferences(34)
+    harness = SchedulerHarness([a_node("n1")], deep)
+    version = harness.view.service(deep.id).meta.version.index
+
+    def update(spec: api.ServiceSpec) -> list[str]:
+        update_service(harness.view, deep.id, version, spec, api.Rollback.NONE, harness.now)
+        return [text for text in service_warnings(harness.view, spec) if "after the first 32 are ignored" in text]
+
+    assert update(replace(deep.spec, replicated=api.ReplicatedService(0)))
+    assert update(with_preferences(33).spec)
+    assert not update(with_preferences(32).spec)
+    with pytest.raises(api.InvalidSpec, match=r"35 preferences, wanted: at most 32; .* --placement-pref-rm"):
+        update(with_preferences(35).spec)
+
+
+def test_a_stack_file_with_more_is_refused(tmp_path: Path) -> None:
+    def read(number: int) -> None:
+        placement = {"preferences": [{"spread": f"node.labels.k{each}"} for each in range(number)]}
+        file = tmp_path / "deep.yml"
+        file.write_text(json.dumps({"services": {"b": {"image": "nginx", "deploy": {"placement": placement}}}}))
+        read_stack(str(file), "deep")
+
+    read(32)
+    with pytest.raises(Exception, match=r"deep\.yml.*services\.b\..*33 preferences, wanted: at most 32"):
+        read(33)
+
+
+def test_the_warning_for_a_stack_names_its_file() -> None:
+    view = SchedulerHarness([a_node("n1")]).view
+    spec = a_service("web", 20_000).spec
+    assert service_warnings(view, spec)[0].endswith("'swarmlab service scale web=N' corrects that")
+    stacked = replace(spec, annotations=api.Annotations("web", {STACK_LABEL: "shop"}))
+    assert service_warnings(view, stacked)[0].endswith("correct deploy.replicas of web in the stack file")
 
 
 def a_port(mode: api.PublishMode) -> api.EndpointSpec:
@@ -58,8 +98,9 @@ def test_far_too_many_replicas_get_a_warning(
     asks: dict, endpoint: api.EndpointSpec | None, room: int, most_without_warning: int
 ) -> None:
     drained = a_node("n3", cpus=64, availability=api.Availability.DRAIN)
+    down = a_node("n4", cpus=64, state=api.NodeState.DOWN)
     large = a_node("n1", cpus=8, memory=1024 * MIB, generic="gpu=6")
-    view = SchedulerHarness([large, a_node("n2", cpus=4, memory=1024 * MIB), drained]).view
+    view = SchedulerHarness([large, a_node("n2", cpus=4, memory=1024 * MIB), drained, down]).view
 
     def warn(replicas: int) -> tuple[str, ...]:
         return service_warnings(view, replace(a_service("web", replicas, **asks).spec, endpoint=endpoint))

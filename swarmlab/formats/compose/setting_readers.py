@@ -88,6 +88,13 @@ def _amount(section: Section) -> api.GenericResource:
     return api.generic_amount(kind, value)
 
 
+def _preferences(item: Item) -> tuple[api.PlacementPreference, ...]:
+    found = tuple(one.parse(_preference) for one in item.items())
+    if len(found) > api.MOST_PREFERENCES:
+        raise item.error(f"{len(found)} preferences, wanted: at most {api.MOST_PREFERENCES}")
+    return found
+
+
 def _preference(section: Section) -> api.PlacementPreference:
     descriptor = section.text_at("spread")
     if not descriptor:
@@ -156,7 +163,7 @@ READERS: Mapping[SettingType, Callable[[Item], Any]] = {
     SettingType.GENERIC_RESOURCES: lambda item: tuple(
         latest_values(item.items(), lambda one: [one.parse(_generic_resource)], _kinds)
     ),
-    SettingType.PREFERENCES: lambda item: tuple(one.parse(_preference) for one in item.items()),
+    SettingType.PREFERENCES: _preferences,
     SettingType.PLATFORM: _platform,
     SettingType.PROBE: _probe,
     SettingType.SECURITY_OPTIONS: _security_options,

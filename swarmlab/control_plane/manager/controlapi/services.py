@@ -123,8 +123,8 @@ def list_service_statuses(view: Snapshot, service_ids: Sequence[api.ServiceId]) 
     return tuple(_status(view, service_id) for service_id in service_ids)
 
 
-def _check(spec: api.ServiceSpec) -> None:
-    check_service_spec(spec)
+def _check(spec: api.ServiceSpec, stored: api.ServiceSpec | None = None) -> None:
+    check_service_spec(spec, stored)
     if spec.task.placement is not None:
         Constraints.parse(spec.task.placement.constraints)
     _check_labels(spec.annotations.labels)
@@ -154,7 +154,7 @@ def _check_labels(labels: Mapping[str, str]) -> None:
 
 
 def _updated(view: Snapshot, service: api.Service, spec: api.ServiceSpec) -> api.Service:
-    _check(spec)
+    _check(spec, service.spec)
     if spec.annotations.name != service.spec.annotations.name:
         raise api.Unsupported(
             f"renaming services is not supported: {service.spec.annotations.name} to {spec.annotations.name}"

@@ -11,6 +11,7 @@ from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.api.nodes import PROCESS_ENGINE, SIM_ENGINE, SIMULATED_LABEL
 from swarmlab.api.quantities import format_bytes, format_cpus
+from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.control_plane.manager.controlapi.data_warnings import find_data_warnings
 from swarmlab.control_plane.manager.controlapi.nodes import engine_labels
 from swarmlab.framework.store import Snapshot
@@ -70,6 +71,11 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str =
             found += _constraint_warnings(constraint, nodes)
         for descriptor in api.spread_descriptors(placement):
             found += _preference_warnings(descriptor, nodes)
+        if len(placement.preferences) > api.MOST_PREFERENCES:
+            found.append(
+                f"{len(placement.preferences)} placement preferences: those after the first {api.MOST_PREFERENCES} "
+                "are ignored; --placement-pref-rm removes them"
+            )
     if spec.task.resources is not None and spec.task.resources.reservations is not None:
         found += _reservation_warnings(spec.task.resources.reservations, nodes)
     found += _replica_warnings(spec, nodes)
@@ -318,12 +324,13 @@ def _replica_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Itera
     replicas = spec.replicated.replicas if spec.replicated is not None else 0
     constraints = Constraints.parse(spec.task.placement.constraints if spec.task.placement is not None else ())
     suitable = [node for node in nodes if node.spec.availability is api.Availability.ACTIVE and constraints.match(node)]
-    room = sum(_count_room(spec, node) for node in suitable)
+    room = sum(_count_room(spec, node) for node in suitable if node.status.state is not api.NodeState.DOWN)
     if room and replicas > max(_FAR_FACTOR * room, room + _FAR_EXCESS):
-        yield (
-            f"{replicas} replicas: the cluster has room for about {room}; "
-            f"'swarmlab service scale {spec.annotations.name}=N' corrects that"
-        )
+        if STACK_LABEL in spec.annotations.labels:
+            way_out = f"correct deploy.replicas of {spec.annotations.name} in the stack file"
+        else:
+            way_out = f"'swarmlab service scale {spec.annotations.name}=N' corrects that"
+        yield f"{replicas} replicas: the cluster has room for about {room}; {way_out}"
 
 
 def _count_room(spec: api.ServiceSpec, node: api.Node) -> int:
