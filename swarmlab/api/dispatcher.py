@@ -9,6 +9,8 @@ from swarmlab.api.volumes import VolumeAssignment
 
 #: Messages of a DISCONNECTED node whose heartbeats say why it takes no tasks.
 NO_ENGINE, RESTARTING = "its Docker Engine does not answer", "its daemon has stopped, and may restart"
+#: Message of an UNKNOWN node that a new leader waits for.
+NO_CONTACT = "no contact since a manager became leader"
 #: Time between two measurements of the tasks of a worker.
 USAGE_PERIOD = Duration(10 * SECOND)
 #: Largest usage: a million CPUs, or about a petabyte. Sums of such amounts are exact as floats.

@@ -9,6 +9,7 @@ from typing import Any, Protocol, TypeVar
 import grpc
 
 from swarmlab import api
+from swarmlab.api.dispatcher import NO_CONTACT
 from swarmlab.api.proto import lab_pb2
 from swarmlab.api.wire import decode
 from swarmlab.control_plane.forecast import compute_forecasts
@@ -28,6 +29,8 @@ from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.shadow_runner import ShadowRunner
 
 SERVICE = lab_pb2.DESCRIPTOR.services_by_name["Lab"]
+#: After an election, a forecast looks for the nodes so many times, with this pause.
+CONTACT_CHECKS, CONTACT_PAUSE_SECONDS = 30, 0.2
 #: Most events in one message.
 PIECE = 500
 #: Most ids in an error about an ambiguous prefix.
@@ -143,13 +146,30 @@ class Forecaster:
         Raises:
             NotFound: A node, a service or a strategy does not exist.
             InvalidSpec: The request is not valid.
+            Precondition: Nodes have not found a new leader yet.
         """
+        await self._wait_for_nodes()
         managers = self._managers()
         return await self._run_in_thread(lambda state: self._forecast(state, what, managers))
 
     async def compute(self, work: Callable[[Snapshot, Host, api.Instant], T]) -> T:
         """Return what `work` makes of the present state, with the plugins of forecasts."""
         return await self._run_in_thread(lambda state: work(state.snapshot, self._current_clone(), state.now))
+
+    async def _wait_for_nodes(self) -> None:
+        """Wait until the nodes have found a new leader. A forecast would take them for unavailable."""
+        for _ in range(CONTACT_CHECKS):
+            managers = self._managers()
+            lost = {node for node, one in managers.items() if one.reachability is api.Reachability.UNREACHABLE}
+            nodes = self._core.view.nodes()
+            missing = sum(node.status.message == NO_CONTACT and node.id not in lost for node in nodes)
+            if not missing:
+                return
+            await asyncio.sleep(CONTACT_PAUSE_SECONDS)
+        raise api.Precondition(
+            f"the leader is new, and has not heard from {missing} of {len(nodes)} nodes; "
+            "try again when 'swarmlab node ls' shows them as Ready or Down"
+        )
 
     async def _run_in_thread(self, work: Callable[[DecisionState], T]) -> T:
         def run(state: DecisionState) -> T:

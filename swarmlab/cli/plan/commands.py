@@ -265,5 +265,5 @@ def _show_each(found: Sequence[api.Forecast], options: argparse.Namespace) -> No
     show(rows, _LOSSES, output=options.output, name=lambda one: one.about)
     if found:
         print(f"\nindex {found[0].version}, strategy {found[0].strategy}")
-        for note in dict.fromkeys(note for one in found for note in one.notes):
+        for note in dict.fromkeys(note for one in rows for note in one.notes):
             print_line(f"note: {note}")

@@ -186,8 +186,8 @@ def _predict_lost_quorum(what: api.WhatIf, state: DecisionState, host: Host, man
         for task in view.tasks_on(get_object(view, api.Node, node_id).id)
         if occupies_node(task) and is_active(task)
     ]
+    ended = apply(view, [(api.Delete(api.Task, task.id),) for task in lost], state.now, view.version)
     # Only a task with a slot would get another node.
-    ended = apply(view, [(api.Delete(api.Task, task.id),) for task in lost if not task.slot], state.now, view.version)
     stranded = Counter((task.service_annotations.name, task.service_id) for task in lost if task.slot)
     about, pending = describe_what_if(what, view), _pending_by_service(view)
     unplaced = []
@@ -198,17 +198,17 @@ def _predict_lost_quorum(what: api.WhatIf, state: DecisionState, host: Host, man
                 service_id=service_id, service_name=name, tasks=before + tasks, before=before, reason=NO_QUORUM
             )
         )
-    note = (
-        f"without {about.removeprefix(api.LOSE)}, {left} of {len(managers)} managers would answer, and a quorum needs "
-        f"{needed}; tasks on other nodes keep running, but none restarts or moves until a manager returns"
-    )
+    # The notes name no node, so that the losses of several managers share them.
+    cause = f"a quorum needs {needed} of the {len(managers)} managers, and {left or 'none'} would answer"
+    if len(managers) == 1:
+        cause = "the cluster has only one manager"
     return api.Forecast(
         about=about,
         version=view.version,
         strategy=host.strategy.name,
         shifts=tuple(_shifts(view, ended.snapshot)),
         unplaced=tuple(unplaced),
-        notes=(note,),
+        notes=(cause, "without a quorum, other tasks keep running, but none restarts or moves"),
         loses_quorum=True,
     )
 

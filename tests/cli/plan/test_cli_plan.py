@@ -101,6 +101,11 @@ def test_the_loss_of_each_node_is_a_line(capsys: pytest.CaptureFixture[str]) -> 
     )
 
 
+def test_notes_have_the_order_of_the_lines(capsys: pytest.CaptureFixture[str]) -> None:
+    plan.show_forecasts([a_forecast(about=f"lose {name}", notes=(name,)) for name in "ba"], options(each=True))
+    assert capsys.readouterr().out.endswith("note: a\nnote: b\n")
+
+
 def test_only_an_old_index_is_refused() -> None:
     with pytest.raises(CommandError, match="its index is 7, --check-index 6") as caught:
         plan.show_forecasts([a_forecast()], options(check_index=6))

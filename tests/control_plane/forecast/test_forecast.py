@@ -109,7 +109,9 @@ def test_nothing_restarts_without_a_quorum(
     lost = tuple(map(NodeId, failed.split()))
     [found] = compute_forecasts(decision_state(harness), WhatIf(failed=lost), harness.host.clone, managers)
     counts = sum(shift.tasks for shift in found.shifts), sum(one.tasks for one in found.unplaced)
-    assert (found.loses_quorum, counts) == (loses_quorum, (0, len(lost)) if loses_quorum else (len(lost), 0))
+    assert (found.loses_quorum, counts) == (loses_quorum, (len(lost), len(lost)) if loses_quorum else (len(lost), 0))
+    assert all(bool(shift.to_node) is not loses_quorum for shift in found.shifts)
+    assert ("the cluster has only one manager" in found.notes) is (loses_quorum and len(managers) == 1)
     assert exit_code_of(found) == (2 if loses_quorum else 1)
     [drained] = compute_forecasts(decision_state(harness), WhatIf(drained=lost), harness.host.clone, managers)
     assert not drained.loses_quorum
@@ -127,16 +129,20 @@ def test_the_output_of_a_lost_quorum(capsys: pytest.CaptureFixture[str]) -> None
     found = compute_forecasts(
         state, WhatIf(failed=(NodeId("n1"), NodeId("n3")), each=True), harness.host.clone, managers
     )
-    assert rows(found[0].shifts) == [("agent", "n1", "", 1)]
+    assert rows(found[0].shifts) == [("agent", "n1", "", 1), ("web", "n1", "", 1)]
     assert [(one.service_name, one.tasks, one.before) for one in found[0].unplaced] == [("web", 2, 1)]
     assert show_forecasts(found[1:], Namespace(check_index=None, output="table")) == 2
     assert show_forecasts(found[:1], Namespace(check_index=None, output="table")) == 2
     text = capsys.readouterr().out
     assert text.startswith("lose host-n3: the quorum is lost, so nothing restarts\n")
-    assert "without host-n1, 1 of 2 managers would answer, and a quorum needs 2;" in text
+    assert "note: a quorum needs 2 of the 2 managers, and 1 would answer\n" in text
     assert "done after" not in text
     show_forecasts(found, Namespace(check_index=None, output="table", each=True))
-    assert capsys.readouterr().out.count("the quorum is lost") == 2
+    text = capsys.readouterr().out
+    assert (text.count("the quorum is lost"), text.count("note: a quorum needs")) == (2, 1)
+    assert max(map(len, text.splitlines())) <= 80
+    [both] = compute_forecasts(state, WhatIf(failed=tuple(managers)), harness.host.clone, managers)
+    assert both.notes[0].endswith("and none would answer")
     with pytest.raises(NotFound):
         compute_forecasts(state, WhatIf(failed=(NodeId("n1"), NodeId("typo"))), harness.host.clone, managers)
 

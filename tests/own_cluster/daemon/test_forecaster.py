@@ -1,13 +1,18 @@
 """Forecasts use the manager's present plugins, and know its Raft group."""
 
+import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+from msgspec.structs import replace
 from swarm_harness import SwarmHarness
 
 from swarmlab import api
+from swarmlab.api.dispatcher import NO_CONTACT
 from swarmlab.plugin import Host, reload_plugins
+from swarmlab.serving import lab_service
 from swarmlab.serving.lab_service import Forecaster
 from swarmlab.testing import SchedulerHarness, a_node
 
@@ -29,6 +34,26 @@ async def test_a_forecast_knows_the_raft_group(tmp_path: Path) -> None:
         async with swarm.client() as client:
             [forecast] = await client.forecast(api.WhatIf(failed=(swarm.node("m1").id,)))
     assert forecast.loses_quorum
+
+
+async def test_a_forecast_waits_until_the_nodes_have_found_a_new_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The old leader is known to be lost, and a node that has only just joined is not awaited."""
+    monkeypatch.setattr(lab_service, "CONTACT_PAUSE_SECONDS", 0)
+    awaited = api.NodeStatus(state=api.NodeState.UNKNOWN, message=NO_CONTACT)
+    others = [replace(a_node("old"), status=awaited), a_node("joined", state=api.NodeState.UNKNOWN)]
+    managers = {
+        "old": api.ManagerStatus(reachability=api.Reachability.UNREACHABLE),
+        "n1": api.ManagerStatus(reachability=api.Reachability.REACHABLE),
+    }
+    core: Any = SimpleNamespace(view=SchedulerHarness([replace(a_node("n1"), status=awaited), *others]).view)
+    forecaster = Forecaster(core, Host.load("spread"), lambda: managers)
+    with pytest.raises(api.Precondition, match="has not heard from 1 of 3 nodes; try again"):
+        await forecaster.forecast(api.WhatIf())
+    waiting = asyncio.create_task(forecaster._wait_for_nodes())
+    await asyncio.sleep(0)
+    assert not waiting.done()
+    core.view = SchedulerHarness([a_node("n1"), *others]).view
+    await waiting
 
 
 def test_a_reload_reaches_forecasts(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.dispatcher import NO_ENGINE, RESTARTING
+from swarmlab.api.dispatcher import NO_CONTACT, NO_ENGINE, RESTARTING
 from swarmlab.control_plane.manager.dispatcher.assignments import (
     GRACE,
     GRACE_UNKNOWN,
@@ -184,8 +184,7 @@ class Dispatcher:
                 continue
             session = self._sessions[node.id] = NodeSession(node.id)
             self._extend_deadline(session, api.after(now, grace))
-            message = "no contact since a manager became leader"
-            self._batch.queue_node_status(node.id, NodeStatusUpdate(api.NodeState.UNKNOWN, message))
+            self._batch.queue_node_status(node.id, NodeStatusUpdate(api.NodeState.UNKNOWN, NO_CONTACT))
         return effects
 
     def _become_follower(self, leader: str = "") -> list[Effect]:
