@@ -16,6 +16,7 @@ _SAME_FLAGS = (
     "give all managers the same --strategy, --set, --rebalance, --queue and --plugin, and the same files; after a "
     "change of a file, run 'swarmlab plugin reload' on each"
 )
+NOT_LOADED_ON = "not loaded on "
 #: Time for a node that has joined to report its flags.
 _REPORT_SECONDS = 10.0
 
@@ -33,6 +34,18 @@ def describe_differences(cluster: api.Cluster | None, nodes: Sequence[api.Node])
             f"the manager {api.node_name(node)} differs from the cluster's strategy and plugins: it {how}",
             _SAME_FLAGS,
         )
+
+
+def describe_failed_reloads(plugin: api.PluginInfo, nodes: Sequence[api.Node]) -> tuple[str, str] | None:
+    """Return "not loaded on MANAGERS: ERRORS" and its remedy; None if all managers have the code, or it is disabled."""
+    from swarmlab.control_plane.manager.policy import find_failed_reloads
+
+    errors = {api.node_name(node): error for node, name, error in find_failed_reloads(nodes) if name == plugin.name}
+    if plugin.disabled_by or not errors:
+        return None
+    managers, causes = ", ".join(errors), "; ".join(dict.fromkeys(errors.values()))
+    remedy = f"fix the cause, and run 'swarmlab plugin reload {plugin.name}' on {managers}"
+    return f"{NOT_LOADED_ON}{managers}: {causes}", remedy
 
 
 async def warn_of_policy(client: "Client", *, joined: str = "") -> None:

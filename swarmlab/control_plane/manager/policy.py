@@ -46,8 +46,8 @@ class PolicyReport(api.Value, frozen=True, kw_only=True):
     policy: SchedulingPolicy | None = None
     #: Names of the strategies and plugins of its installed packages.
     packages: tuple[str, ...] = ()
-    #: Names of those whose code is gone after a failed reload.
-    unloaded: tuple[str, ...] = ()
+    #: {strategy or plugin whose code is gone after a failed reload: the error of its import}
+    unloaded: Mapping[str, str] = field(default_factory=dict)
 
 
 class StoredPolicy(api.Value, frozen=True):
@@ -123,10 +123,11 @@ def list_holders(plugin: str, policy: SchedulingPolicy, managers: Iterable[api.N
     return holders
 
 
-def list_unloading_managers(name: str, nodes: Iterable[api.Node]) -> list[str]:
-    """Return the names of the managers on which a failed reload has left this strategy or plugin without code."""
-    reports = {api.node_name(node): read_report(node) for node in list_managers(nodes)}
-    return sorted(manager for manager, report in reports.items() if report is not None and name in report.unloaded)
+def find_failed_reloads(nodes: Iterable[api.Node]) -> Iterator[tuple[api.Node, str, str]]:
+    """Yield (manager, strategy or plugin that a failed reload has left without code there, error), by manager name."""
+    for node in sorted(list_managers(nodes), key=api.node_name):
+        if report := read_report(node):
+            yield from ((node, name, error) for name, error in report.unloaded.items())
 
 
 def find_differences(cluster: api.Cluster | None, nodes: Iterable[api.Node]) -> Iterator[tuple[api.Node, str]]:
@@ -160,7 +161,6 @@ def _compare(wanted: SchedulingPolicy, report: PolicyReport) -> Iterator[str]:
             yield f"was not started with {name}"
         elif own.files[name] != digest:
             yield f"has other code or options for {name}"
-    yield from (f"has failed to reload {name}, and has no working code for it" for name in report.unloaded)
     yield from (f"has not installed {name}" for name in wanted.packages if name not in report.packages)
     if list(own.plugins) != [name for name in wanted.plugins if name in own.plugins or name not in wanted.files]:
         has, other = (", ".join(each.plugins) or "none" for each in (own, wanted))

@@ -154,6 +154,7 @@ class DecisionCore(ManagerWiring, ABC):
             self._give_turn,
             lambda: self._post(Rebalancer.name, PlanOutdated()),
             self._reload,
+            lambda: self.is_leader,
         )
         self._rebalancer = Rebalancer(
             host,

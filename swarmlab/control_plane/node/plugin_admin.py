@@ -36,8 +36,10 @@ class PluginAdmin:
         give_turn: Callable[[], None] = lambda: None,
         plan_moves: Callable[[], None] = lambda: None,
         run_reload: Callable[[Callable[[], tuple[str, ...]]], tuple[str, ...]] = lambda reload: reload(),
+        is_leader: Callable[[], bool] = lambda: True,
     ) -> None:
         self._run_reload = run_reload
+        self._is_leader = is_leader
         self._give_turn = give_turn
         self._plan_moves = plan_moves
         self._host = host
@@ -140,7 +142,12 @@ class PluginAdmin:
         """
 
         def replace_plugins() -> tuple[str, ...]:
-            return replace_code(self._host, name, lambda host: self._scheduler.view_for(view, self._clock(), host))
+            return replace_code(
+                self._host,
+                name,
+                lambda host: self._scheduler.view_for(view, self._clock(), host),
+                is_leader=self._is_leader(),
+            )
 
         try:
             names = self._run_reload(replace_plugins)

@@ -11,6 +11,7 @@ from swarmlab.control_plane.manager.policy import (
     StoredPolicy,
     choose_policy,
     find_differences,
+    find_failed_reloads,
     find_mixed_versions,
     list_holders,
     list_managers,
@@ -76,7 +77,7 @@ class PolicyKeeper:
             case BecameLeader(view):
                 self._view, self._successors = view, ()
                 self._proposals.reset()
-                effects += self._restore_code(now)
+                effects += self._restore_code(now, after_timeouts=True)
             case Committed(view, changes):
                 self._view = view
                 if not any(map(_may_change_policy, changes)):
@@ -88,15 +89,15 @@ class PolicyKeeper:
             case Proposed():
                 effects += self._proposals.on_proposal_result(event, now).effects
             case TimerFired(name) if name == _IMPORT_TIMER:
-                effects += self._restore_code(now)
+                effects += self._restore_code(now, after_timeouts=False)
             case FilesReloaded():
                 effects += self._schedule_import(now)
             case _:
                 return ()
         return [*effects, *self._update(now)]
 
-    def _restore_code(self, now: api.Instant) -> Iterator[Effect]:
-        for name in self._own.restore():
+    def _restore_code(self, now: api.Instant, *, after_timeouts: bool) -> Iterator[Effect]:
+        for name in self._own.restore(after_timeouts=after_timeouts):
             yield Record("plugin-restored", {"plugin": name})
             yield CodeRestored()
         yield from self._schedule_import(now)
@@ -155,6 +156,8 @@ class PolicyKeeper:
         """Return the gauge of the managers that differ."""
         cluster, nodes = self._view.cluster(), self._view.nodes()
         different = [node for node, _ in find_differences(cluster, nodes)]
+        disabled = load_plugin_state(self._view).disabled
+        different += [node for node, name, _ in find_failed_reloads(nodes) if name not in disabled]
         for managers in find_mixed_versions(cluster, nodes).values():
             different += managers
         return {"swarmlab_manager_policy_differs": {(api.node_name(node),): 1.0 for node in different}}

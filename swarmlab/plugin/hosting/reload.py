@@ -11,7 +11,9 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.circuit_breaker import PluginTimeout
 from swarmlab.plugin.hosting.file_import import read_source, read_sources
+from swarmlab.plugin.hosting.hook_calls import FailedImport
 from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.loading import (
     Catalog,
@@ -67,7 +69,9 @@ class ReloadedPlugins(NamedTuple):
                 raise fault
 
 
-def replace_code(host: Host, name: str, view_for: Callable[[Host], ClusterView]) -> tuple[str, ...]:
+def replace_code(
+    host: Host, name: str, view_for: Callable[[Host], ClusterView], *, is_leader: bool = True
+) -> tuple[str, ...]:
     """Try the result of `reload_plugins` in a dry run, and then use it. Return its names.
 
     The old code ends before the new one is imported beside the other plugins, since both may use the same files.
@@ -80,7 +84,7 @@ def replace_code(host: Host, name: str, view_for: Callable[[Host], ClusterView])
 
     loader = host.registry.catalog.loader
     if isinstance(loader, ReloadingLoader):
-        reloaded = _switch_code(host, loader, _select_files(host, name), try_files)
+        reloaded = _switch_code(host, loader, _select_files(host, name), try_files, is_leader)
     else:
         reloaded = try_files()
     host.replace_plugins(reloaded.host, reloaded.names)
@@ -88,7 +92,11 @@ def replace_code(host: Host, name: str, view_for: Callable[[Host], ClusterView])
 
 
 def _switch_code(
-    host: Host, loader: ReloadingLoader, names: Collection[str], try_files: Callable[[], ReloadedPlugins]
+    host: Host,
+    loader: ReloadingLoader,
+    names: Collection[str],
+    try_files: Callable[[], ReloadedPlugins],
+    is_leader: bool,
 ) -> ReloadedPlugins:
     specs = [(spec, False) for name, spec in host.registry.sources.plugins.items() if name in names]
     specs += [(spec, True) for one, spec in host.registry.started_strategies if spec and one.name in names]
@@ -100,7 +108,7 @@ def _switch_code(
         _restore_other_rules(host, loader, names)
     except api.PluginError as error:
         _release_code(host, loader, specs)
-        outcome = _describe_return(host, names, error, _load_old_code(host, loader, old_loads))
+        outcome = _describe_return(host, names, error, _load_old_code(host, loader, old_loads), is_leader)
         error.message += f"; {outcome}"  # In place, since its class decides the exit code.
         error.args = (f"{error}; {outcome}",)
         raise
@@ -122,21 +130,34 @@ def _load_old_code(host: Host, loader: ReloadingLoader, released: CodeLoads) -> 
     process, the files of all other plugins are imported again as well.
     """
     in_use = {name: host.hooks.plugins[name] for name in host.registry.sources.plugins}
-    loads = {**host.unloaded_code, **released}
+    loads = {name: code.load for name, code in host.unloaded_code.items()} | dict(released)
     loads.update({name: partial(loader.restore_plugin, plugin) for name, plugin in in_use.items()})
     errors = _try_loads(host, loads)
-    host.unloaded_code = {name: loads[name] for name in errors}
+    host.unloaded_code = {name: FailedImport(loads[name], error) for name, error in errors.items()}
     host.unloaded_rules = {name: str(error) for name, error in errors.items() if host.has_hard_rules(name)}
     return errors
 
 
-def restore_unloaded(host: Host) -> list[str]:
-    """Import the old code again that a failed reload has left unloaded. Return the names of what works again."""
-    loads = {name: load for name, load in host.unloaded_code.items() if name not in host.registry.disabled}
+def restore_unloaded(host: Host, *, after_timeouts: bool = False) -> list[str]:
+    """Import the old code again that a failed reload has left unloaded. Return the names of what works again.
+
+    `after_timeouts`: also try imports that have hung or crashed, which stalls the manager and resets all plugins.
+    """
+    loads = {
+        name: load
+        for name, (load, error) in host.unloaded_code.items()
+        if name not in host.registry.disabled and (after_timeouts or not isinstance(error, PluginTimeout))
+    }
     errors = _try_loads(host, loads)
     restored = [name for name in loads if name not in errors]
-    host.unloaded_code = {name: load for name, load in host.unloaded_code.items() if name not in restored}
-    host.unloaded_rules = {name: why for name, why in host.unloaded_rules.items() if name not in restored}
+    host.unloaded_code = {
+        name: FailedImport(load, errors.get(name, error))
+        for name, (load, error) in host.unloaded_code.items()
+        if name not in restored
+    }
+    host.unloaded_rules = {
+        name: str(host.unloaded_code[name].error) for name in host.unloaded_rules if name not in restored
+    }
     return restored
 
 
@@ -152,14 +173,16 @@ def _try_loads(host: Host, loads: CodeLoads) -> dict[str, api.PluginError]:
 
 
 def _describe_return(
-    host: Host, names: Collection[str], first: api.PluginError, errors: Mapping[str, api.PluginError]
+    host: Host, names: Collection[str], first: api.PluginError, errors: Mapping[str, api.PluginError], is_leader: bool
 ) -> str:
     """Return the state after the failed reload of `names`. `errors`: as `_load_old_code` returns them."""
     if not errors:
         return f"the old code of {', '.join(names)} is kept, but its state was reset"
     cause = "".join(f": {error}" for error in errors.values() if error.message != first.message)
     effect = "The cluster now places tasks without that code"
-    if host.unloaded_rules:
+    if not is_leader:
+        effect = "That has no effect on the cluster until this manager leads"
+    elif host.unloaded_rules:
         effect = (
             f"Without the rules of {', '.join(host.unloaded_rules)}, all new tasks stay pending, which also stops "
             "failover. Running tasks go on"

@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 from subprocess import PIPE, STDOUT
+from types import SimpleNamespace
 
 import pytest
 from command_line import SWARMLAB
@@ -11,8 +12,9 @@ from msgspec.structs import replace
 from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
 
 from swarmlab import api
-from swarmlab.cli.node.policy_warnings import describe_differences
-from swarmlab.control_plane.manager.policy import list_unloading_managers, read_policy
+from swarmlab.cli.diagnosis import doctor_checks
+from swarmlab.cli.laboratory.plugin.commands import state_of
+from swarmlab.control_plane.manager.policy import find_failed_reloads, read_policy
 from swarmlab.control_plane.node import policy_keeper
 from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
 
@@ -113,13 +115,38 @@ async def test_a_failed_reload_shows_on_each_manager_and_ends_by_itself(tmp_path
         (tmp_path / "typo").touch()
         for name in managers:
             async with swarm.client(name) as client:
-                with pytest.raises(api.PluginError, match="the old code no longer loads either"):
+                effect = "all new tasks stay pending" if name == swarm.leader else "no effect on the cluster until"
+                with pytest.raises(api.PluginError, match=f"the old code no longer loads either.*{effect}"):
                     await client.reload_plugin("pin", by="me")
         await until_unloaded(*managers)
 
     async def until_unloaded(*managers):
         nodes = swarm.manager("m1").manager
-        await swarm.until(lambda: list_unloading_managers("pin", nodes.view.nodes()) == [*managers], "it is reported")
+        await swarm.until(
+            lambda: tuple(api.node_name(node) for node, *_ in find_failed_reloads(nodes.view.nodes())) == managers,
+            "it is reported",
+        )
+
+    async def find_reports():
+        """Return the remedies of doctor, the rows with an error, and the number of managers that the gauge names."""
+        view = swarm.view("m1")
+        async with swarm.client("m1") as client:
+            facts = SimpleNamespace(
+                clusters=[view.cluster()],
+                nodes=view.nodes(),
+                plugins=await client.plugins(),
+                violations=(),
+                resources=(),
+            )
+        rows = json.loads(await swarm.type("plugin ls -o json", "m3"))
+        keeper = policy_keeper.PolicyKeeper(None, "")
+        keeper._view = view
+        [gauge] = keeper.metrics_snapshot().values()
+        return (
+            [each.remedy for each in doctor_checks._plugins(facts)],
+            [row["name"] for row in rows if row.get("error")],
+            len(gauge),
+        )
 
     async with PluginSwarm(tmp_path) as swarm:
         swarm.holders = MANAGERS
@@ -127,10 +154,14 @@ async def test_a_failed_reload_shows_on_each_manager_and_ends_by_itself(tmp_path
         await fail_reload("m2", "m3")
         (tmp_path / "typo").unlink()
         [row] = [row for row in json.loads(await swarm.type("plugin ls -o json", "m3")) if row["name"] == "pin"]
-        assert row["error"].startswith("a reload has failed on m2, m3: ")
-        view = swarm.view("m1")
-        found = [text for text, _ in describe_differences(view.cluster(), view.nodes())]
-        assert [text.endswith("failed to reload pin, and has no working code for it") for text in found] == [True] * 2
+        remedy = "fix the cause, and run 'swarmlab plugin reload pin' on m2, m3"
+        assert row["error"].startswith("not loaded on m2, m3: raised on import: AssertionError")
+        assert (row["error"].count("AssertionError"), row["error"].endswith(remedy)) == (1, True)
+        assert state_of(api.PluginInfo(name="pin", kind="plugin", error=row["error"])) == "not loaded on m2, m3"
+        assert await find_reports() == ([remedy], ["pin"], 2)
+        await swarm.type("plugin disable pin", "m1")
+        assert await find_reports() == (["once it works, run 'swarmlab plugin enable pin'"], [], 0)
+        await swarm.type("plugin enable pin", "m1")
 
         await swarm.elect()
         await swarm.deploy("db", host="w1")

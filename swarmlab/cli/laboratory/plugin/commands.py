@@ -16,6 +16,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Exit, Unreachable
+from swarmlab.cli.node.policy_warnings import NOT_LOADED_ON, describe_failed_reloads
 from swarmlab.cli.output.formats import print_line, show, show_data, show_names
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import limits_of
@@ -46,6 +47,8 @@ def state_of(row: api.PluginInfo) -> str:
     """Return the hooks that fail, with their number of errors; "ok" for none; empty if the plugin is not in use."""
     if row.disabled_by:
         return "disabled"
+    if row.error.startswith(NOT_LOADED_ON):
+        return row.error.partition(": ")[0]
     if row.in_use and row.error:
         return "not loaded"
     if row.faults:
@@ -313,17 +316,10 @@ def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tupl
     return options.strategy or "spread", (options.subject,)
 
 
-def _mark_unloaded(rows: Sequence[api.PluginInfo], nodes: Sequence[api.Node]) -> list[api.PluginInfo]:
-    """Return the rows of the leader, with the failed reloads of all managers."""
-    from swarmlab.control_plane.manager.policy import list_unloading_managers
-
-    marked = []
-    for row in rows:
-        if managers := ", ".join(list_unloading_managers(row.name, nodes)):
-            text = f"a reload has failed on {managers}: fix the cause, and run 'swarmlab plugin reload' there"
-            row = replace(row, error=f"{row.error}; {text}" if row.error else text)
-        marked.append(row)
-    return marked
+def _mark_unloaded(row: api.PluginInfo, nodes: Sequence[api.Node]) -> api.PluginInfo:
+    """Return a row of the leader, with the failed reloads of all managers."""
+    failed = describe_failed_reloads(row, nodes)
+    return replace(row, error="; ".join(failed)) if failed else row
 
 
 async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
@@ -331,7 +327,8 @@ async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
     if named or socket_path().exists():
         try:
             async with connect(options) as client:
-                return _mark_unloaded(await client.plugins(), await client.list_nodes())
+                nodes = await client.list_nodes()
+                return [_mark_unloaded(row, nodes) for row in await client.plugins()]
         except Unreachable as error:
             if named:
                 raise

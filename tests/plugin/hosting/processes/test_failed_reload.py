@@ -8,9 +8,14 @@ import pytest
 
 from swarmlab import api
 from swarmlab.cli.laboratory.plugin.commands import state_of
+from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
+from swarmlab.control_plane.node.policy_keeper import PolicyKeeper
 from swarmlab.framework.component import TimerFired
+from swarmlab.framework.store import EMPTY, BecameLeader
 from swarmlab.plugin import Host, PluginError
+from swarmlab.plugin.hosting.circuit_breaker import PluginTimeout
+from swarmlab.plugin.hosting.hook_calls import FailedImport
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.reload import restore_unloaded
 from swarmlab.scheduling.scheduler.scheduler import QUEUE_TICK
@@ -86,6 +91,25 @@ def test_the_old_code_returns_without_a_reload(start_cluster, code, rules):
         cluster.reload("typo")
     cluster.reload("n1")
     assert host.unloaded_code == {}
+
+
+def test_an_import_that_has_hung_is_only_tried_again_at_an_election():
+    def hang():
+        attempts.append(1)
+        raise PluginTimeout("mine", "import", 5 * 10**9)
+
+    host, attempts, reports = Host.load(), [], []
+    host.unloaded_code = {"mine": FailedImport(hang, PluginError("mine", "", "https://me:secret@host/" + "x" * 999))}
+    host.unloaded_rules = {"mine": ""}
+    own = OwnPolicy(host, names_strategy=False, on_change=lambda: reports.append(own.report.unloaded))
+    assert (len(own.report.unloaded["mine"]), "secret" in own.report.unloaded["mine"]) == (300, False)
+    keeper, counts = PolicyKeeper(own, "m1"), []
+    for event in TimerFired("import"), TimerFired("import"), BecameLeader(EMPTY), TimerFired("import"):
+        keeper.step(event, 0)
+        counts.append(len(attempts))
+    assert counts == [1, 1, 2, 2]
+    assert reports == [{"mine": "took longer than 5 s and was given up"}]
+    assert "took longer" in host.unloaded_rules["mine"]
 
 
 @pytest.mark.parametrize("rule", HARD)
