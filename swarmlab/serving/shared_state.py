@@ -291,6 +291,11 @@ class SharedState:
         """For a single command, the host on which `attach` runs; empty if there is none, or only a dry run."""
         return next((each.host for each in self._find_running(self._base).values() if each.status.mode != TRIAL), "")
 
+    @property
+    def has_other_process(self) -> bool:
+        """Whether an `attach` other than this process runs, as of the last synchronization."""
+        return any(self._is_command or process != self._process for process in self._find_running(self._base))
+
     def list_running(self) -> list[ProcessReport]:
         """Return the reports of all `attach` processes, as of the last synchronization."""
         return list(self._find_running(self._base).values())

@@ -1,14 +1,16 @@
 """A Docker Swarm that its own managers keep running, with the decisions and the control socket of swarmlab."""
 
 import asyncio
+import json
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Collection, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached.swarm.mirror import PATHS, SwarmMirror
+from swarmlab.attached.swarm.mover import ROLLBACK_LOST
 from swarmlab.attached.swarm.mover_messages import (
     NodeRead,
     ReadNode,
@@ -49,6 +51,11 @@ _DOCKERS = (
     "Docker's managers keep this swarm: create, change and remove its objects with the 'docker' command; 'swarmlab "
     "rebalance apply' moves tasks"
 )
+_ROLLBACK_UNSAFE = "rollback-unsafe"
+_MAY_STALL = (
+    "it was deployed during a move, so a rollback can stall while no 'swarmlab attach' runs; to go back, do not roll "
+    "back, but deploy the previous version"
+)
 
 
 class SwarmConfig(AttachmentConfig, frozen=True, kw_only=True):
@@ -60,6 +67,8 @@ class SwarmConfig(AttachmentConfig, frozen=True, kw_only=True):
     rollback_time: api.Duration = api.HOUR
     #: Look up the images that the manager lacks.
     reads_registries: bool = True
+    #: At the end, remove the temporary specs that stay for rollbacks, unless an `attach` goes on.
+    gives_up_rollbacks: bool = True
 
 
 class AttachedSwarm(AttachedCluster):
@@ -135,6 +144,8 @@ class AttachedSwarm(AttachedCluster):
         if config.reads_registries:
             await self._read_registries()
             self._run_until_exit(stack, self._follow_registries(), "registries")
+        # It runs after the last synchronization. Of two instances that end together, one then knows that it is last.
+        stack.callback(self._report_unsafe_rollbacks)
         await self._restore_state(stack, StateConfig(connection.engine))
         core.become_leader()
         core.report(self._mirror.remains)
@@ -146,10 +157,25 @@ class AttachedSwarm(AttachedCluster):
         stack.push_async_callback(self._finish_moves)
 
     async def _finish_moves(self) -> None:
-        """Also remove the temporary specs that stay for rollbacks, unless this is a command beside an `attach`."""
-        if self.config.state_dir is not None or not self.shared.list_running():
+        """Also remove the temporary specs that stay for rollbacks, unless another `attach` keeps them."""
+        self.core.stop_moves()
+        await self.shared.synchronize()
+        if self.config.gives_up_rollbacks and not self.shared.has_other_process:
             self.core.report(RollbacksGivenUp(tuple(sorted(self._mirror.held_rollbacks))))
         await super()._finish_moves()
+
+    def _report_unsafe_rollbacks(self) -> None:
+        """Log the services that keep a temporary spec for rollbacks, although no instance is left to restore it."""
+        if not self.shared.has_other_process:
+            for service in sorted(self._mirror.held_rollbacks):
+                self.event_log.record("attach", _ROLLBACK_UNSAFE, {"service": service, "why": _MAY_STALL})
+
+    def list_rollback_warnings(self) -> Iterator[str]:
+        """Return a text for each rollback that was logged as lost or unsafe. They are complete after the exit."""
+        for event in self.event_log.since():
+            if event.name in (ROLLBACK_LOST, _ROLLBACK_UNSAFE):
+                fields = json.loads(event.fields)
+                yield f"service {self._find_name(fields['service']) or fields['service']}: {fields['why']}"
 
     def _complete_status(self, status: api.LabStatus) -> api.LabStatus:
         return replace(status, attached=self._connection.engine.url, reading_error=self._error)

@@ -135,9 +135,10 @@ _LOST_UPDATE = (
     "an update of {} during a move was taken back for a moment, and a second update has overwritten it; deploy the "
     "service again"
 )
-_LOST_ROLLBACK = (
-    "it was deployed during a move, and only a running 'swarmlab attach' keeps such a rollback; to go back, deploy the "
-    "earlier version"
+ROLLBACK_LOST = "rollback-lost"
+_WHY_LOST = (
+    "it was deployed during a move, and 'docker service rollback' no longer undoes that; to go back, deploy the "
+    "previous version"
 )
 #: Key of the delay queue for the next removal of a mark. The others are ids of services.
 _MARKS_KEY = ""
@@ -284,6 +285,7 @@ class SwarmMover:
         match step:
             case SpecWrite(spec, _, rolls_back):
                 moving.on_write(step, reading)
+                moving.repair.ends_rollback = holds_rollback(reading)
                 yield WriteService(moving.id, reading.version, spec, rolls_back)
             case Wait(since):
                 self._read_later(moving, since, now)
@@ -298,6 +300,8 @@ class SwarmMover:
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
         moving.logins.on_written(has_failed=bool(event.error))
+        if moving.repair.ends_rollback and not event.error:
+            yield Record(ROLLBACK_LOST, {"service": moving.id, "why": _WHY_LOST})
         if event.error and moving.state == MoveState.RESTORING:
             moving.repair.has_restored = False  # Another write may have restored the spec, with a new login.
         attempt = moving.attempt if moving.state == MoveState.FOLLOWING else None
@@ -414,11 +418,8 @@ class SwarmMover:
             yield from report_refusal(moving, _UPDATING)
         elif self._marks.written & find_move_nodes(reading.previous_spec, reading):
             step = Wait(now)
-        else:
-            if not moving.repair.has_written:
-                yield from report_unwatched_stops(self._view, reading.previous_spec, reading)
-            if holds_rollback(reading):
-                yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
+        elif not moving.repair.has_written:
+            yield from report_unwatched_stops(self._view, reading.previous_spec, reading)
         yield step
 
     def _begin(

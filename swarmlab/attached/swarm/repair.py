@@ -12,6 +12,7 @@ waited too long.
 A deployment during a move makes a temporary spec the one for rollbacks. Only a write of the earlier version could put
 that version there, and Docker would run it. So the temporary spec stays while an instance runs: if a rollback brings it
 back, that instance restores it like any other. Without one, the rollback could stall, so the last instance removes it.
+It cannot if the deployment is unfinished: any write resumes a paused update, and so replaces more of the good tasks.
 """
 
 from msgspec import Struct, field
@@ -41,6 +42,8 @@ class SpecRepair(Struct):
     has_restored: bool = False
     #: The spec for rollbacks has to stay temporary until the owner ends an update that is paused or takes long.
     awaits_owner: bool = False
+    #: The last write, if it succeeds, replaces a spec that `holds_rollback`.
+    ends_rollback: bool = False
     #: Since when an unfinished update keeps the spec for rollbacks from being replaced.
     blocked_since: api.Instant | None = None
     #: Since when the first task of an update that has copied the temporary spec runs.

@@ -77,8 +77,8 @@ _NO_DEPLOYMENTS = (
     f"{AFTER_WATCHDOG}."
 )
 _DOCKER_KEEPS = (
-    "There, a service cannot move for an hour after an update, nor if its image declares a volume or cannot be read. "
-    "'swarmlab rebalance plan' says why tasks do not move."
+    "There, a service cannot move for an hour after an update, nor if its image declares a volume, has no digest or "
+    "cannot be read. 'swarmlab rebalance plan' says why tasks do not move."
 )
 _DOWNTIME = (
     "A service with one replica has brief downtime when it moves, unless its updates start first. It loses the data "

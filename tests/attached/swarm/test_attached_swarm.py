@@ -14,8 +14,6 @@ from waiting import until
 
 from swarmlab import api
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig, SwarmConnection, attached_swarm
-from swarmlab.attached.swarm.reading import ServiceReading
-from swarmlab.attached.swarm.temporary_specs import to_probe_spec
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
@@ -269,23 +267,3 @@ async def test_attach_keeps_the_halt_of_a_single_command_until_it_is_resumed(tmp
             swarm.core.store.commit(resume(swarm.core.view)[0])
         async with AttachedSwarm(command) as swarm:
             assert swarm.core.rebalance_status().halted == ""
-
-
-async def test_a_command_leaves_a_kept_rollback_to_attach(tmp_path: Path) -> None:
-    """Once `attach` has ended, nobody would restore the temporary spec after a rollback."""
-    swarm = uneven_swarm()
-    service = swarm.services["web"]
-    temporary = to_probe_spec(ServiceReading(*swarm.read("web")), swarm.nodes)
-    service["Spec"]["Labels"]["route"] = "new"
-    async with model_engine(tmp_path, swarm) as address:
-        command = SwarmConfig(socket=tmp_path / "command.sock", docker=address)
-        service["PreviousSpec"] = temporary
-        async with AttachedSwarm(replace(command, socket=tmp_path / "attach.sock", state_dir=tmp_path / "state")):
-            async with AttachedSwarm(command):
-                pass
-            assert service["PreviousSpec"] == temporary
-        assert service["PreviousSpec"] == service["Spec"]
-        service["PreviousSpec"] = temporary
-        async with AttachedSwarm(command):
-            pass
-        assert service["PreviousSpec"] == service["Spec"]

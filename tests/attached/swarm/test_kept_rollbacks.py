@@ -8,6 +8,7 @@ from attached.swarm.mover_harness import AttachedHarness
 from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
+from swarmlab.attached.swarm.mover_messages import RollbacksGivenUp
 from swarmlab.attached.swarm.spec_edits import find_label, has_remains
 
 
@@ -104,3 +105,30 @@ def test_a_kept_rollback_delays_automatic_moves_only() -> None:
     attached.core.rebalance_apply(api.RebalanceOrder())
     attached.run(60)
     assert (shop.swarm.spread("shop"), has_remains(shop.service)) == ((2, 1), False)
+    assert len(attached.fields_of("rollback-lost")) == 1
+
+
+def test_an_overtaken_write_loses_no_rollback() -> None:
+    shop = _deploy_during_the_move()
+    shop.attached.core.report(RollbacksGivenUp((api.ServiceId("shop"),)))
+    while not shop.attached.next_written:
+        if not shop.attached.act():
+            shop.swarm.pass_time(shop.attached.next_time)
+    shop.swarm.roll_back("shop")
+    shop.attached.run(120)
+    assert (shop.images, shop.attached.fields_of("rollback-lost")) == (["v1"] * 3, [])
+
+
+def test_the_last_instance_rolls_out_no_more_of_a_paused_deployment() -> None:
+    shop = _Shop(order="stop-first")
+    shop.attached.run(3)
+    shop.deploy("bad")
+    shop.attached.run(60)
+    before = shop.images
+    shop.attached.end()
+    shop.attached.run(60)
+    assert (shop.images, shop.service["UpdateStatus"]["State"]) == (before, "paused")
+    # Even a write that changes nothing costs a good task.
+    shop.swarm.edit("shop", lambda _: None)
+    shop.attached.run(60)
+    assert len(shop.images) == len(before) - 1
