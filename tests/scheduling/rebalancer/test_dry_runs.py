@@ -4,6 +4,7 @@ import gzip
 import os
 import random
 import signal
+import sys
 import time
 from collections import Counter, OrderedDict, deque
 from contextlib import closing
@@ -21,6 +22,7 @@ from swarmlab.plugin import Host
 from swarmlab.plugin.hosting import state_record
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.state_record import StateRecord
+from swarmlab.plugin.hosting.undone_calls import undo_calls
 from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer
 
 CODE = """
@@ -190,3 +192,72 @@ def test_what_is_too_large_is_left_out_and_the_rest_is_restored(monkeypatch):
     array[0] = first = draw()
     record.restore()
     assert (len(fits), len(second), array[0], small, draw() == first) == (60, 61, first, [], False)
+
+
+@pytest.mark.parametrize(
+    ("package", "file", "owner_package", "is_restored"),
+    [
+        ("helper", "/plugins/helper.py", "mine", True),
+        ("helper", "/lib/site-packages/helper.py", "mine", False),
+        ("helper", "/lib/site-packages/helper.py", "helper", True),
+        ("swarmlab", "/checkout/swarmlab/__init__.py", "mine", False),
+        ("queue", "/lib/queue.py", "mine", False),
+    ],
+)
+def test_which_classes_belong_to_the_author(monkeypatch, package, file, owner_package, is_restored):
+    owner, cls = type("Mine", (), {"__module__": owner_package})(), type("Part", (), {"__module__": f"{package}.parts"})
+    owner.part = cls()
+    with monkeypatch.context() as patch:
+        patch.setitem(sys.modules, package, SimpleNamespace(__file__=file))
+        record = StateRecord(owner)
+    increment(owner.part)
+    increment(cls)
+    record.restore()
+    assert ("count" not in vars(owner.part), "count" not in vars(cls)) == (is_restored, is_restored)
+
+
+def test_the_order_of_a_dict_is_restored():
+    state = {"a": 1, "b": 2}
+    record = StateRecord(Slots(state))
+    del state["a"]
+    record.restore()
+    assert list(state.items()) == [("a", 1), ("b", 2)]
+
+
+def test_only_a_proposer_is_recorded_and_only_once(tmp_path, monkeypatch):
+    (tmp_path / "mine.py").write_text(FORMS["strategy"])
+    (tmp_path / "other.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_score(node): return 0"
+    )
+    with closing(PluginProcess(time.monotonic_ns)) as process:
+        host = Host.load(f"{tmp_path}/mine.py:Mine", [f"{tmp_path}/other.py"], watch=process)
+        plans, request = start_plans(host)
+        names, call = [], process._connection.call
+        monkeypatch.setattr(process._connection, "call", lambda *given: names.append(given[1]) or call(*given))
+        with undo_calls(host, host.registry.proposers):
+            pass
+        assert names == []
+        with undo_calls(host, host.registry.proposers):
+            plans.validate_order(*request)
+            plans.validate_order(*request)
+        plans.validate_order(*request)
+        assert (names.count("record_state"), names.count("restore_states")) == (1, 1)
+
+
+def test_a_cycle_counts_once_and_the_limit_may_be_reached(monkeypatch):
+    monkeypatch.setattr(state_record, "MOST_VALUES", 5)
+    last = [0]
+    first = [[last]]
+    first.append(first)
+    record = StateRecord(Slots(first))
+    last.clear()
+    record.restore()
+    assert last == [0]
+
+
+def test_what_has_not_changed_is_not_written():
+    numbers, cls = deque([1, 2]), type("Mine", (), {})
+    reader, record = iter(numbers), StateRecord(Slots([numbers, cls]))
+    cls.__slotnames__ = []  # Python's own cache.
+    record.restore()
+    assert (list(reader), cls.__slotnames__) == ([1, 2], [])
