@@ -248,7 +248,7 @@ def test_a_cycle_counts_once_and_the_limit_may_be_reached(monkeypatch):
     monkeypatch.setattr(state_record, "MOST_VALUES", 5)
     last = [0]
     first = [[last]]
-    first.append(first)
+    first.insert(0, first)
     record = StateRecord(Slots(first))
     last.clear()
     record.restore()
