@@ -158,7 +158,6 @@ class AttachedSwarm(AttachedCluster):
 
     async def _finish_moves(self) -> None:
         """Also remove the temporary specs that stay for rollbacks, unless another `attach` keeps them."""
-        self.core.stop_moves()
         await self.shared.synchronize()
         if self.config.gives_up_rollbacks and not self.shared.has_other_process:
             self.core.report(RollbacksGivenUp(tuple(sorted(self._mirror.held_rollbacks))))

@@ -88,3 +88,9 @@ async def test_a_command_that_fails_warns_too(tmp_path: Path) -> None:
     async with model_engine(tmp_path, _keep_a_rollback()) as address:
         code, _, err = await run(tmp_path, address, "rebalance", "apply", "--detach")
     assert (code, LOST in err) == (2, True)
+
+
+async def test_a_warning_names_a_removed_service_by_its_id(tmp_path: Path) -> None:
+    async with model_engine(tmp_path, SwarmKitModel("a")) as address, _attach(tmp_path / "state", address) as attach:
+        attach.event_log.record("mover", "rollback-lost", {"service": "x7q", "why": "it has moved"})
+    assert list(attach.list_rollback_warnings()) == ["service x7q: it has moved"]
