@@ -10,7 +10,7 @@ from test_precedence import ZONE, BatchWithoutC, Tight, count_zones, make_room, 
 from test_scale_down_rules import one_in_each_zone, one_in_each_zone_by_columns, shrink_unequal
 
 from swarmlab import api
-from swarmlab.plugin import Host, Placement, Trigger, fill, level
+from swarmlab.plugin import Host, Placement, Trigger, fill, hookimpl, level
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
 from swarmlab.scheduling.scheduler import view as scheduler_view
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
@@ -146,3 +146,27 @@ def test_no_score_binds_a_plan_for_pending_tasks():
         return guard.applies("web")
 
     assert (applies({}), applies({"big": 1})) == (True, False)
+
+
+def test_a_planner_of_whole_groups_keeps_its_nodes_if_it_declines_those_of_a_score():
+    plugins = {"p": SimpleNamespace(swarmlab_score=hookimpl(lambda node: node.id == "c1"))}
+    web, nodes = a_service("web", cpus=1), [*map(to_node, ("a1", "b1", "b2", "c1"), (8, 8, 8, 16))]
+    harness = SchedulerHarness(nodes, web, tasks_of(web, 10), host=Host(AllOrNothing(), plugins, strict=True))
+    assert +Counter(harness.on()) == {"a1": 8, "b1": 2}
+
+
+def test_a_later_group_gets_another_device_if_a_correction_has_taken_its_own():
+    class OnFirstFree(Tight):
+        def place_group(self, group, view):
+            counts = fill(np.arange(len(view.nodes)), view.capacity(group), group.count)
+            return Placement.of(group.id, counts, {"gpu": tuple((at,) for count in counts for at in range(count))})
+
+    web = a_service("web", generic="gpu_any=600", preferences=[ZONE])
+    zed = a_service("zed", generic="gpu_any=700", constraints=["node.id==b1"])
+    nodes = [a_node(name, generic="gpu_0=1000,gpu_1=1000", labels={"zone": name[0]}) for name in ("a1", "b1")]
+    harness = SchedulerHarness(nodes, web, zed, host=Host(OnFirstFree(), strict=True))
+    harness.create(*tasks_of(web, 2), *tasks_of(zed, 1))
+    found = {
+        (task.node_id, api.format_generic_resources(task.assigned_generic_resources)) for task in harness.view.tasks()
+    }
+    assert found == {("a1", "gpu_0=600"), ("b1", "gpu_0=600"), ("b1", "gpu_1=700")}
