@@ -1,19 +1,35 @@
 """A correction keeps what a batch planner has decided, and a scale-down what a score protects."""
 
+import random
 from collections import Counter
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
 from msgspec.structs import replace
+from swarmlab_strategies.spread import Spread
 from test_precedence import ZONE, BatchWithoutC, Tight, count_zones, make_room, place_web, to_node
-from test_scale_down_rules import one_in_each_zone, one_in_each_zone_by_columns, shrink_unequal
+from test_scale_down import on_nodes
+from test_scale_down_rules import (
+    count_calls,
+    hooks,
+    one_in_each_zone,
+    one_in_each_zone_by_columns,
+    remove,
+    shrink_unequal,
+    term,
+)
 
 from swarmlab import api
-from swarmlab.plugin import Host, Placement, Trigger, fill, hookimpl, level
+from swarmlab.plugin import Host, Placement, Plan, Trigger, fill, hookimpl, level
+from swarmlab.plugin.hosting.correction import PlacementCorrection, to_counts
+from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
 from swarmlab.scheduling.scheduler import view as scheduler_view
-from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
+from swarmlab.scheduling.scheduler.holder_scores import MOST_SCORED
+from swarmlab.scheduling.scheduler.replica_scores import ReplicaScorer
+from swarmlab.scheduling.scheduler.scale_down import choose_removals
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 
 class OwnRoom(Tight):
@@ -170,3 +186,81 @@ def test_a_later_group_gets_another_device_if_a_correction_has_taken_its_own():
         (task.node_id, api.format_generic_resources(task.assigned_generic_resources)) for task in harness.view.tasks()
     }
     assert found == {("a1", "gpu_0=600"), ("b1", "gpu_0=600"), ("b1", "gpu_1=700")}
+
+
+def one_in_each_zone_or_above_the_mean(group, nodes):
+    """Each removal changes this score for all nodes."""
+    return one_in_each_zone_by_columns(group, nodes) - nodes.cpu_free.mean() / 10**9
+
+
+def test_the_last_replica_of_a_zone_lends_its_score_to_no_other_node():
+    sizes = {"a1": 4, "a2": 3, "c1": 2} | {f"b{number}": 4 for number in range(20)}
+    left = shrink_unequal(one_in_each_zone_or_above_the_mean, sizes, dict.fromkeys(sizes, 1), 3)
+    assert {name[0] for name in left} == {*"abc"}
+
+
+@pytest.mark.search(20, quick=3)
+def test_no_scale_down_on_many_nodes_empties_a_protected_zone(seed):
+    rng, zones = random.Random(seed), [*"abcdefghijkl"]
+    others = rng.choices(zones, [rng.choice((1, 1, 20)) for _ in zones], k=28)
+    counts = {zone + str(number): rng.choice((1, 1, 2)) for number, zone in enumerate(zones + others)}
+    sizes = {name: rng.choice((2, 6, 6, 14)) for name in counts}
+    left = shrink_unequal(one_in_each_zone_or_above_the_mean, sizes, counts, len(zones))
+    assert sorted(name[0] for name in left) == zones
+
+
+@pytest.mark.parametrize("score", [lambda held: -held, lambda held: 1 / (1 + held)], ids=["linear", "convex"])
+def test_one_node_stands_for_its_zone_under_a_smooth_score(score):
+    counts = {zone + str(number): 3 for zone in "ab" for number in range(10)}
+    zones = np.arange(2).repeat(10)
+    _, calls = count_calls(lambda tasks: score(np.bincount(zones, tasks))[zones], counts, 40)
+    assert calls <= MOST_SCORED + 3 * 20
+
+
+def test_a_batch_counts_no_starting_replica_for_a_protected_zone():
+    counts, web = {f"{zone}{number}": 20 for zone in "ab" for number in range(15)} | {"c1": 1}, a_service("web", cpus=1)
+    tasks = on_nodes(web, *Counter(counts).elements())
+    tasks.append(a_task("late", web, node="c2", slot=999, state=api.TaskState.STARTING))
+    host = Host(Spread(), {"p": hooks(score=one_in_each_zone_by_columns)}, strict=True)
+    harness = SchedulerHarness(
+        [to_node(name, 64 if name < "c" else 2) for name in (*counts, "c2")], web, tasks, host=host
+    )
+    context, slots = ServiceContext(web, harness.view, harness.now), {task.slot: [task] for task in tasks}
+    removals = choose_removals(context, slots, 100, harness.seen(host), host)
+    assert [task.node_id for task in tasks if task.slot not in removals and task.node_id > "c"] == ["c1"]
+
+
+def test_a_scale_down_by_terms_alone_takes_no_branch_for_scores(monkeypatch):
+    monkeypatch.setattr(ReplicaScorer, "_find_nonlocal", None)
+    assert remove({"a1": 2, "b1": 2}, 2, labels=term("node.id==b1 decides=yes"))[0] == {"b1": 2}
+
+
+def test_a_planner_that_computes_its_own_room_is_not_blamed_after_a_correction():
+    web, other = (a_service(name, cpus=1, preferences=[ZONE]) for name in ("web", "zed"))
+    nodes = [*map(to_node, ("a1", "b1", "b2", "c1"), (3, 1, 1, 1))]
+    harness = SchedulerHarness(nodes, web, other, host=Host(OwnRoom(), strict=True))
+    harness.create(*tasks_of(web, 2), *tasks_of(other, 2))
+    assert [[*count_zones(harness, name).values()] for name in ("web", "zed")] == [[1, 1], [1, 1]]
+
+
+def test_tasks_that_a_planner_declines_everywhere_go_to_nodes_of_its_plan():
+    web = a_service("web", cpus=1, preferences=[ZONE])
+    view = SchedulerHarness([*map(to_node, ("a1", "b1", "c1"), (16, 16, 16))], web).seen()
+    group, limit = view.group_of(web.id, 9), np.array([9, 4, 9])
+    correction = PlacementCorrection(
+        group, Placement.of(group.id, [3, 6, 0]), lambda *_: Plan(), packs=False, limit=limit
+    )
+    assert to_counts(correction.run(view, None), 3).tolist() == [5, 4, 0]
+
+
+def test_a_planner_that_reads_no_free_resources_is_not_blamed_after_a_correction():
+    class ByCount(Tight):
+        def place_group(self, group, view):
+            room = view.nodes.cpu_total // 10**9 - view.nodes.tasks
+            return Placement.of(group.id, fill(np.arange(len(room)), room, group.count))
+
+    web, other = (a_service(name, cpus=1, preferences=[ZONE]) for name in ("web", "zed"))
+    nodes = [*map(to_node, ("a1", "b1", "c1"), (4, 1, 1))]
+    harness = SchedulerHarness(nodes, web, other, host=Host(ByCount(), strict=True))
+    harness.create(*tasks_of(web, 2), *tasks_of(other, 3))
+    assert sum(count_zones(harness, "zed").values()) == 3

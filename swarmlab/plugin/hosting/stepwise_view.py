@@ -38,7 +38,7 @@ class StepwiseView(ClusterView):
     @abstractmethod
     def with_step(
         self, group: Group, one: Group, refusals: Sequence[Refusals], room: Ints | None = None
-    ) -> ClusterView:
+    ) -> "StepwiseView":
         """Return the view for `one` task of the group, with the group's scores and these results of filters.
 
         `one` may also be several tasks, of which each node takes at most `room`.

@@ -22,6 +22,8 @@ from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Up to so many nodes are each scored by themselves. Of more nodes that seem alike, so many stand for the rest.
 MOST_SCORED = 16
+#: A smooth score rises at most so many times as much for a replica as for the next task; `1 / (1 + replicas)`: 3.
+_STEEPEST = 4
 #: For each score, its entries for one node; none if it has no say there.
 _Results = tuple[tuple[float, ...], ...]
 
@@ -44,6 +46,8 @@ class HolderScores:
         for nodes, calls in self._list_outdated(states):
             scored = nodes[:: -(-len(nodes) // calls)]
             found = {node: self._call_scores(node, samples[node], view) for node in scored}
+            if self._has_hidden_rise(nodes[0], found[nodes[0]], states[nodes[0]][0]):
+                found |= {node: self._call_scores(node, samples[node], view) for node in nodes[1:MOST_SCORED]}
             # A result that is too low is corrected when its node is chosen; one that is too high would stay.
             self._results |= dict.fromkeys(nodes, min(found.values())) | found
         self._states = states
@@ -59,6 +63,16 @@ class HolderScores:
             return True
         before, self._results[node] = self._results[node], self._call_scores(node, task, view)
         return self._results[node] == before
+
+    def _has_hidden_rise(self, node: int, results: _Results, total: float) -> bool:
+        """Return whether a node's results have risen far more than its `total` for the next task.
+
+        It may then have the last replica of a domain, and cannot stand for other nodes.
+        """
+        if node not in self._states:
+            return False
+        rise = _sum_firsts(results) - _sum_firsts(self._results[node])
+        return rise > _STEEPEST * max(total - self._states[node][0], 0)
 
     def _list_outdated(self, states: Mapping[int, tuple[float, int]]) -> Iterator[tuple[list[int], int]]:
         """Yield sets of nodes that seem alike and need new scores, each with its number of calls."""
@@ -86,6 +100,10 @@ class HolderScores:
             return host.call_for_group(function, "swarmlab_score", group, work) or ()
         parts = host.score_by_plugins(group, branch, [function])
         return tuple(part.weight * part.values.item(node) for part in parts if part.decides)
+
+
+def _sum_firsts(results: _Results) -> float:
+    return sum(entries[0] for entries in results if entries)
 
 
 def _to_values(results: Sequence[tuple[float, ...]], nodes: Sequence[int], size: int) -> Floats:

@@ -116,6 +116,8 @@ class ReplicaScorer:
         for at, (node, task) in enumerate(zip(nodes.tolist(), tasks, strict=True)):
             if task is None:
                 continue
+            if at > len(gone):  # Slots without a score go first, and have still counted for its domain.
+                return batch[:at]
             if not gone or held[node] == 1:
                 branch = view.without_tasks(gone, service) if gone else view
                 if not self._holders.confirm(node, task, branch):
