@@ -23,6 +23,7 @@ MOST_VALUES = 200_000
 _ARRAY_BYTES, _RANDOM_VALUES = 1000, 625
 #: Packages whose classes may be the bases of a recorded object.
 _PLAIN_PACKAGES = frozenset({"abc", "builtins", "collections", "msgspec", "types", "typing"})
+_PRODUCT = ("swarmlab", *SHIPPED)
 _CONTAINERS = (OrderedDict, dict, list, deque, set, tuple, frozenset)
 _ATOMS = frozenset({bool, bytes, float, int, str, type(None)})
 #: The value of a slot that is not set.
@@ -39,6 +40,10 @@ class StateRecord:
         self._owner = owner
         self._room = MOST_VALUES
         self._undo: list[Callable[[], object]] = []
+        #: These follow the others, since the hash of a key may depend on its attributes.
+        self._refills: list[Callable[[], object]] = []
+        #: {id: an object of a library that is no mere value, such as a file or a thread}
+        self._resources: dict[int, object] = {}
         self._own_classes: dict[type, bool] = {}
         # It holds the objects, so that no id is used twice.
         seen = {id(owner): owner}
@@ -50,8 +55,13 @@ class StateRecord:
                     waiting.append(value)
 
     def restore(self) -> None:
-        """Give each recorded object its contents back."""
-        for undo in self._undo:
+        """Give each recorded object its contents back, unless the owner has acquired a resource meanwhile.
+
+        A server that it has started cannot be undone, and the owner must not forget it.
+        """
+        if StateRecord(self._owner)._resources.keys() - self._resources.keys():
+            return
+        for undo in self._undo + self._refills:
             undo()
 
     def _reserve(self, values: int) -> bool:
@@ -90,6 +100,8 @@ class StateRecord:
                 self._undo.append(partial(_restore_array, value, value.copy()))
         elif value is self._owner or all(map(self._is_plain, kind.__mro__)):
             return self._record_instance(value)
+        elif _is_resource(kind):
+            self._resources[id(value)] = value
         return ()
 
     def _record_container(self, value: Any, base: Any) -> Iterable[object]:
@@ -98,12 +110,20 @@ class StateRecord:
             return ()
         if issubclass(base, dict):
             items = dict(base.items(value))
-            self._undo.append(partial(_restore_dict, value, base, items))
+            if self._has_own_keys(items):
+                self._refills.append(partial(_refill, value, base, items))
+            else:
+                self._undo.append(partial(_restore_dict, value, base, items))
             return [*items, *items.values()]
         members = list(base.__iter__(value))
-        if base not in (tuple, frozenset):
+        if base is set and self._has_own_keys(members):
+            self._refills.append(partial(_refill, value, base, members))
+        elif base not in (tuple, frozenset):
             self._undo.append(partial(_restore_members, value, base, members))
         return members
+
+    def _has_own_keys(self, keys: Iterable[object]) -> bool:
+        return any(self._is_own(type(key)) for key in keys)
 
     def _record_instance(self, value: object) -> Iterator[object]:
         classes = type(value).__mro__
@@ -143,7 +163,13 @@ def _to_package(cls: type) -> str:
 def _is_installed(cls: type) -> bool:
     package = _to_package(cls)
     file = str(getattr(sys.modules.get(package), "__file__", None) or getattr(sys.modules.get(package), "__path__", ""))
-    return package in sys.stdlib_module_names or package in ("swarmlab", *SHIPPED) or "-packages/" in file
+    return package in sys.stdlib_module_names or package in _PRODUCT or "-packages/" in file
+
+
+def _is_resource(cls: type) -> bool:
+    """Return whether objects of this class are compared by identity. A date or a path is not."""
+    is_compared_by_value = any("__eq__" in vars(base) for base in cls.__mro__[:-1])
+    return not is_compared_by_value and _to_package(cls) not in _PRODUCT
 
 
 def _are_same(these: Collection[object], those: Collection[object]) -> bool:
@@ -167,6 +193,11 @@ def _restore_members(value: Any, base: Any, members: list[object]) -> None:
     if not _are_same(list(base.__iter__(value)), members):
         base.clear(value)
         (set.update if base is set else base.extend)(value, members)
+
+
+def _refill(value: Any, base: Any, contents: object) -> None:
+    base.clear(value)
+    base.update(value, contents)
 
 
 def _restore_array(array: np.ndarray[Any, Any], saved: np.ndarray[Any, Any]) -> None:

@@ -1,10 +1,13 @@
 """A dry run changes neither the next one nor the next real plan, whatever state a strategy or plugin keeps."""
 
+import datetime
 import gzip
+import io
 import os
 import random
 import signal
 import sys
+import threading
 import time
 from collections import Counter, OrderedDict, deque
 from contextlib import closing
@@ -261,3 +264,33 @@ def test_what_has_not_changed_is_not_written():
     cls.__slotnames__ = []  # Python's own cache.
     record.restore()
     assert (list(reader), cls.__slotnames__) == ([1, 2], [])
+
+
+@pytest.mark.parametrize(
+    ("create", "is_restored"),
+    [(io.StringIO, False), (threading.Thread, False), (partial(datetime.date, 2020, 1, 1), True), (list, True)],
+)
+def test_an_owner_with_a_new_resource_keeps_its_state(create, is_restored):
+    """It would otherwise get a closed file back, or start its server twice."""
+    owner = SimpleNamespace(held=[create()], is_started=False)
+    record = StateRecord(owner)
+    owner.held[0], owner.is_started = create(), True
+    record.restore()
+    assert owner.is_started != is_restored
+
+
+@dataclass(unsafe_hash=True)
+class Key:
+    count: int = 0
+
+
+@pytest.mark.parametrize("create", [set, dict.fromkeys, OrderedDict.fromkeys])
+def test_a_key_whose_hash_has_changed_is_found_again(create):
+    key = Key()
+    owner = SimpleNamespace(keys=create([key]))
+    record = StateRecord(owner)
+    owner.keys.clear()
+    key.count += 1
+    owner.keys.update(create([key, Key(5)]))
+    record.restore()
+    assert (key in owner.keys, list(owner.keys)) == (True, [Key(0)])
