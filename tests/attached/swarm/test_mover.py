@@ -12,6 +12,7 @@ from swarmlab import api
 from swarmlab.attached.swarm.copied_updates import find_due_write, find_repeat
 from swarmlab.attached.swarm.move_checks import NOT_ALONE
 from swarmlab.attached.swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
+from swarmlab.attached.swarm.node_marks import MarkNode
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
 from swarmlab.framework.component import TimerFired
@@ -281,6 +282,39 @@ def test_a_plan_of_earlier_tasks_is_refused() -> None:
     assert swarm.spread(web) == (2, 2, 2)
     assert sorted(len(mover.failed) for mover in movers) == [0, 1]
     assert {why for mover in movers for why in mover.failed.values()} == {str(TASKS_CHANGED)}
+
+
+def test_a_move_follows_its_probe_without_a_cleanup() -> None:
+    """The probe and the move take two writes each, and a last one replaces the spec for rollbacks."""
+    swarm = SwarmKitModel(*NODES)
+    web = swarm.create("web", 2, 2, 0)
+    swarm.edit(web, lambda _: None)  # It may have renewed the login.
+    mover = _mover(swarm)
+    mover.move(web, "w1", "w3")
+    _settle(swarm, mover)
+    assert (swarm.spread(web), mover.writes, has_remains(swarm.services[web])) == ((1, 2, 1), 5, False)
+
+
+def test_a_waiting_move_reports_what_a_killed_instance_has_stopped() -> None:
+    """The other instance marks the source first, and its move fails. Only the spec for rollbacks shows that move."""
+    swarm = SwarmKitModel(*NODES)
+    web, db = swarm.create("web", 2, 2, 0), swarm.create("db", 1, 0, 0)
+    swarm.full.add("w3")
+    waiting, killed = _mover(swarm), _mover(swarm)
+    for mover in waiting, killed:
+        mover.move(web, "w1", "w3")
+        _run_until(swarm, mover, lambda mover=mover: any(isinstance(each, MarkNode) for each in mover.requests))
+    _spec(swarm, db)["TaskTemplate"]["Placement"] = {"Constraints": ["node.id!=w1"]}
+    killed.act()
+    waiting.act()
+    _run_until(swarm, killed, lambda: find_label(swarm.services[web].get("PreviousSpec") or {}))
+    _run_until(swarm, killed, lambda: not find_label(_spec(swarm, web)))
+    while swarm.step():
+        pass
+    swarm.full.clear()
+    waiting.refresh()
+    _settle(swarm, waiting)
+    assert [why.partition(":")[0] for why in waiting.disturbed] == ["Docker has stopped a task of db on w1"]
 
 
 def test_an_objection_fails_the_move() -> None:

@@ -23,6 +23,7 @@ from rebalancer_harness import RebalancerHarness, node, service, setting, task
 from swarmlab.api import Instant, PluginError, RebalanceOrder
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting import state_record
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.state_record import StateRecord
 from swarmlab.plugin.hosting.undone_calls import undo_calls
@@ -69,13 +70,15 @@ def start_plans(host):
 
 
 @pytest.mark.parametrize("form", FORMS)
-@pytest.mark.parametrize("has_process", [False, True])
-def test_dry_runs_leave_the_next_plan_unchanged(tmp_path, form, has_process):
+@pytest.mark.parametrize("place", ["here", "process", "process without deadlines"])
+def test_dry_runs_leave_the_next_plan_unchanged(tmp_path, form, place):
     (tmp_path / "mine.py").write_text(FORMS[form])
     spec = f"{tmp_path}/mine.py:Mine"
     with closing(PluginProcess(time.monotonic_ns)) as process:
         strategy, plugins = (spec, []) if form == "strategy" else ("spread", [spec])
-        plans, request = start_plans(Host.load(strategy, plugins, watch=process if has_process else None))
+        catalog = load_installed(None if place == "here" else process)
+        host = Host.load(strategy, plugins, catalog=catalog, watch=process if place == "process" else None)
+        plans, request = start_plans(host)
         seen = []
         for number in (1, 2):
             dry = [[(move.task, move.reason) for move in plans.plan(*request).moves] for _ in range(4)]
