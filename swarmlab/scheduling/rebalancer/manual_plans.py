@@ -72,6 +72,8 @@ class ManualPlans(Struct, eq=False):
             PluginError: The strategy or a plugin failed.
         """
         scope = _scope(view, order)
+        if scope.empty or scope.spare:  # No strategy proposes these moves.
+            return self._show_plan(view, now, order, scope)
         proposers = self._find_proposers(order.strategy) if order.strategy else self.host.registry.proposers
         with undo_calls(self.host, proposers):
             return self._show_plan(view, now, order, scope)
