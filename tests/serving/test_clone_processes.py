@@ -68,7 +68,7 @@ async def test_no_request_leaves_a_plugin_process(tmp_path, monkeypatch):
 
 async def test_a_request_waits_for_the_thread_of_a_cancelled_one():
     core = SimpleNamespace(decision_state=lambda: SimpleNamespace(snapshot=None, now=0))
-    forecaster = Forecaster(core, Host.load("spread"))
+    forecaster = Forecaster(core, Host.load("spread"), managers=dict)
     has_begun, may_end = threading.Event(), threading.Event()
 
     def work(*_):

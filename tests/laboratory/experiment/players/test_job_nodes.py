@@ -44,7 +44,8 @@ def test_a_job_with_more_nodes_than_the_cluster_holds_up_no_other(tmp_path: Path
     log = write_log(tmp_path, *JOBS, "4|2|60|1|1|")
     result = run_workload(log, "3x32cpu/64GiB/gpu=8", queue="fcfs")
     assert [job.start_seconds for job in result.jobs] == [None, None, None, 2]
-    assert "(1, 2, 3). Each node of a job needs a machine of its own" in " ".join(result.notes)
+    [note] = [note for note in result.notes if "(1, 2, 3), " in note]
+    assert "% of the work. Each node of a job needs a machine of its own" in note
     shared = run_workload(f"{log}?per=processor", "3x32cpu/64GiB/gpu=8", queue="fcfs")
     assert [job.start_seconds for job in shared.jobs] == [1, 1, 1, 2]
 

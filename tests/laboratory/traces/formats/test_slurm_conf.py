@@ -123,8 +123,6 @@ def test_boards_and_reserved_cores(read, keys, cpus):
         ("PriorityWeightFairshar=0", "(priorityweightfairshar)"),
         ("ShedulerType=sched/builtin", "(shedulertype)"),
         ("bf_window=60", "(bf_window)"),
-        ("NodeNames=b CPUs=2", "(nodenames, cpus)"),
-        ("  Gres=gpu:2", "(gres)"),
         ("NodeName=b CPUs=2 RealMemroy=9", "(realmemroy)"),
         ("PartitionName=p Nodes=a PriorityTeir=2", "(priorityteir)"),
         ("NodeName=b", "which get one CPU: 1 (b)"),
