@@ -53,10 +53,11 @@ def one_by_one(group: Group, view: ClusterView) -> list[int]:
 @st.composite
 def clusters(draw: st.DrawFn) -> SchedulerHarness:
     """Return nodes with zones and racks, and tasks of two services on them, some of which failed."""
+    preferences = draw(st.sampled_from([(), ("node.labels.zone",), ("node.labels.zone", "node.labels.rack")]))
     web = a_service(
         "web",
         cpus=draw(st.sampled_from([0, 1])),
-        preferences=draw(st.sampled_from([(), ("node.labels.zone",), ("node.labels.zone", "node.labels.rack")])),
+        preferences=preferences,
         max_replicas=draw(st.sampled_from([0, 0, 3])),
     )
     other = a_service("other")
@@ -77,7 +78,8 @@ def clusters(draw: st.DrawFn) -> SchedulerHarness:
         )
     ]
     harness.create(*tasks)
-    faulty = draw(st.lists(st.integers(0, count - 1), max_size=2))
+    # Between domains, the host avoids a failing node before the strategy breaks the tie; see test_precedence.py.
+    faulty = [] if preferences else draw(st.lists(st.integers(0, count - 1), max_size=2))
     for number, place in enumerate(node for node in faulty for _ in range(5 + node % 2)):
         harness.create(a_task(f"f{number}", web, node=f"n{place}", state=TaskState.RUNNING))
         harness.report(f"f{number}", TaskState.FAILED)
@@ -97,6 +99,17 @@ def test_spread_is_the_greedy_order_one_by_one(harness: SchedulerHarness, count:
     for placement in plan.placements:
         counts[placement.nodes] += placement.counts
     assert counts.tolist() == one_by_one(group, view)
+
+
+@pytest.mark.parametrize(("failing", "other"), [("n0", "n1"), ("n1", "n0")])
+def test_a_tie_of_zones_goes_to_the_one_whose_node_does_not_fail(failing: str, other: str) -> None:
+    web = a_service("web", preferences=("node.labels.zone",))
+    harness = SchedulerHarness([a_node(name, labels={"zone": name}) for name in ("n0", "n1")], [web], host=HOST)
+    for number in range(5):
+        harness.create(a_task(f"f{number}", web, node=failing, state=TaskState.RUNNING))
+        harness.report(f"f{number}", TaskState.FAILED)
+    harness.create(a_task("next", web))
+    assert harness.task("next").node_id == other
 
 
 def test_fewest_tasks_of_the_service_come_first_then_fewest_in_all() -> None:
