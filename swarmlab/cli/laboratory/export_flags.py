@@ -6,7 +6,6 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from swarmlab.cli.output.formats import print_line
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import labels
@@ -87,6 +86,8 @@ def set_export_time(run: "RunSeries", start: datetime | None) -> None:
 
 def print_time_range(run: "RunSeries") -> None:
     """Print the time range of an exported run on standard error."""
+    from swarmlab.cli.output.formats import print_line  # `--help` must not wait for it.
+
     start, end = map(_format_time, run.time_range)
     print_line(f"Exported time range: {start} to {end}", error=True)
 
