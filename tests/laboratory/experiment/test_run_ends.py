@@ -236,7 +236,9 @@ def test_a_lower_bound_is_never_better_or_the_same(table, nodes, horizon, rule, 
 )
 def test_a_larger_node_is_never_worse(table, last_row, metric, verdict):
     clusters = "--cluster=1x4cpu/8GiB@idle_watts=1", "--candidate-cluster=1x8cpu/8GiB@idle_watts=1"
-    words = ["ab", "--workload", table(HEAD, "0,,1,1,", "0,60,20,1,", last_row), *clusters, f"--metric={metric}"]
+    # Most of the work may fit only on the larger node.
+    workload = f"{table(HEAD, '0,,1,1,', '0,60,20,1,', last_row)}?invalid=skip"
+    words = ["ab", "--workload", workload, *clusters, f"--metric={metric}"]
     assert f"verdict: {verdict}" in run_command([*words, "--seeds=2", "--jobs=1"]).out
 
 
