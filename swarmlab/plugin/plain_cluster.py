@@ -120,7 +120,7 @@ class PlainCluster:
 
 
 def with_followed_moves(function: _F) -> _F:
-    """Return a rebalancer that lets its `cluster` make the call, whoever calls it. Anything else stays as it is."""
+    """Return a rebalancer that lets its `cluster` make the call, for any caller. Anything else stays as it is."""
     if not inspect.isfunction(function) or "cluster" not in inspect.signature(function).parameters:
         return function
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):  # The loader refuses these.

@@ -167,7 +167,7 @@ class Forecaster:
                 return
             await asyncio.sleep(CONTACT_PAUSE_SECONDS)
         raise api.Precondition(
-            f"the leader is new, and has not heard from {missing} of {len(nodes)} nodes; "
+            f"the leader is new, and has no heartbeat from {missing} of {len(nodes)} nodes; "
             "try again when 'swarmlab node ls' shows them as Ready or Down"
         )
 

@@ -105,7 +105,7 @@ async def list_by_docker_api(manager: InspectedNode) -> list[str]:
 
 
 async def until_decided(fleet: FleetHarness, before: Mapping[str, Node], managers: list[str]) -> list[str]:
-    """Wait until the new leader has heard from each other node, or has given it up. Return the latter."""
+    """Wait until the new leader has a heartbeat of each node, or has given it up. Return the latter."""
 
     async def find() -> dict[str, Node] | None:
         nodes = await fleet.nodes(*managers)

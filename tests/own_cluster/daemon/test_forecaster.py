@@ -47,7 +47,7 @@ async def test_a_forecast_waits_until_the_nodes_have_found_a_new_leader(monkeypa
     }
     core: Any = SimpleNamespace(view=SchedulerHarness([replace(a_node("n1"), status=awaited), *others]).view)
     forecaster = Forecaster(core, Host.load("spread"), lambda: managers)
-    with pytest.raises(api.Precondition, match="has not heard from 1 of 3 nodes; try again"):
+    with pytest.raises(api.Precondition, match="has no heartbeat from 1 of 3 nodes; try again"):
         await forecaster.forecast(api.WhatIf())
     waiting = asyncio.create_task(forecaster._wait_for_nodes())
     await asyncio.sleep(0)
