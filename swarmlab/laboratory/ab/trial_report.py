@@ -54,6 +54,8 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     #: Candidates that have the first baseline's code and settings for all but moves.
     placing_alike: tuple[str, ...] = ()
+    #: Whether a candidate adds to the baseline's strategy that it switches machines off.
+    is_about_power: bool = False
     #: Whether an arm has a hook that scenarios refuse.
     needs_trace: bool = False
     #: What the commit of the baseline lacks, if the baseline runs without new code for that reason.
