@@ -18,6 +18,7 @@ from waiting import PATIENCE_SECONDS, wait_until
 
 README = ROOT / "README.md"
 PLUGINS = ROOT / "docs/guides/plugins.md"
+STRATEGIES = ROOT / "docs/guides/custom-strategies.md"
 QUICKSTART = ROOT / "docs/start/quickstart.md"
 on_both = pytest.mark.parametrize("system", [pytest.param("native", marks=pytest.mark.long), "macos"], indirect=True)
 on_macos = pytest.mark.parametrize("system", ["macos"], indirect=True)
@@ -33,7 +34,7 @@ def system(request, monkeypatch):
         monkeypatch.setenv("DOCKER_HOST", f"unix://{folder}/no-engine")
         if request.param == "macos":
             monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("macos")), prepend=os.pathsep)
-        for step in (*read_page(README), *read_page(PLUGINS)):
+        for step in (*read_page(README), *read_page(PLUGINS), *read_page(STRATEGIES)):
             if isinstance(step, DocFile):
                 Path(step.name).parent.mkdir(exist_ok=True)
                 Path(step.name).write_text(step.text)

@@ -34,6 +34,10 @@ def _without_volumes(self, images, now, set_images=SwarmMirror.set_images):
     set_images(self, {name: type(facts)() for name, facts in images.items()}, now)
 
 
+def _allows_single_replicas(self, service, what, allows=MoveRules.allows):
+    return what == "one-replica" or allows(self, service, what)
+
+
 def _as_planned(self, place, _, new):
     self.new_tasks[place] = new
 
@@ -44,7 +48,7 @@ RULES = {
     "volumes of images": ("data is left behind", 1, (SwarmMirror, "set_images", _without_volumes)),
     "unknown images": ("data is left behind", 1, (rules.SlotRules, "waits_for_image", _nothing)),
     "jobs": ("a job is stopped", 2, (rules, "_find_job_sign", _nothing)),
-    "single replicas": ("the only replica moves", 6, (MoveRules, "allows", lambda *given: given[2] == "one-replica")),
+    "single replicas": ("the only replica moves", 6, (MoveRules, "allows", _allows_single_replicas)),
     "writers stop first": ("two writers", 2, (rules, "find_shared_writes", _nothing)),
     "long stops": ("two writers", 1, (docker_promises, "LONGEST_GRACE", 10**18)),
     "old tasks end first": ("two writers", 20, (MoveAttempt, "is_old_task_stopping", _nothing)),
