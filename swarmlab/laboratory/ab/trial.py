@@ -83,14 +83,14 @@ class Trial:
             plan: What to run.
             to_job: As `Experiment.create_job`.
             samples: The runs of the first seed record their samples.
-            scene: Those of the baselines and the first candidate record their scene.
+            scene: They also record their scene.
             on_result: Called with the arm and the whole result of each successful run.
             own_chance: As `own` of `find_chance`.
         """
         self._own_chance = own_chance
         self._differences = _create_finders(plan)
         self._samples, self._on_result = samples, on_result
-        self._scene_arms = [arm.name for arm in (*plan.baselines, plan.candidates[0]) if scene and not arm.ref]
+        self._scene_arms = [arm.name for arm in plan.arms if scene and not arm.ref]
         self.plan = plan
         self._to_job = to_job
         self._arms = {arm.name: arm for arm in plan.arms}

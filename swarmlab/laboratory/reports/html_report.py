@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import MetricChange
+from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.runs import RunResult
@@ -276,9 +277,11 @@ def _picture(scene: "Scene | str") -> str:
 
     # In single quotes, since the scene is full of double ones.
     document = page_html(scene).replace("&", "&amp;").replace("'", "&#39;")
-    names = " and ".join(panel.strategy for panel in scene.panels)
+    names = join_texts([panel.strategy for panel in scene.panels])
+    choice = " The menu above each side chooses its strategy." if len(scene.panels) > 2 else ""
     return (
-        f"<p class=note>{escape(scene.name)} The numbers in this playback cover only that seed.</p>\n"
+        "<h2>Playback</h2>"
+        f"<p class=note>{escape(scene.name)} The numbers in this playback cover only that seed.{choice}</p>\n"
         f"<iframe class=scene sandbox=allow-scripts title=\"{escape(names)}\" srcdoc='{document}'></iframe>"
     )
 

@@ -160,11 +160,7 @@ def _write_headline(report: TrialReport) -> list[str]:
     if len(comparisons) == 1:
         return summary_lines(comparisons[0])[:1] + baseline_lines(report)
     untested = [one.headline for one in comparisons if one.basis == UNTESTED]
-    by_objective: dict[str, list[Comparison]] = {}
-    for one in comparisons:
-        if one.aim is not None and one.basis != UNTESTED:
-            for name in one.aim.names:
-                by_objective.setdefault(name, []).append(one)
+    by_objective = _group_by_objective(comparisons)
     trades = [
         f"{one.candidate} is a trade-off against {one.baseline}." for one in comparisons if one.basis == TRADE_OFF
     ]
@@ -180,6 +176,24 @@ def _write_headline(report: TrialReport) -> list[str]:
         if names := [one.candidate for one in comparisons if one.aim is None and one.verdict == verdict]:
             lines.append(f"{words}: {join_texts(names)}.")
     return lines + _suggest_seeds(report)
+
+
+def _group_by_objective(comparisons: Sequence[Comparison]) -> dict[str, list[Comparison]]:
+    """Return {objective: the comparisons of the tested candidates that have it}, in the order of the headline."""
+    by_objective: dict[str, list[Comparison]] = {}
+    for one in comparisons:
+        if one.aim is not None and one.basis != UNTESTED:
+            for name in one.aim.names:
+                by_objective.setdefault(name, []).append(one)
+    return by_objective
+
+
+def find_first_winner(report: TrialReport) -> Comparison:
+    """Return the comparison of the best candidate for the first objective that has one; else the first comparison."""
+    for objective, rivals in _group_by_objective(report.comparisons).items():
+        if gains := _list_gains(objective, rivals):
+            return _find_best(gains)[0]
+    return report.comparisons[0]
 
 
 def _suggest_seeds(report: TrialReport) -> list[str]:
@@ -218,16 +232,21 @@ def _name_best(objective: str, rivals: Sequence[Comparison], baseline: str) -> s
     gains, words = _list_gains(objective, rivals), _name_objective(objective)
     if not gains:
         return f"For {words}, no candidate is shown to beat {baseline}."
-    metrics = [effect.metric for _, effect in gains]
-    common = max(metrics, key=metrics.count)
-    best, effect = max((pair for pair in gains if pair[1].metric == common), key=lambda pair: _to_merit(pair[1]))
+    best, effect = _find_best(gains)
     ties = [
         one.candidate
         for one, other in gains
-        if other.metric == common and _to_merit(effect) - _to_merit(other) <= effect.floor
+        if other.metric == effect.metric and _to_merit(effect) - _to_merit(other) <= effect.floor
     ]
     names = join_texts([best.candidate, *(name for name in ties if name != best.candidate)])
     return f"Best for {words}: {names} ({describe_change(effect)})."
+
+
+def _find_best(gains: Sequence[tuple[Comparison, MetricChange]]) -> tuple[Comparison, MetricChange]:
+    """Return the gain with the best mean, among those of the most common metric."""
+    metrics = [effect.metric for _, effect in gains]
+    common = max(metrics, key=metrics.count)
+    return max((pair for pair in gains if pair[1].metric == common), key=lambda pair: _to_merit(pair[1]))
 
 
 def _to_merit(effect: MetricChange) -> float:

@@ -1,16 +1,20 @@
 """Joins the scenes of runs for a page: the same workload with several strategies, side by side."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.experiment.meters.scene_observer import SceneObserver, check_length
-from swarmlab.laboratory.experiment.runs import Interrupted, RunResult, RunScene
+from swarmlab.laboratory.experiment.runs import Arm, Interrupted, RunResult, RunScene
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports.mean_charts import choose_chart_metrics
+from swarmlab.laboratory.reports.overview import find_first_winner
 from swarmlab.laboratory.reports.scene_charts import Series, clip, scene_charts
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.serving.page import Scene, join_scenes
@@ -47,35 +51,59 @@ def record_runs(results: Mapping[str, RunResult], judged: Sequence[str] = ()) ->
         StateError: A run has no scene to show, or does not make the same decisions again.
         NotFound: A file of the run no longer exists.
     """
-    runs = []
-    for name, result in results.items():
-        run = _recorded_run(name, result)
-        check_length(sum(not change.stays for change in run.scene.panels[0].changes))
-        scene = replace(run.scene, panels=(replace(run.scene.panels[0], strategy=name),))
-        # A metric without values over time is a level line.
-        levels = {metric: [(run.opening, value)] for metric, value in result.metrics.items()}
-        runs.append(run._replace(scene=scene, series={**levels, **run.series}))
-    return _join(runs, judged, {name for result in results.values() for name in result.directions})
+    return _join([_to_panel(name, result) for name, result in results.items()], judged, _list_custom(results.values()))
 
 
 def trial_scene(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]]) -> Scene | str:
-    """Return the scene of the first candidate and its baseline at the first seed, or else why there is none."""
-    baseline = next(arm for arm in report.plan.baselines if arm.name == report.comparisons[0].baseline)
-    candidate = report.plan.candidates[0]
-    for arm in (baseline, candidate):
-        if arm.ref:
-            return f"{arm.name} runs another version of swarmlab"
-    seed = min(outcomes[baseline.name].keys() & outcomes[candidate.name].keys(), default=None)
-    if seed is None:
-        return "no seed has results of both"
-    results = {arm.name: outcomes[arm.name][seed] for arm in (baseline, candidate)}
-    try:
-        scene = record_runs(results, report.comparisons[0].deciding_metrics)
-        return replace(scene, name=f"{baseline.name} and {candidate.name} at seed {seed}.")
-    except Interrupted:
-        return "its recording was interrupted"
-    except api.SwarmlabError as error:
-        return str(error)
+    """Return the scene of all arms at one seed, or else why there is none.
+
+    The baseline and the winner for the first objective come first. The scene's name says which arms it lacks, and why.
+    """
+    winner = find_first_winner(report)
+    arms = sorted(report.plan.arms, key=lambda arm: (arm.name != winner.baseline, arm.name != winner.candidate))
+    seeds = Counter(seed for arm in arms if not arm.ref for seed in outcomes[arm.name])
+    seed = min(seeds, key=lambda seed: (-seeds[seed], seed), default=0)
+    runs: dict[str, _RecordedRun] = {}
+    reasons: dict[str, str] = {}
+    for arm in arms:
+        try:
+            runs[arm.name] = _record_arm(arm, outcomes[arm.name], seed)
+        except Interrupted:
+            return "its recording was interrupted"
+        except api.SwarmlabError as error:
+            reasons[arm.name] = str(error)
+    if len(runs) < 2:
+        return next(iter(reasons.values()))
+    scene = _join(
+        list(runs.values()),
+        choose_chart_metrics(report.comparisons) if len(report.comparisons) > 1 else winner.deciding_metrics,
+        _list_custom(outcomes[name][seed] for name in runs),
+    )
+    missing = [f"There is no playback of {name}: {reason}." for name, reason in reasons.items()]
+    return replace(scene, name=" ".join([f"{join_texts(list(runs))} at seed {seed}.", *missing]))
+
+
+def _record_arm(arm: Arm, results: Mapping[int, RunResult], seed: int) -> _RecordedRun:
+    if arm.ref:
+        raise api.StateError(f"{arm.name} runs another version of swarmlab")
+    if seed not in results:
+        raise api.StateError(f"{arm.name} has no result at seed {seed}")
+    return _to_panel(arm.name, results[seed])
+
+
+def _to_panel(name: str, result: RunResult) -> _RecordedRun:
+    """Return the run with this name above its panel, and with a line for each metric."""
+    run = _recorded_run(name, result)
+    check_length(sum(not change.stays for change in run.scene.panels[0].changes))
+    scene = replace(run.scene, panels=(replace(run.scene.panels[0], strategy=name),))
+    # A metric without values over time is a level line.
+    levels = {metric: [(run.opening, value)] for metric, value in result.metrics.items()}
+    return run._replace(scene=scene, series={**levels, **run.series})
+
+
+def _list_custom(results: Iterable[RunResult]) -> set[str]:
+    """Return the names of the custom metrics."""
+    return {name for result in results for name in result.directions}
 
 
 def _join(runs: Sequence[_RecordedRun], judged: Sequence[str] = (), own: Collection[str] = ()) -> Scene:

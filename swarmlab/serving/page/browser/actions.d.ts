@@ -11,8 +11,8 @@ export interface PageActions {
   find(text: string): void;
   /** Open the details of an object. `opener` gets the focus when they close. */
   open(selected: Selected, opener: HTMLElement): void;
-  /** Open the details of an object in the first arm, if there is one of this kind and name. */
-  openNamed(kind: string, name: string, opener: HTMLElement): void;
+  /** Open the details of an object in an arm, by default the first, if there is one of this kind and name. */
+  openNamed(kind: string, name: string, opener: HTMLElement, armIndex?: number): void;
   closeDetails(): void;
   /** Keep the forecast of a change to the selected object in the picture; null: none. */
   showForecast(change: string | null): void;

@@ -2,8 +2,10 @@
 //
 //     #open=task:api.6&if=drain&find=nginx&u=9.5&theme=dark&scene=story
 //
-// `u` is the position to start at. `key` is the key for log lines.
+// `u` is the position to start at. `key` is the key for log lines. `arm` is the strategy in whose panel the object is
+// open, unless that is the first. `left` and `right` are the strategies that are shown, if a page has more than two.
 
+import { SIDES } from "page/arm_chooser.js";
 import { storeLogKey } from "page/basics/log_key.js";
 
 /** @import { SceneView } from "page/scene/scene_view.js" */
@@ -26,17 +28,28 @@ export class Address {
     const parameters = readFragment();
     this.#takeLogKey(parameters);
     const [kind = "", ...nameParts] = (parameters.get("open") ?? "").split(":");
-    const open = nameParts.length ? { kind, name: nameParts.join(":"), change: parameters.get("if") } : null;
-    return { open, searchText: parameters.get("find") ?? "" };
+    const object = { kind, name: nameParts.join(":"), arm: parameters.get("arm"), change: parameters.get("if") };
+    return {
+      open: nameParts.length ? object : null,
+      searchText: parameters.get("find") ?? "",
+      sides: SIDES.map((side) => parameters.get(side)),
+    };
   }
 
   /**
    * @param {SceneView} view
    * @param {string} searchText
+   * @param {boolean} hasChoice Whether the page has more arms than it shows.
    */
-  write({ scene, selected }, searchText) {
+  write({ scene, selected, censuses }, searchText, hasChoice) {
     const name = selected?.kind === "node" ? scene.nodeName(selected.name) : selected?.name;
-    const values = { open: selected && `${selected.kind}:${name}`, if: selected?.change, find: searchText };
+    const values = {
+      ...Object.fromEntries(SIDES.map((side, index) => [side, hasChoice ? scene.arms[index]?.strategy : ""])),
+      open: selected && `${selected.kind}:${name}`,
+      arm: selected?.census === censuses[0] ? "" : selected?.census.arm.strategy,
+      if: selected?.change,
+      find: searchText,
+    };
     for (const [parameter, value] of Object.entries(values)) {
       if (value) this.#parameters.set(parameter, value);
       else this.#parameters.delete(parameter);

@@ -13,10 +13,10 @@
 // "page/", which the import map of document.py resolves.
 
 import { Address } from "page/address.js";
+import { ArmChooser } from "page/arm_chooser.js";
 import { createCommand, findElement } from "page/basics/elements.js";
 import { LiveFeed } from "page/live_feed.js";
 import { Page } from "page/page.js";
-import { readScene } from "page/scene/scene.js";
 import { SceneChooser } from "page/scene_chooser.js";
 import { Theme } from "page/theme.js";
 
@@ -47,7 +47,9 @@ async function startPage() {
   /** @type {PackedScene | null} */
   const saved = JSON.parse(findElement("#scene", HTMLScriptElement).text);
   if (!saved) return startLivePage(address, theme);
-  const page = new Page(readScene(saved, false), address, theme);
+  const arms = new ArmChooser(saved);
+  arms.choose(address.read().sides);
+  const page = new Page(arms.readScene(), address, theme, arms);
   page.start();
   return page;
 }

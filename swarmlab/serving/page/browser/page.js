@@ -17,11 +17,15 @@ import { TimeLine } from "page/time_line/time_line.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Address } from "page/address.js" */
+/** @import { ArmChooser } from "page/arm_chooser.js" */
 /** @import { FeedSubscriber } from "page/live_feed.js" */
 /** @import { Census } from "page/scene/census.js" */
 /** @import { Scene, SceneGrowth } from "page/scene/scene.js" */
 /** @import { Selected } from "page/scene/scene_view.js" */
 /** @import { Theme } from "page/theme.js" */
+
+/** A saved scene plays while at least this share of its panels is in the window. */
+const VISIBLE_SHARE = 0.3;
 
 /**
  * @param {Scene} scene
@@ -47,6 +51,7 @@ export class Page {
   #headlineText = "";
   #address;
   #theme;
+  #arms;
   #playback;
   #forecasts;
   #headline;
@@ -58,12 +63,14 @@ export class Page {
    * @param {Scene} scene
    * @param {Address} address
    * @param {Theme} theme
+   * @param {ArmChooser} [arms] That of a saved scene.
    */
-  constructor(scene, address, theme) {
+  constructor(scene, address, theme, arms) {
     const view = new SceneView(scene);
     this.view = view;
     this.#address = address;
     this.#theme = theme;
+    this.#arms = arms;
     this.#playback = new Playback(view, () => this.#draw());
     this.#forecasts = new ForecastClient(view, () => this.#draw());
     this.#headline = new Headline(view, this);
@@ -78,6 +85,11 @@ export class Page {
     this.#build();
     if (this.#address.position !== null) this.goTo(this.#address.position);
     this.#followAddress();
+    if (this.#arms) this.#playOnlyInView();
+    this.#arms?.subscribe((menu) => {
+      this.#showChosenArms();
+      menu.focus({ preventScroll: true });
+    });
     const historyButton = findElement("#history", HTMLElement);
     historyButton.onclick = () => this.openNamed("list", "history", historyButton);
     this.#theme.button.onclick = () => {
@@ -172,11 +184,12 @@ export class Page {
    * @param {string} kind
    * @param {string} name
    * @param {HTMLElement} opener
+   * @param {number} armIndex
    * @param {string | null} change
    */
-  openNamed(kind, name, opener, change = null) {
+  openNamed(kind, name, opener, armIndex = 0, change = null) {
     const { scene, censuses } = this.view;
-    const [census] = censuses;
+    const census = censuses[armIndex];
     if (!census || (kind !== "task" && kind !== "node" && kind !== "service" && kind !== "list")) return;
     const key = kind === "node" ? scene.nodes.find((node) => node.name === name)?.id : name;
     if (key === undefined) return;
@@ -216,14 +229,50 @@ export class Page {
   }
 
   #writeAddress() {
-    this.#address.write(this.view, this.#search.field.value);
+    this.#address.write(this.view, this.#search.field.value, Boolean(this.#arms?.menus.length));
   }
 
   #followAddress() {
-    const { open, searchText } = this.#address.read();
+    const { open, searchText, sides } = this.#address.read();
+    if (this.#arms?.choose(sides)) this.#showChosenArms();
     if (this.view.selected) this.closeDetails();
     this.find(searchText);
-    if (open) this.openNamed(open.kind, open.name, this.#search.field, open.change);
+    if (!open) return;
+    // A shadow may have the name of the live strategy.
+    const armIndex = open.arm ? this.view.scene.arms.findLastIndex((arm) => arm.strategy === open.arm) : 0;
+    this.openNamed(open.kind, open.name, this.#search.field, armIndex, open.change);
+  }
+
+  /** Show other arms at the same time on the clock. If the playback is over, they play from the start. */
+  #showChosenArms() {
+    if (!this.#arms) return;
+    const { second, position, scene: before } = this.view;
+    const wasRunning = this.#playback.isRunning;
+    const scene = this.#arms.readScene();
+    this.show(scene);
+    if (position >= before.length) return;
+    this.goTo(scene.time.toPosition(second));
+    if (wasRunning) this.togglePlay();
+  }
+
+  /** Pause the playback while the panels are out of view, as they are at the end of a report. */
+  #playOnlyInView() {
+    const playback = this.#playback;
+    /** @type {number | null} Where it was paused for this reason. */
+    let pausedAt = null;
+    const pause = () => {
+      if (!playback.isRunning) return;
+      playback.toggle();
+      pausedAt = this.view.position;
+    };
+    const resume = () => {
+      if (pausedAt === this.view.position && !playback.isRunning) playback.toggle();
+      pausedAt = null;
+    };
+    /** @param {IntersectionObserverEntry[]} entries */
+    const onChange = (entries) => ((entries.at(-1)?.intersectionRatio ?? 0) >= VISIBLE_SHARE ? resume() : pause());
+    pause();
+    new IntersectionObserver(onChange, { threshold: VISIBLE_SHARE }).observe(this.#panelsElement);
   }
 
   /** Paper shows the end of the scene, in light colours. */
@@ -241,7 +290,9 @@ export class Page {
   }
 
   #build() {
-    this.#panels = this.view.censuses.map((census) => new ArmPanel(this.view, census, this, this.#theme));
+    this.#panels = this.view.censuses.map(
+      (census, side) => new ArmPanel(this.view, census, this, this.#theme, this.#arms?.menus[side]),
+    );
     this.#sentencesKey = "";
     this.#panelsElement.replaceChildren(...this.#panels.map((panel) => panel.element));
     this.#layOut();

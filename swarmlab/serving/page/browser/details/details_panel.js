@@ -135,8 +135,14 @@ export class DetailsPanel {
       ...(style ? [createElement("i", { className: "dot", style })] : []),
       createElement("span", {}, title),
     ]);
-    this.#panel.ariaLabel = `Details: ${title}${census.isShadow ? `, with ${census.arm.strategy}` : ""}`;
-    this.#drawSections(sections.filter(hasContent));
+    const { censuses } = this.#view;
+    // The details of a service have a section for each arm, and all arms have the same history.
+    const isOfAllArms = selected.kind === "service" || (selected.kind === "list" && selected.name === "history");
+    const strategy = censuses.length > 1 && !isOfAllArms ? census.arm.strategy : "";
+    this.#panel.ariaLabel = `Details: ${title}${strategy && `, with ${strategy}`}`;
+    const armIndex = censuses.indexOf(census);
+    const shown = [textSection(census.isShadow ? "Shadow strategy" : "Strategy", strategy), ...sections];
+    this.#drawSections(shown.filter(hasContent).map((section) => ({ armIndex, ...section })));
   }
 
   /**

@@ -10,16 +10,17 @@ import { FLIGHT_SECONDS } from "page/scene/time_scale.js";
 
 /** @typedef {(string | {kind: "task" | "node" | "service", name: string})[]} Links Texts, and links to objects. */
 /** @typedef {(string | Links)[]} Row */
+/** @typedef {(link: {kind: string, name: string}, button: HTMLElement) => void} OpenLink */
 /** @typedef {{change: string, isShown: boolean, sentence: string, rows: Row[], notes: string[]}} ForecastBody */
 /**
- * @typedef {{heading: string} & (
+ * @typedef {{heading: string, armIndex?: number} & (
  *   | {form: "text" | "code", body: string}
  *   | {form: "commands", body: string[]}
  *   | {form: "links", body: Links}
  *   | {form: "rows", body: Row[]}
  *   | {form: "events", body: {position: number, clock: string, say: string}[]}
  *   | {form: "forecast", body: ForecastBody}
- * )} Section
+ * )} Section Its links lead to the arm with this index, or else to that of the selected object.
  */
 
 /** @type {(heading: string, body: string) => Section} */
@@ -76,7 +77,9 @@ export const truncateRows = (rows, limit) =>
  * @param {PageActions} actions
  * @returns {HTMLElement[]}
  */
-export function createSectionBody({ form, body }, actions) {
+export function createSectionBody({ form, body, armIndex }, actions) {
+  /** @type {OpenLink} */
+  const open = ({ kind, name }, button) => actions.openNamed(kind, name, button, armIndex);
   switch (form) {
     case "text":
       return [createElement("p", {}, body)];
@@ -85,9 +88,9 @@ export function createSectionBody({ form, body }, actions) {
     case "commands":
       return body.map(createCommand);
     case "links":
-      return [createLinks(body, actions)];
+      return [createLinks(body, open)];
     case "rows":
-      return [createRows(body, actions)];
+      return [createRows(body, open)];
     case "events": {
       const items = body.map(({ position, clock, say }) => {
         const link = createLink(clock, () => actions.goTo(position + FLIGHT_SECONDS));
@@ -96,44 +99,42 @@ export function createSectionBody({ form, body }, actions) {
       return [createElement("ol", {}, ...items)];
     }
     case "forecast":
-      return createForecast(body, actions);
+      return createForecast(body, actions, open);
   }
 }
 
 /**
  * @param {Links} links
- * @param {PageActions} actions
+ * @param {OpenLink} open
  */
-function createLinks(links, actions) {
+function createLinks(links, open) {
   const items = links.map((link) =>
-    typeof link === "string"
-      ? createElement("span", {}, link)
-      : createLink(link.name, (button) => actions.openNamed(link.kind, link.name, button)),
+    typeof link === "string" ? createElement("span", {}, link) : createLink(link.name, (button) => open(link, button)),
   );
   return createElement("div", { className: "links" }, ...items);
 }
 
 /**
  * @param {Row[]} rows
- * @param {PageActions} actions
+ * @param {OpenLink} open
  */
-function createRows(rows, actions) {
+function createRows(rows, open) {
   /** @param {Row[number]} cell */
-  const createCell = (cell) =>
-    typeof cell === "string" ? createElement("span", {}, cell) : createLinks(cell, actions);
+  const createCell = (cell) => (typeof cell === "string" ? createElement("span", {}, cell) : createLinks(cell, open));
   return createElement("ol", {}, ...rows.map((row) => createElement("li", {}, ...row.map(createCell))));
 }
 
 /**
  * @param {ForecastBody} forecast
  * @param {PageActions} actions
+ * @param {OpenLink} open
  */
-function createForecast({ change, isShown, sentence, rows, notes }, actions) {
+function createForecast({ change, isShown, sentence, rows, notes }, actions, open) {
   const onclick = () => actions.showForecast(isShown ? null : change);
   const properties = { className: "show", ariaPressed: String(isShown), onclick };
   return [
     createElement("p", {}, sentence),
-    ...(rows.length ? [createRows(rows, actions)] : []),
+    ...(rows.length ? [createRows(rows, open)] : []),
     ...notes.map((note) => createElement("p", { className: "aside" }, `${capitalize(note)}.`)),
     createElement("button", properties, `Preview the ${change}`),
   ];

@@ -221,7 +221,7 @@ export function describeService(view, name, serverSections, forecasts) {
     textSection("Trouble", trouble ? trouble.say.slice(`${name}: `.length) + failures : ""),
     ...(isFailing ? log : explanations),
     textSection("Image", image),
-    ...view.censuses.map((census) => placesOfService(scene, census, name)),
+    ...view.censuses.map((census, armIndex) => ({ ...placesOfService(scene, census, name), armIndex })),
     ...forecasts,
     ...(isFailing ? [] : log),
     commandsSection("Commands", scene.isLive ? commands : []),

@@ -35,8 +35,9 @@ export class ArmPanel {
    * @param {Census} census
    * @param {PageActions} actions
    * @param {Theme} theme
+   * @param {HTMLSelectElement} [menu] It stands in place of the strategy's name, and chooses another.
    */
-  constructor(view, census, actions, theme) {
+  constructor(view, census, actions, theme, menu) {
     this.#view = view;
     this.#actions = actions;
     this.census = census;
@@ -47,7 +48,7 @@ export class ArmPanel {
     const { strategy } = census.arm;
     const liveRole = view.scene.isKubernetes ? "kube-scheduler and strategy " : "strategy ";
     const role = census.isShadow ? "shadow strategy " : liveRole;
-    const name = createElement("small", {}, role, createElement("code", {}, strategy));
+    const name = createElement("small", {}, role, createElement("code", {}, menu ?? strategy));
     const offer = createElement("p", { className: "offer", hidden: !view.scene.isLive });
     this.#offer = new Container(offer);
     /** The elements whose height takes room from the picture. */

@@ -1,0 +1,98 @@
+"""The playback of a report with several candidates, in Chromium: which arms it shows, when, and where links lead."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from browser import node_of, open_page, start_browser
+from command_line import run_command
+
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports.run_scenes import record_runs
+from swarmlab.serving.page import page_html
+
+REJOIN = str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml")
+STRATEGIES = ("spread", "binpack", "rebalance")
+SHOWN = "all => all.map(menu => menu.value)"
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Any]:
+    with start_browser() as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def report(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The address of a report whose last candidate has the best balance."""
+    path = tmp_path_factory.mktemp("arms") / "report.html"
+    flags = "--candidate binpack --candidate rebalance --metric imbalance_tasks --seeds 4 --jobs 1 --no-cache"
+    result = run_command(["ab", "-q", "--workload", REJOIN, *flags.split(), "--report-only", f"--html={path}"])
+    assert result.out.startswith("Best for imbalance_tasks: rebalance"), result.out
+    return path.as_uri()
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The address of a saved page with three arms."""
+    path = tmp_path_factory.mktemp("arms") / "page.html"
+    runs = {name: simulate(Run(workload=REJOIN, strategy=name, seed=1, scene=True)) for name in STRATEGIES}
+    path.write_text(page_html(record_runs(runs, ["moves"])))
+    return path.as_uri()
+
+
+def test_a_report_begins_with_the_winner_and_plays_while_it_is_in_view(browser: Any, report: str) -> None:
+    with open_page(browser, reduced_motion="no-preference") as page:
+        page.goto(report)
+        frame = page.frames[1]
+        frame.wait_for_selector(".arm select", state="attached")
+        assert frame.locator(".arm select").evaluate_all(SHOWN) == ["spread", "rebalance"]
+        assert frame.locator(".arm option").all_text_contents() == 2 * ["spread", "rebalance", "binpack"]
+        assert (frame.get_attribute("#play", "aria-label"), frame.input_value("#seek")) == ("Play", "0")
+        page.locator("iframe").scroll_into_view_if_needed()
+        frame.wait_for_function("document.querySelector('#seek').value > 0")
+        page.evaluate("scrollTo(0, 0)")
+        frame.wait_for_function("document.querySelector('#play').ariaLabel === 'Play'", polling=20)
+        assert float(frame.input_value("#seek")) < float(frame.get_attribute("#seek", "max"))
+
+
+def test_the_reader_chooses_the_arms_and_keeps_the_time(browser: Any, saved: str) -> None:
+    with open_page(browser) as page:
+        page.goto(saved)
+        assert page.locator(".key").all_inner_texts() == ["spread 0", "binpack 0"]
+        page.get_by_label("Strategy on the right").select_option("rebalance")
+        assert page.locator(".key").all_inner_texts() == ["spread 0", "rebalance 2"]
+        assert page.evaluate("document.activeElement.ariaLabel") == "Strategy on the right"
+        page.fill("#seek", "3")
+        clock = page.get_attribute("#now", "data-clock")
+        page.get_by_label("Strategy on the left").select_option("binpack")
+        assert (page.get_attribute("#now", "data-clock"), page.get_attribute("#play", "aria-label")) == (clock, "Play")
+        page.get_by_label("Strategy on the left").select_option("rebalance")
+        assert page.locator(".arm select").evaluate_all(SHOWN) == ["rebalance", "binpack"], "they change places"
+        page.reload()
+        assert page.locator(".key").all_inner_texts() == ["rebalance 2", "binpack 0"]
+
+
+def test_details_and_links_stay_in_their_arm(browser: Any, saved: str) -> None:
+    def read_details() -> tuple[str, str]:
+        """Return the strategy that the details name, and that of the panel in which their object is marked."""
+        named = page.inner_text("#sections section:has(h4:text-is('Strategy')) p")
+        return named, page.get_attribute(".arm:has(.open)", "aria-label").removeprefix("strategy ")
+
+    with open_page(browser) as page:
+        page.goto(saved)
+        tasks = page.locator(".arm:last-child .task").evaluate_all("all => all.map(one => one.dataset.task)")
+        task = next(one for one in tasks if node_of(page, "spread", one) != node_of(page, "binpack", one))
+        page.click(f".arm:last-child [data-task='{task}']")
+        assert read_details() == ("binpack", "binpack")
+        page.click(f"#details .link:text-is('{node_of(page, 'binpack', task)}')")
+        assert read_details() == ("binpack", "binpack")
+        page.click(f"#details .link:text-is('{task}')")
+        page.reload()
+        assert (page.inner_text("#details h3"), *read_details()) == (task, "binpack", "binpack")
+        for strategy in ("spread", "binpack"):
+            page.click(f"#details .link:text-is('{task.partition('.')[0]}')")
+            page.click(f"#sections section:has(h4:has-text('{strategy}')) .link:text-is('{task}')")
+            assert read_details() == (strategy, strategy)
