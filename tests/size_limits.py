@@ -23,7 +23,7 @@ SHORTCUTS = {
     f"{_HOSTING}.formulas.cache": {"MOST_FORMULAS": (1, 2)},
     f"{_HOSTING}.formulas.symbols": {"LONGEST_RUN": (5, 20)},
     f"{_HOSTING}.formulas.tracing": {"MOST_RUNS": (1, 3)},
-    f"{_HOSTING}.look_ahead": {"MOST_ENTRIES": (1, 20)},
+    f"{_HOSTING}.look_ahead": {"MOST_ENTRIES": (1, 20), "LADDER_STEPS": (2,), "COSTLY_LADDER_STEPS": (2,)},
     f"{_HOSTING}.plain.node_probe": {"MOST_COLUMNS": (1, 2)},
     f"{_HOSTING}.plain.plain_calls": {"LEAST_SHARING": (1, 3), "MOST_COSTS": (1, 5), "UNSHARED_CALLS": (1,)},
     f"{_HOSTING}.queues.node_profile": {"_MOST_SIZES": (1, 2)},

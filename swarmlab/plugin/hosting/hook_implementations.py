@@ -7,7 +7,7 @@ from collections.abc import Callable, Container, Mapping
 from difflib import get_close_matches
 from itertools import chain
 from types import ModuleType, SimpleNamespace
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
 
 import pluggy
 
@@ -39,6 +39,13 @@ CALLED_HOOKS = tuple(name for name, spec in HOOK_SPECS.items() if spec.__code__.
 _SINGLE_HOOKS = ("swarmlab_schedule", "swarmlab_power")
 
 
+class FormulaStatus(Protocol):
+    """The public attributes of a `FormulaCache`."""
+
+    doubt: str
+    is_in_use: bool
+
+
 class HookFunction(NamedTuple):
     """Implementation of one hook by one plugin."""
 
@@ -55,6 +62,15 @@ class HookFunction(NamedTuple):
     def is_plain(self) -> bool:
         """Whether its author has written it in the plain form."""
         return has_plain_form(self.function)
+
+    def find_formulas(self) -> FormulaStatus | None:
+        """Return the formulas of a filter or score. Only a plain one in a plugin process has any, once it is called."""
+        function: Any = self.function
+        if not hasattr(function, "find_remote"):
+            return None
+        owner = (function.__self__,) if inspect.ismethod(function) else ()
+        formulas: FormulaStatus | None = function.find_remote(*owner).find_formulas()
+        return formulas
 
 
 def create_manager(plugins: Mapping[str, Any]) -> pluggy.PluginManager:

@@ -32,6 +32,9 @@ from swarmlab.plugin.views import ClusterView
 
 #: Most entries of one ladder.
 MOST_ENTRIES = 200_000
+#: A ladder takes as long as so many steps without one; see `bench scheduler --services`. The second number is for
+#: a function with a formula, whose steps are cheap, and for one that reads single tasks, whose ladder is expensive.
+LADDER_STEPS, COSTLY_LADDER_STEPS = 7, 16
 _FILTER, _SCORE = "swarmlab_filter", "swarmlab_score"
 
 
@@ -72,11 +75,20 @@ class GroupLadders:
         self._levels = held - self._base
         if (self._levels > self._depths).any():
             self._ladders = {}
-            self._is_safe = left > 1 and bool((held <= self._capacity).all()) and self._compute(view, held, left)
+            is_useful = left >= max(map(self._count_break_even, self._hooks))
+            self._is_safe = is_useful and bool((held <= self._capacity).all()) and self._compute(view, held, left)
 
     def expire(self) -> None:
         """Let the next step get higher ladders."""
         self._depths = np.full_like(self._depths, -1)
+
+    def _count_break_even(self, function: HookFunction) -> int:
+        """Return the fewest steps for which the ladder of a function is worth its time."""
+        if self._calls.slow_hooks and not self._calls.slow_hooks.has_ladder:
+            return 2
+        formulas = function.find_formulas()
+        is_costly = (formulas and formulas.is_in_use) or function.plugin in self._calls.task_readers
+        return COSTLY_LADDER_STEPS if is_costly else LADDER_STEPS
 
     def _compute(self, view: ClusterView, held: Ints, left: int) -> bool:
         """Replace the ladders by higher ones, and return whether each function has one."""
@@ -84,6 +96,8 @@ class GroupLadders:
         wanted = max(2 * self._depth, 2 * left // max(1, int(np.count_nonzero(room))) + 2)
         self._depth = min(wanted, left, max(1, MOST_ENTRIES // len(room)))
         self._base, self._depths, self._levels = held.copy(), np.minimum(room, self._depth), np.zeros_like(held)
+        if calls.slow_hooks:
+            calls.slow_hooks.has_ladder = True
         for function, hook in self._hooks.items():
             work = partial(
                 compute_ladder, function, self._group, view, calls.hooks.options, self._depths, hook == _FILTER
@@ -93,6 +107,8 @@ class GroupLadders:
                 calls.slow_hooks.add_doubt(function, hook, ladder.doubt)
             if ladder is None or ladder.doubt or (ladder.has_tuples and self._is_added(function, view)):
                 return False
+            if ladder.reads_tasks:
+                calls.task_readers |= {function.plugin}
             found[function] = ladder
         self._ladders = found
         return True

@@ -1,8 +1,7 @@
 """Finds the lines that keep filters and scores from their shortcuts, if that has slowed a run down."""
 
-import inspect
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
 
@@ -21,6 +20,8 @@ class SlowHooks:
         self._seconds = 0.0
         #: {(function, its hook): why it is not pure, if a ladder has shown that}
         self._doubts: dict[tuple[HookFunction, str], str] = {}
+        #: Whether any ladder was computed. Only that shows a doubt, so the first one need not save time.
+        self.has_ladder = False
 
     def call(self, function: HookFunction, hook: str, work: Callable[[], _T]) -> _T:
         """Return the result of `work`, which calls the function."""
@@ -40,14 +41,7 @@ class SlowHooks:
             return ()
         sentences = []
         for (function, hook), impurity in self._doubts.items():
-            if doubt := impurity or _read_formula_doubt(function.function):
+            formulas = function.find_formulas()
+            if doubt := impurity or (formulas and formulas.doubt):
                 sentences.append(f"{hook} of {function.plugin} slows the run, as it is called for each task: {doubt}")
         return tuple(sentences)
-
-
-def _read_formula_doubt(function: Any) -> str:
-    """Return why a function has no formula. Only those in a plugin process can have one."""
-    if not hasattr(function, "find_remote"):
-        return ""
-    owner = (function.__self__,) if inspect.ismethod(function) else ()
-    return str(function.find_remote(*owner).read_doubt())

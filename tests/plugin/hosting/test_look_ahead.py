@@ -203,7 +203,7 @@ def _no_time_limit(monkeypatch):
 
 @pytest.fixture
 def work(monkeypatch):
-    """Count the steps and the jumps, and the calls of `node.free_cpus` by probes and by real nodes."""
+    """Count the steps, the ladders, the jumps, and the calls for real nodes."""
     found = Counter()
 
     def count(owner, name, key):
@@ -211,6 +211,7 @@ def work(monkeypatch):
         monkeypatch.setattr(owner, name, lambda *given: found.update([key]) or original(*given))
 
     count(stepwise.StepwisePlanner, "_take_step", "steps")
+    count(look_ahead.GroupLadders, "_compute", "ladders")
     count(jumps.GroupJumps, "_find_counts", "jumps")
     count(plain_calls.PlainCalls, "_list_calls", "calls for each node")
     return found
@@ -234,6 +235,21 @@ def test_equal_tasks_cost_a_few_steps(work, strategy, hooks):
     assert sum(counts(harness)) == 1000
     assert work["steps"] + work["jumps"] < 20
     assert work["calls for each node"] == 0
+
+
+@pytest.mark.parametrize(
+    ("score", "replicas", "expected"),
+    [
+        (lambda node: node.free_cpus, 7, 0),
+        (lambda node: node.free_cpus, 8, 3),
+        (lambda node: -sum(each.cpus for each in node.tasks), 16, 1),  # Only its first ladder shows what it reads.
+        (lambda node: -sum(each.cpus for each in node.tasks), 17, 3),
+    ],
+)
+def test_small_services_get_no_ladder(work, score, replicas, expected):
+    harness = place(a_host(score=score), NODES, *(a_service(name, replicas, cpus=0.25) for name in "abc"))
+    assert [sum(counts(harness, name)) for name in "abc"] == [replicas] * 3
+    assert work["ladders"] == expected
 
 
 def test_a_score_over_the_cluster_is_called_once_for_each_zone(work):

@@ -43,6 +43,8 @@ class FormulaCache:
         self._tracer, self._is_filter = tracer, is_filter
         #: Why the last trace gave no formula.
         self.doubt = ""
+        #: Whether the last evaluation has replaced a call.
+        self.is_in_use = False
         self._inputs = InputReader()
         self._credit: float = MOST_CREDIT
         #: Whether the last evaluation has saved time, apart from its trace.
@@ -66,6 +68,7 @@ class FormulaCache:
         Raises:
             InvalidResult: The formula is malformed. From then on, the function has to be called.
         """
+        self.is_in_use = False
         if self._is_faulty or not len(view.nodes):
             return None
         # A known formula needs no credit, so that an expensive trace can pay off.
@@ -82,6 +85,7 @@ class FormulaCache:
         gain = (1 if result else -1) - cost
         self._credit = min(self._credit + gain, MOST_CREDIT)
         self._has_gained = gain > 0
+        self.is_in_use = result is not None
         return result
 
     def describe(self, group: Group, view: StepwiseView) -> str:

@@ -25,7 +25,7 @@ from swarmlab.plugin.hosting.formulas.formula import (
     Variant,
     decode_formula,
 )
-from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NODES = [a_node(f"n{at}", cpus=4 + at, labels={"rent": str(at)}) for at in range(3)]
 HEAD = "from swarmlab.plugin import *\nSIGN, TABLE, SEEN = 1, {'signs': [1]}, []\n"
@@ -63,6 +63,18 @@ def test_one_trace_serves_all_tasks_and_outlasts_changes_of_nodes(start, calls):
     harness.change(api.Node, "n2", spec=api.NodeSpec(availability=api.Availability.PAUSE))
     assert add_task(harness) == "n1"
     assert not calls
+
+
+@pytest.mark.parametrize(
+    ("value", "replicas", "ladders"),
+    [("node.cpus", 16, 0), ("node.cpus", 17, 1), ("len(str(node.free_cpus))", 16, 1)],
+)
+def test_a_formula_serves_a_small_service_without_a_ladder(start, calls, value, replicas, ladders):
+    harness = start(hook("score(task, node)", f"return {value} / (1 + node.count(task.service))"))
+    service = a_service("web", replicas)
+    harness.create(service, *tasks_of(service, replicas))
+    assert all(task.node_id for task in harness.view.tasks())
+    assert calls["swarmlab_score ladder"] == ladders
 
 
 def test_a_formula_keeps_a_global_service_off_a_node(start, calls):
