@@ -97,9 +97,7 @@ def test_squares(story, browser, tmp_path):
         time.focus()
         time.press("Home")
         seen = []
-        for step in range(6):
-            for _ in range(3 * (step > 0)):  # All tasks of a moment have set out after three quarters of a second.
-                time.press("ArrowRight")
+        for _ in range(6):
             places = [{task: node_of(page, strategy, task) for task in MOVED} for strategy in STORY_STRATEGIES]
             seen.append([page.inner_text("h1"), *places])
             time.press("PageUp")
@@ -134,9 +132,9 @@ def test_map_of_a_large_cluster(browser, tmp_path):
     assert seen == [
         ["10,000 tasks running on 1,000 nodes."],
         ["rack-3 came back.", "rack-3: empty", "rack-3: 500 tasks"],
-        ["rack-3 came back.", "rack-3: empty", "rack-3: 1 task"],
         ["rack-3 came back.", "rack-3: empty", "rack-3: empty"],
         ["All nodes of rack-3 are lost.", "rack-3: lost", "rack-3: lost"],
+        ["10,000 tasks running on 1,000 nodes."],
         ["rack-3 came back.", "rack-3: empty", "rack-3: 500 tasks"],
     ]
 

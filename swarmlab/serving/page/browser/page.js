@@ -157,6 +157,16 @@ export class Page {
     this.#playback.goTo(position);
   }
 
+  /** @param {number} position */
+  goToEvent(position) {
+    this.#playback.goToEvent(position);
+  }
+
+  /** @param {1 | -1} direction */
+  step(direction) {
+    this.#playback.step(direction);
+  }
+
   togglePlay() {
     this.#playback.toggle();
   }

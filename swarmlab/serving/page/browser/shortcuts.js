@@ -1,5 +1,5 @@
-// Keys that work on the whole page: "/" searches, the space bar plays and pauses, and Escape closes.
-// In the search, Enter and the arrow keys reach the results.
+// Keys that work on the whole page: "/" searches, the space bar plays and pauses, Page Up and Page Down step through
+// events, and Escape closes. In the search, Enter and the arrow keys reach the results.
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
@@ -49,6 +49,10 @@ function findAction({ key, target }, view, search, actions) {
       return isInField && field.value ? null : beginSearch;
     case " ":
       return isInField || isOnButton ? null : () => actions.togglePlay();
+    case "PageUp":
+      return () => actions.step(1);
+    case "PageDown":
+      return () => actions.step(-1);
     case "Enter":
       return isInField && search.isActive ? () => results[0]?.click() : null;
     case "ArrowDown":

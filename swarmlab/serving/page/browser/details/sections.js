@@ -3,7 +3,6 @@
 
 import { createCommand, createElement, createLink } from "page/basics/elements.js";
 import { capitalize, formatNumber } from "page/basics/text.js";
-import { FLIGHT_SECONDS } from "page/scene/time_scale.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Detail, NetworkNotice } from "page/scene/messages.js" */
@@ -93,7 +92,7 @@ export function createSectionBody({ form, body, armIndex }, actions) {
       return [createRows(body, open)];
     case "events": {
       const items = body.map(({ position, clock, say }) => {
-        const link = createLink(clock, () => actions.goTo(position + FLIGHT_SECONDS));
+        const link = createLink(clock, () => actions.goToEvent(position));
         return createElement("li", {}, link, createElement("span", {}, say));
       });
       return [createElement("ol", {}, ...items)];

@@ -12,6 +12,7 @@ import { progressAt, thinPaths } from "page/pictures/motion.js";
 import { TASK_VERBS } from "page/scene/census.js";
 import { isDown } from "page/scene/scene_view.js";
 import { describeWaitingTasks } from "page/scene/sentences.js";
+import { DROP_SECONDS } from "page/scene/time_scale.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Point } from "page/basics/numbers.js" */
@@ -168,7 +169,7 @@ export class CratePicture {
       piles: new Map([null, ...view.scene.nodesById.keys()].map((node) => [node, sizeOfPile(node)])),
       preview,
       planned: plannedMoves(view, census, preview),
-      progressOf: progressAt(view.position),
+      progressOf: progressAt(view),
       isRecentMove: (stop) => showsPast && stop.travels && stop.at >= since,
     };
   }
@@ -179,7 +180,13 @@ export class CratePicture {
    */
   #lastStops(slot) {
     const track = required(this.#census.arm.tracks.get(slot));
-    const index = track.findLastIndex(this.#view.isPast);
+    const { isPast, isSettled } = this.#view;
+    let index = track.findLastIndex(isPast);
+    // A drop begins a little after the task below has left. A settled picture has no gap.
+    for (const stop of isSettled ? track.slice(index + 1) : []) {
+      if (!stop.isDrop || !isPast({ position: stop.position - DROP_SECONDS })) break;
+      index++;
+    }
     return { previous: track[index - 1], current: required(track[index]) };
   }
 

@@ -103,7 +103,7 @@ export class MapPicture {
     const selectedTask = census.tasks.get(view.selectedName("task", census) ?? "");
     const selectedNode = view.selectedName("node", census) ?? selectedTask?.stop.node;
     const lastChange = census.arm.changes.findLast(view.isPast);
-    const isMoving = lastChange !== undefined && lastChange.position > view.position - FLIGHT_SECONDS;
+    const isMoving = !view.isSettled && lastChange && lastChange.position > view.position - FLIGHT_SECONDS;
     const cellsKey = [census.revision, view.nodeStatesKey, this.#theme.isDark].join();
     const plans = [preview?.sentence, selectedQuestions(view).length, view.isFollowing];
     const overlayKey = [cellsKey, cursor, selectedNode, plans, isMoving && view.position].join();
@@ -135,7 +135,7 @@ export class MapPicture {
     const view = this.#view;
     const { changes } = this.#census.arm;
     const since = view.lastNodeEvent() ?? { position: 0, at: 0 };
-    const progressOf = progressAt(view.position);
+    const progressOf = progressAt(view);
     /** @type {Map<Cell, number>} */
     const arrivals = new Map();
     /** @type {Flight[]} */

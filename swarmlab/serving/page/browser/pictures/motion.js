@@ -4,6 +4,7 @@ import { prefersReducedMotion } from "page/basics/elements.js";
 import { clamp } from "page/basics/numbers.js";
 
 /** @import { Stop } from "page/scene/arm.js" */
+/** @import { SceneView } from "page/scene/scene_view.js" */
 
 /** Up to this number, each task has a path of its own. */
 const MOST_SINGLE_PATHS = 4;
@@ -11,12 +12,12 @@ const MOST_SINGLE_PATHS = 4;
 const MOST_PATHS = 16;
 
 /**
- * Return a function that gives the share of a stop's duration that has passed at a position.
- * @param {number} position
+ * Return a function that gives the share of a stop's duration that has passed at the position of a view.
+ * @param {SceneView} view
  * @returns {(stop: Stop) => number}
  */
-export function progressAt(position) {
-  if (prefersReducedMotion()) return () => 1;
+export function progressAt({ position, isSettled }) {
+  if (isSettled || prefersReducedMotion()) return () => 1;
   return (stop) => (position >= stop.position + stop.duration ? 1 : clamp((position - stop.position) / stop.duration));
 }
 

@@ -47,6 +47,8 @@ export class SceneView {
   position = 0;
   /** Whether a live scene shows the present, and moves on with it. */
   isFollowing = false;
+  /** Whether each task that has set out is drawn where it will arrive, as after a step. */
+  isSettled = false;
   /** Whether the server of a live scene does not answer. */
   isDisconnected = false;
   /** @type {Selected | null} */

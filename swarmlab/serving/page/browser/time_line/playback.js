@@ -2,13 +2,14 @@
 
 import { prefersReducedMotion } from "page/basics/elements.js";
 import { clamp } from "page/basics/numbers.js";
+import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
 
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
 /** A view that follows a live cluster is at most this many seconds of playback behind. */
 const MOST_LAG_SECONDS = 4;
 /** The step of the slider. A position that near to the end counts as the end. */
-export const POSITION_STEP = 0.01;
+const POSITION_STEP = 0.01;
 
 export class Playback {
   #isPlaying = false;
@@ -44,12 +45,29 @@ export class Playback {
   }
 
   /** @param {number} position */
-  goTo(position) {
+  goTo(position, isSettled = false) {
     const view = this.#view;
     this.#setPlaying(false);
+    view.isSettled = isSettled;
     view.position = clamp(position, 0, view.scene.length);
     view.isFollowing = view.scene.isLive && view.position >= view.scene.length - POSITION_STEP;
     this.#onMove();
+  }
+
+  /** @param {number} position That of an event. */
+  goToEvent(position) {
+    this.goTo(Math.max(position, this.#endOfMoment(this.#momentIndexAt(position))), true);
+  }
+
+  /**
+   * Pause at the end of the next moment or of the previous one. A moment that is under way is the next one.
+   * @param {1 | -1} direction
+   */
+  step(direction) {
+    const { position } = this.#view;
+    const index = this.#momentIndexAt(position);
+    const isUnderWay = position < this.#endOfMoment(index) - POSITION_STEP;
+    this.goTo(this.#endOfMoment(direction > 0 && isUnderWay ? index : index + direction), true);
   }
 
   toggle() {
@@ -73,12 +91,37 @@ export class Playback {
     if (!this.#isPlaying && view.position < length) this.#setPlaying(true);
   }
 
+  /** @param {number} position */
+  #momentIndexAt(position) {
+    return this.#view.scene.time.moments.findLastIndex((moment) => moment.position <= position + POSITION_TOLERANCE);
+  }
+
+  /**
+   * Return the position at which the last change of a moment is complete, but one before the next moment begins.
+   * Before the first moment it is the start of the scene, and after the last one its end.
+   * @param {number} index
+   */
+  #endOfMoment(index) {
+    const { time, arms, length } = this.#view.scene;
+    const moment = time.moments[index];
+    if (!moment) return index < 0 ? 0 : length;
+    const next = time.moments[index + 1]?.position ?? Infinity;
+    const ends = arms.map(({ changes }) => {
+      const last = changes.findLast((change) => change.position < next - POSITION_TOLERANCE);
+      return last ? last.position + (last.stop?.duration ?? 0) : 0;
+    });
+    // A moment has the events of one second. The first one is the start of the scene, and no event.
+    const least = index ? time.toPosition(moment.at + 1) : 0;
+    return Math.min(Math.max(least, ...ends), next - 2 * POSITION_TOLERANCE);
+  }
+
   /** @param {boolean} isPlaying */
   #setPlaying(isPlaying) {
     const view = this.#view;
     this.#isPlaying = isPlaying;
     cancelAnimationFrame(this.#frameRequest);
     if (!isPlaying) return;
+    view.isSettled = false;
     if (view.position >= view.scene.length && !view.scene.isLive) view.position = 0;
     this.#lastFrameTime = performance.now();
     this.#frameRequest = requestAnimationFrame((time) => this.#onFrame(time));

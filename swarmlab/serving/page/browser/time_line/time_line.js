@@ -4,7 +4,6 @@ import { findElement } from "page/basics/elements.js";
 import { TimeAxis } from "page/time_line/axis.js";
 import { createLanes } from "page/time_line/lanes.js";
 import { MetricChart } from "page/time_line/metric_chart.js";
-import { POSITION_STEP } from "page/time_line/playback.js";
 
 /** @import { SceneView } from "page/scene/scene_view.js" */
 /** @import { Playback } from "page/time_line/playback.js" */
@@ -17,6 +16,8 @@ export class TimeLine {
   #cursor = findElement("#now", HTMLElement);
   #slider = findElement("#seek", HTMLInputElement);
   #playButton = findElement("#play", HTMLElement);
+  #backButton = findElement("#back", HTMLElement);
+  #forwardButton = findElement("#forward", HTMLElement);
   #presentButton = findElement("#present", HTMLElement);
   #axis = new TimeAxis();
   /** @type {{element: HTMLElement, middle: number}[]} */
@@ -36,6 +37,8 @@ export class TimeLine {
     this.#slider.oninput = () => playback.goTo(Number(this.#slider.value));
     this.#slider.onkeydown = (event) => this.#onKey(event);
     this.#playButton.onclick = () => playback.toggle();
+    this.#backButton.onclick = () => playback.step(-1);
+    this.#forwardButton.onclick = () => playback.step(1);
     this.#presentButton.onclick = () => {
       playback.goTo(view.scene.length);
       this.#playButton.focus();
@@ -69,24 +72,25 @@ export class TimeLine {
     this.#slider.value = String(view.position);
     this.#slider.ariaValueText = `${clock}, ${headline}`;
     this.#presentButton.hidden = !view.scene.isLive || view.isFollowing;
+    // A button that is disabled outright would lose the focus.
+    this.#backButton.ariaDisabled = String(view.position <= 0);
+    this.#forwardButton.ariaDisabled = String(view.isFollowing || view.position >= view.scene.length);
     this.#playButton.className = this.#playback.isRunning ? "on" : "";
     this.#playButton.ariaLabel = this.#playback.isRunning ? "Pause" : "Play";
     for (const chart of this.#charts) chart.draw(view);
   }
 
   /**
-   * Arrow keys take a small step. Page keys go to the next or the previous moment.
+   * Arrow keys take a small step.
    * @param {KeyboardEvent} event
    */
   #onKey(event) {
-    const { position, scene } = this.#view;
+    const { position } = this.#view;
     const target = {
       ArrowLeft: position - ARROW_KEY_SECONDS,
       ArrowDown: position - ARROW_KEY_SECONDS,
       ArrowRight: position + ARROW_KEY_SECONDS,
       ArrowUp: position + ARROW_KEY_SECONDS,
-      PageUp: scene.time.moments.find((moment) => moment.position > position + POSITION_STEP)?.position,
-      PageDown: scene.time.moments.findLast((moment) => moment.position < position - POSITION_STEP)?.position,
     }[event.key];
     if (target === undefined) return;
     event.preventDefault();
