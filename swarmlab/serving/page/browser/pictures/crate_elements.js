@@ -1,8 +1,10 @@
 // The elements of one node and of one task in the picture of a small cluster.
 
 import { createElement, setText } from "page/basics/elements.js";
+import { getOrCreate } from "page/basics/lookup.js";
+import { abbreviateAmong, shortenAmong } from "page/basics/names.js";
 import { clamp, percent } from "page/basics/numbers.js";
-import { shorten, shortenAmong } from "page/basics/text.js";
+import { shorten } from "page/basics/text.js";
 import { serviceOf } from "page/scene/arm.js";
 import { isAway } from "page/scene/scene_view.js";
 
@@ -19,9 +21,7 @@ export class Crate {
   #cpuGauge = createElement("i");
   #memoryGauge = createElement("i");
   #name = createElement("bdi");
-  /** @type {string[]} */
-  #names = [];
-  #letters = Infinity;
+  #labels = { alone: "", withTag: "" };
   #tag = createElement("em");
   #cpuText = createElement("span");
   #memoryText = createElement("span");
@@ -47,10 +47,12 @@ export class Crate {
   /**
    * @param {string[]} names Those of all nodes.
    * @param {number} room The width for the name, in font sizes.
+   * @param {number} tagRoom The part of it that a tag takes.
    */
-  fitLabel(names, room) {
-    this.#names = names;
-    this.#letters = Math.floor(room / LETTER_WIDTH);
+  fitLabel(names, room, tagRoom) {
+    /** @param {number} width */
+    const fit = (width) => shortenAmong(this.node.name, names, Math.floor(width / LETTER_WIDTH));
+    this.#labels = { alone: fit(room), withTag: fit(room - tagRoom) };
   }
 
   /**
@@ -72,8 +74,9 @@ export class Crate {
     const memory = percent(used.memory + (gain?.memory ?? 0), node.memory);
     this.#cpuGauge.style.height = `${clamp(cpu, 0, 100)}%`;
     this.#memoryGauge.style.height = `${clamp(memory, 0, 100)}%`;
-    setText(this.#name, shortenAmong(node.name, this.#names, this.#letters));
-    setText(this.#tag, supposedTag || view.tagOf(census, node, smallest));
+    const tag = supposedTag || view.tagOf(census, node, smallest);
+    setText(this.#name, tag ? this.#labels.withTag : this.#labels.alone);
+    setText(this.#tag, tag);
     setText(this.#cpuText, hasNumbers ? `CPU ${cpu} %` : "");
     setText(this.#memoryText, hasNumbers ? `mem ${memory} %` : "");
     button.classList.toggle("away", looksAway);
@@ -93,7 +96,6 @@ export class Crate {
 export class Square {
   #serviceText = createElement("b");
   #slotText = createElement("span");
-  #scene;
   #slot;
 
   /**
@@ -101,32 +103,70 @@ export class Square {
    * @param {string} slot
    */
   constructor(scene, slot) {
-    this.#scene = scene;
     this.#slot = slot;
     const properties = { className: "task", style: scene.styleOf(serviceOf(slot)), tabIndex: -1 };
     this.button = createElement("button", properties, this.#serviceText, this.#slotText);
     this.button.dataset.task = slot;
   }
 
-  /**
-   * Write as much of the name as there is room for: smaller, in two lines, shortened, or only its first letters.
-   * @param {number} side
-   * @param {string[]} names The short names of all services.
-   */
-  fitLabel(side, names) {
+  /** @param {SquareLabels} labels */
+  fitLabel(labels) {
     const service = serviceOf(this.#slot);
-    const name = shortServiceName(this.#scene, service);
-    const room = side - (side > 40 ? 8 : 3);
-    const largest = largestFontSize(side);
-    const smallest = Math.min(largest, side > 70 ? 12 : 10);
-    const fontSize = clamp(Math.floor(room / name.length / LETTER_WIDTH), smallest, largest);
-    const letters = Math.floor(room / fontSize / LETTER_WIDTH);
-    const lines = name.length > letters && side > 4.6 * fontSize ? 2 : 1;
-    setText(this.#serviceText, letters < 5 ? name.slice(0, letters) : shortenAmong(name, names, lines * letters));
-    setText(this.#slotText, side < 27 ? "" : shorten(this.#slot.slice(service.length + 1), letters));
+    const { text, fontSize, letters } = labels.ofService(service);
+    setText(this.#serviceText, text);
+    setText(this.#slotText, labels.ofSlotEnd(this.#slot.slice(service.length + 1), letters));
     this.button.style.fontSize = `${fontSize}px`;
   }
 }
+
+/** The texts on squares of one size. */
+export class SquareLabels {
+  /** @type {Map<string, {text: string, fontSize: number, letters: number}>} By service. */
+  #cache = new Map();
+  #side;
+  #shortNames;
+  #nodeNames;
+
+  /**
+   * @param {Scene} scene
+   * @param {number} side
+   */
+  constructor(scene, side) {
+    this.#side = side;
+    this.#shortNames = new Map([...scene.services.keys()].map((name) => [name, shortServiceName(scene, name)]));
+    this.#nodeNames = scene.nodes.map((node) => node.name);
+  }
+
+  /**
+   * Return as much of a name as there is room for: smaller, in two lines, shortened, or only a few letters.
+   * @param {string} service
+   */
+  ofService(service) {
+    return getOrCreate(this.#cache, service, () => {
+      const side = this.#side;
+      const name = this.#shortNames.get(service) ?? service;
+      const room = side - (side > 40 ? 8 : 3);
+      const largest = largestFontSize(side);
+      const smallest = Math.min(largest, side > 70 ? 12 : 10);
+      const fontSize = clamp(Math.floor(room / name.length / LETTER_WIDTH), smallest, largest);
+      const letters = Math.floor(room / fontSize / LETTER_WIDTH);
+      const lines = name.length > letters && side > 4.6 * fontSize ? 2 : 1;
+      return { text: fitName(name, [...this.#shortNames.values()], lines * letters), fontSize, letters };
+    });
+  }
+
+  /**
+   * @param {string} end The number of a slot, or the name of its node.
+   * @param {number} letters
+   */
+  ofSlotEnd(end, letters) {
+    if (this.#side < 27) return "";
+    return this.#nodeNames.includes(end) ? fitName(end, this.#nodeNames, letters) : shorten(end, letters);
+  }
+}
+
+/** @type {typeof shortenAmong} Fewer than five letters leave no room for an ellipsis. */
+const fitName = (name, names, letters) => (letters < 5 ? abbreviateAmong : shortenAmong)(name, names, letters);
 
 /** @param {number} side */
 function largestFontSize(side) {
@@ -143,7 +183,7 @@ const withoutStack = ({ name, stack }) => (stack && name.startsWith(`${stack}_`)
  * @param {Scene} scene
  * @param {string} name
  */
-export function shortServiceName(scene, name) {
+function shortServiceName(scene, name) {
   const short = withoutStack(scene.service(name));
   if (short === name) return name;
   const isShared = [...scene.services.values()].some((other) => other.name !== name && withoutStack(other) === short);

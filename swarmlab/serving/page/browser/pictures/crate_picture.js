@@ -5,7 +5,7 @@ import { getOrCreate, required } from "page/basics/lookup.js";
 import { clamp } from "page/basics/numbers.js";
 import { plannedMoves, waitingMoves } from "page/forecast/waiting_moves.js";
 import { followArrowKey } from "page/pictures/arrow_keys.js";
-import { Crate, Square, shortServiceName } from "page/pictures/crate_elements.js";
+import { Crate, Square, SquareLabels } from "page/pictures/crate_elements.js";
 import { CrateLayout, LABELLED_SIDE, NARROW_WIDTH } from "page/pictures/crate_layout.js";
 import { createRouteElements, PathRouter } from "page/pictures/crate_paths.js";
 import { progressAt, thinPaths } from "page/pictures/motion.js";
@@ -34,6 +34,9 @@ import { DROP_SECONDS } from "page/scene/time_scale.js";
  * @property {(stop: Stop) => boolean} isRecentMove
  */
 /** @typedef {{spot: Spot, text: string, service?: string}} Ghost An outline; with a service, of a new task. */
+
+/** The width of a tag beside the name of a node, as in page.css. */
+const TAG_WIDTH = 76;
 
 /** @param {Point} point */
 const toTranslation = ([x, y]) => `translate(${x.toFixed(1)}px,${y.toFixed(1)}px)`;
@@ -99,10 +102,11 @@ export class CratePicture {
     }
     const { scene } = this.#view;
     const nodeNames = scene.nodes.map((node) => node.name);
-    for (const crate of this.#crates) crate.fitLabel(nodeNames, sizes.pitch / sizes.label);
-    const serviceNames = [...scene.services.keys()].map((name) => shortServiceName(scene, name));
+    const tagWidth = labelHeight < 50 ? 0 : TAG_WIDTH;
+    for (const crate of this.#crates) crate.fitLabel(nodeNames, sizes.pitch / sizes.label, tagWidth / sizes.label);
+    const labels = new SquareLabels(scene, side);
     for (const slot of this.#census.arm.tracks.keys()) {
-      getOrCreate(this.#squares, slot, () => this.#createSquare(slot)).fitLabel(side, serviceNames);
+      getOrCreate(this.#squares, slot, () => this.#createSquare(slot)).fitLabel(labels);
     }
   }
 

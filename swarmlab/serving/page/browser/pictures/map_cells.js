@@ -3,7 +3,8 @@
 // A cell is filled as far as it is reserved. A node that is away has a line across it. One that is drained, paused or
 // flapping has a frame. A red corner means that tasks fail.
 
-import { required } from "page/basics/lookup.js";
+import { getOrCreate, required } from "page/basics/lookup.js";
+import { shortenAmong } from "page/basics/names.js";
 import { clamp, sum } from "page/basics/numbers.js";
 import { isAway } from "page/scene/scene_view.js";
 
@@ -14,7 +15,7 @@ import { isAway } from "page/scene/scene_view.js";
 
 /** @typedef {{level: number, tasks: number, arrived: number, matching: number, failed: number}} CellLook */
 
-/** A wider cell has the end of its node's name. */
+/** A wider cell has the name of its node. */
 const NAMED_WIDTH = 44;
 
 /** @type {(a: CellLook, b: CellLook) => boolean} */
@@ -49,6 +50,8 @@ function countCell(census, { nodes }) {
 export class CellPainter {
   /** @type {Map<Cell, CellLook>} */
   #painted = new Map();
+  /** @type {Map<string, string>} By the name of a node. */
+  #labels = new Map();
   /** All that the cells were painted with besides their looks. */
   #commonKey = "";
   #pen;
@@ -97,6 +100,14 @@ export class CellPainter {
       if (painted) this.#pen.clearRect(cell.x - 0.5, cell.y - 0.5, cellWidth + 1, cellHeight + 1);
       this.#painted.set(cell, look);
       this.#paintCell(cell, look, matchRole);
+    });
+  }
+
+  /** @param {string} name */
+  #labelOf(name) {
+    return getOrCreate(this.#labels, name, () => {
+      const names = this.#view.scene.nodes.map((node) => node.name);
+      return shortenAmong(name, names, Math.floor(this.#layout.cellWidth / 7));
     });
   }
 
@@ -149,7 +160,7 @@ export class CellPainter {
       pen.fillStyle = theme.colour("ink");
       pen.font = "11px monospace";
       pen.textAlign = "right";
-      pen.fillText(first.name.slice(-Math.floor(width / 7)), x + width - 2, y + 12);
+      pen.fillText(this.#labelOf(first.name), x + width - 2, y + 12);
     }
   }
 }

@@ -3,8 +3,9 @@
 
 import { createElement, setText } from "page/basics/elements.js";
 import { required } from "page/basics/lookup.js";
+import { shortenAmong } from "page/basics/names.js";
 import { ease, sum } from "page/basics/numbers.js";
-import { countOf, shorten } from "page/basics/text.js";
+import { countOf } from "page/basics/text.js";
 import { selectedQuestions } from "page/forecast/questions.js";
 import { plannedMoves } from "page/forecast/waiting_moves.js";
 import { followArrowKey } from "page/pictures/arrow_keys.js";
@@ -185,7 +186,8 @@ export class MapPicture {
     const tasks = sum(nodes.map((node) => this.#census.onNode(node).slots.size));
     const content = tasks ? countOf(tasks, "task") : "empty";
     const state = view.stateOf(first);
-    setText(this.#callout, `${shorten(title, 30)}: ${isAway(state) ? state : content}`);
+    const titles = view.scene.nodes.map((node) => (nodes.length > 1 ? node.group : node.name));
+    setText(this.#callout, `${shortenAmong(title, titles, 30)}: ${isAway(state) ? state : content}`);
     const y = Math.min(bottom + 5, height - 26);
     this.#callout.style.transform = `translate(min(${left - 4}px, ${width}px - 100%),${y}px)`;
   }
