@@ -1,15 +1,17 @@
 // The search for services, nodes and tasks: its field, its list of results, and the filter of the picture.
 
 import { Container, createElement, findElement } from "page/basics/elements.js";
+import { required } from "page/basics/lookup.js";
 import { compareNaturally, countOf } from "page/basics/text.js";
 import { TASK_VERBS } from "page/scene/census.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Census, Task } from "page/scene/census.js" */
 /** @import { SceneNode } from "page/scene/scene.js" */
-/** @import { Filter, SceneView } from "page/scene/scene_view.js" */
+/** @import { Filter, SceneView, SelectionKind } from "page/scene/scene_view.js" */
 
-/** @typedef {{kind: string, name: string, remark: string}} SearchResult */
+/** @typedef {{kind: SelectionKind, id: string, name: string, remark: string}} SearchResult */
+/** @typedef {{kind: SelectionKind, best: SearchResult[], count: number}} Matches Of one kind; `count` includes all. */
 
 /** The list has at most so many services, as many nodes, and so many tasks. */
 const MOST_OBJECTS = 5;
@@ -25,6 +27,21 @@ function searchTextOf(task) {
   const { slot, kind } = task;
   task.searchText ??= `${slot.toLowerCase()} ${kind} ${TASK_VERBS[kind]}`;
   return task.searchText;
+}
+
+/**
+ * Return the text below the results: what the list leaves out, and what the picture shows.
+ * @param {Matches[]} matches
+ * @param {Census} census
+ */
+function describeMatches(matches, census) {
+  if (matches.every(({ count }) => !count)) return "Nothing has this name, image or label.";
+  const unlisted = matches
+    .filter(({ best, count }) => count > best.length)
+    .map(({ kind, best, count }) => countOf(count - best.length, `more ${kind}`));
+  const omission = unlisted.length ? `Not listed: ${unlisted.join(", ")}. Add a word to narrow the search. ` : "";
+  const tasks = countOf(census.total.matching, "task in the picture matches", "tasks in the picture match");
+  return `${omission}${tasks}. The others fade until Escape.`;
 }
 
 export class SearchBox {
@@ -89,13 +106,12 @@ export class SearchBox {
     const [census] = this.#view.censuses;
     this.#list.hidden = !this.isActive || !census;
     if (!this.isActive || !census) return;
-    const key = [this.#words, census.revision].join();
+    const key = [this.#words, census.revision, this.#view.nodeStatesKey].join();
     if (this.#drawn?.census === census && this.#drawn.key === key) return;
     this.#drawn = { census, key };
-    const results = this.#findResults(census);
-    const status = results.length
-      ? `${countOf(census.total.matching, "task matches", "tasks match")}. The others fade until Escape.`
-      : "Nothing has this name, image or label.";
+    const matches = [this.#findServices(census), this.#findNodes(), this.#findTasks(census)];
+    const results = matches.flatMap(({ best }) => best);
+    const status = describeMatches(matches, census);
     this.#results.update([results, status], () => [
       ...results.map((result) => this.#createResultButton(result)),
       createElement("p", { role: "status" }, status),
@@ -119,34 +135,66 @@ export class SearchBox {
   }
 
   /**
+   * A service without tasks is found too, such as a job that has finished.
    * @param {Census} census
-   * @returns {SearchResult[]}
+   * @returns {Matches}
    */
-  #findResults(census) {
+  #findServices(census) {
+    /** @param {{name: string}} service */
+    const hasTasks = ({ name }) => census.ofService(name).slots.size > 0;
+    const services = [...this.#view.scene.services.values()].filter(({ searchText }) => this.#hasAllWords(searchText));
+    /** @type {SearchResult[]} */
+    const best = this.#bestObjects(services, hasTasks).map(({ name, image = "" }) => {
+      const remarks = [image, hasTasks({ name }) ? "" : "no tasks at this time"];
+      return { kind: "service", id: name, name, remark: remarks.filter(Boolean).join(", ") };
+    });
+    return { kind: "service", best, count: services.length };
+  }
+
+  /** @returns {Matches} */
+  #findNodes() {
     const view = this.#view;
-    const services = [...view.scene.services.values()].filter(
-      ({ name, replicas, searchText }) =>
-        this.#hasAllWords(searchText) && (census.ofService(name).slots.size || replicas === 0),
-    );
     const nodes = view.scene.nodes.filter((node) => this.#matchesNode(node));
-    return [
-      ...this.#bestObjects(services).map(({ name, image = "" }) => ({ kind: "service", name, remark: image })),
-      ...this.#bestObjects(nodes).map(({ id, name }) => ({ kind: "node", name, remark: view.stateOf(id) })),
-      ...this.#bestTasks(census).map(({ slot, stop, kind }) => {
-        const where = stop.node ? `on ${view.scene.nodeName(stop.node)}, ` : "";
-        return { kind: "task", name: slot, remark: where + TASK_VERBS[kind] };
-      }),
-    ];
+    /** @type {SearchResult[]} */
+    const best = this.#bestObjects(nodes, ({ id }) => view.stateOf(id) !== "gone").map(({ id, name }) => {
+      return { kind: "node", id, name, remark: view.stateOf(id) };
+    });
+    return { kind: "node", best, count: nodes.length };
   }
 
   /**
-   * Return the first objects, beginning with one whose name is the first word.
+   * Tasks that have ended are listed only if no present one matches.
+   * @param {Census} census
+   * @returns {Matches}
+   */
+  #findTasks(census) {
+    const { scene, isPast } = this.#view;
+    /** @type {(slot: string, remark: string) => SearchResult} */
+    const toResult = (slot, remark) => ({ kind: "task", id: slot, name: slot, remark });
+    if (census.total.matching) {
+      const best = this.#bestTasks(census).map(({ slot, stop, kind }) => {
+        const where = stop.node ? `on ${scene.nodeName(stop.node)}, ` : "";
+        return toResult(slot, where + TASK_VERBS[kind]);
+      });
+      return { kind: "task", best, count: census.total.matching };
+    }
+    const ended = [...census.arm.tracks]
+      .filter(([slot, stops]) => this.#hasAllWords(slot.toLowerCase()) && !census.tasks.has(slot) && stops.some(isPast))
+      .map(([slot]) => slot)
+      .sort(compareNaturally);
+    const best = ended.slice(0, MOST_TASKS).map((slot) => toResult(slot, "ended"));
+    return { kind: "task", best, count: ended.length };
+  }
+
+  /**
+   * Return the first objects: those whose name is the first word, then the others. Among both, present ones lead.
    * @template {{name: string}} Named
    * @param {Named[]} objects
+   * @param {(object: Named) => boolean} isPresent
    */
-  #bestObjects(objects) {
+  #bestObjects(objects, isPresent) {
     /** @param {Named} object */
-    const rank = ({ name }) => (name.toLowerCase() === this.#words[0] ? 0 : 1);
+    const rank = (object) => (object.name.toLowerCase() === this.#words[0] ? 0 : 2) + (isPresent(object) ? 0 : 1);
     return objects.toSorted((a, b) => rank(a) - rank(b)).slice(0, MOST_OBJECTS);
   }
 
@@ -172,10 +220,10 @@ export class SearchBox {
   }
 
   /** @param {SearchResult} result */
-  #createResultButton({ kind, name, remark }) {
+  #createResultButton({ kind, id, name, remark }) {
     const onclick = () => {
       this.#actions.find("");
-      this.#actions.openNamed(kind, name, this.field);
+      this.#actions.open({ census: required(this.#view.censuses[0]), kind, name: id }, this.field);
     };
     return createElement(
       "button",
