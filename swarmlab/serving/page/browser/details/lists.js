@@ -1,11 +1,20 @@
-// The lists that the details can show: all services, the history, moves that wait, and troubles of networks.
+// The lists that the details can show: services, pending tasks, the history, proposed moves and network problems.
 
-import { countOf } from "page/basics/text.js";
-import { commandsSection, networkSections, rowsSection, textSection, truncateRows } from "page/details/sections.js";
+import { getOrCreate, required } from "page/basics/lookup.js";
+import { compareNaturally, countOf } from "page/basics/text.js";
+import {
+  commandsSection,
+  linksSection,
+  networkSections,
+  rowsSection,
+  textSection,
+  truncate,
+  truncateRows,
+} from "page/details/sections.js";
 import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
 import { listServices } from "page/scene/sentences.js";
 
-/** @import { Row, Section } from "page/details/sections.js" */
+/** @import { Links, Row, Section } from "page/details/sections.js" */
 /** @import { Census } from "page/scene/census.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
@@ -13,6 +22,8 @@ import { listServices } from "page/scene/sentences.js";
 
 const MOST_SERVICES = 500;
 const MOST_EVENTS = 200;
+const MOST_PENDING_GROUPS = 50;
+const MOST_TASKS_OF_GROUP = 60;
 
 /** @type {DescribeList} */
 const describeServices = (view) => {
@@ -22,6 +33,23 @@ const describeServices = (view) => {
     `${running} of ${tasks} running${isTroubled ? ", degraded" : ""}`,
   ]);
   return [rowsSection("", truncateRows(rows, MOST_SERVICES))];
+};
+
+/** @type {DescribeList} A section for each service and reason, the largest first. */
+const describePending = (_view, census) => {
+  /** @type {Map<string, Links>} By heading. */
+  const groups = new Map();
+  for (const name of [...census.onNode(null).slots].sort(compareNaturally)) {
+    const { service, stop } = required(census.tasks.get(name));
+    getOrCreate(groups, `${service.name}: ${stop.why}`, () => []).push({ kind: "task", name });
+  }
+  if (!groups.size) return [textSection("", "None at this time.")];
+  const sections = [...groups]
+    .sort(([, a], [, b]) => b.length - a.length)
+    .map(([heading, links]) => linksSection(heading, truncate(links, MOST_TASKS_OF_GROUP)));
+  return truncate(sections, MOST_PENDING_GROUPS).map((each) =>
+    typeof each === "string" ? textSection("", each) : each,
+  );
 };
 
 /** @type {DescribeList} */
@@ -63,6 +91,7 @@ const describeNetworks = (view) => {
 /** @type {ReadonlyMap<string, {title: string, describe: DescribeList}>} By their names in the address. */
 export const LISTS = new Map([
   ["services", { title: "Services", describe: describeServices }],
+  ["pending", { title: "Pending tasks", describe: describePending }],
   ["history", { title: "History", describe: describeHistory }],
   ["moves", { title: "Proposed moves", describe: describeMoves }],
   ["networks", { title: "Network problems", describe: describeNetworks }],

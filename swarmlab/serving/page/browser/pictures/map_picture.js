@@ -40,6 +40,7 @@ export class MapPicture {
   #callout = createElement("div", { className: "call" });
   #spokenText = createElement("div", { className: "spoken", role: "status" });
   #noteText = createElement("span");
+  #noteLink = createElement("button", { className: "link", title: "List the pending tasks" }, this.#noteText);
   #layout = new MapLayout([], { width: 0, height: 0 });
   /** @type {CellPainter | null} */
   #painter = null;
@@ -80,8 +81,9 @@ export class MapPicture {
       if (canvas.matches(":focus-visible")) this.#pointAt(this.#cursor);
     };
     canvas.onkeydown = (event) => this.#onKey(event);
+    this.#noteLink.onclick = () => actions.open({ census, kind: "list", name: "pending" }, this.#noteLink);
     const style = `width:100%;height:${NOTE_HEIGHT}px`;
-    const note = createElement("div", { className: "note", style }, this.#noteText);
+    const note = createElement("div", { className: "note", style }, this.#noteLink);
     stage.append(this.#cellCanvas, canvas, this.#callout, note, this.#spokenText);
   }
 
@@ -115,6 +117,7 @@ export class MapPicture {
       this.#cellsKey = cellsKey;
       this.#painter.paint(arrivals);
       setText(this.#noteText, describeWaitingTasks(census));
+      this.#noteLink.hidden = !this.#noteText.textContent;
     }
     this.#pen.clearRect(0, 0, this.#layout.width, this.#layout.height);
     this.#pen.fillStyle = this.#theme.colour("moved");
