@@ -167,8 +167,8 @@ def test_a_square_has_the_name_of_its_stack_if_two_would_look_alike(browser: Any
 def test_foreign_text_stays_text(browser: Any, tmp_path: Path) -> None:
     """Markup, control characters and 4,000 letters, in names, reasons and sentences."""
     markup = "<b>x</b></script><script>document.title='owned'</script>"
-    name = f"{markup}\x1b[2J\0\N{RIGHT-TO-LEFT OVERRIDE}" + 4000 * "W"
-    shown = f"{markup}\N{SYMBOL FOR ESCAPE}[2J\N{SYMBOL FOR NULL}\N{REPLACEMENT CHARACTER}" + 4000 * "W"
+    name = f"{markup}\x1b[2J\x1b\0\N{RIGHT-TO-LEFT OVERRIDE}" + 4000 * "W"
+    shown = f"{markup}\N{SYMBOL FOR ESCAPE}\N{SYMBOL FOR NULL}\N{REPLACEMENT CHARACTER}" + 4000 * "W"
     scene = Scene(
         nodes=(PageNode(id="n1", name=name, labels={name: name}), PageNode(id="n2", name="w2")),
         services=(PageService(name=name, image=name),),

@@ -5,13 +5,17 @@
 /** Control characters, and the characters that reverse the text after them. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: finding them is the purpose
 const INVISIBLE = /[\0-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]/g;
+/** ANSI escape sequences: colors and cursor moves (CSI), titles and links (OSC), and the choice of a character set. */
+// biome-ignore lint/suspicious/noControlCharactersInRegex: finding them is the purpose
+const ANSI_ESCAPE = /\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)|[()][0-9A-Z])/g;
 /** Unicode has a picture for each control character below the space, from this code point on. */
 const CONTROL_PICTURES = 0x2400;
 const COPIED_MILLISECONDS = 2000;
 
 /** @param {string} text */
 function toVisible(text) {
-  return text.replace(INVISIBLE, (sign) =>
+  const plain = text.replace(ANSI_ESCAPE, "");
+  return plain.replace(INVISIBLE, (sign) =>
     sign < " " ? String.fromCharCode(CONTROL_PICTURES + sign.charCodeAt(0)) : "\ufffd",
   );
 }
