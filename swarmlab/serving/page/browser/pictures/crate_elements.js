@@ -4,7 +4,6 @@ import { createElement, setText } from "page/basics/elements.js";
 import { getOrCreate } from "page/basics/lookup.js";
 import { abbreviateAmong, shortenAmong } from "page/basics/names.js";
 import { clamp, percent } from "page/basics/numbers.js";
-import { shorten } from "page/basics/text.js";
 import { serviceOf } from "page/scene/arm.js";
 import { isAway } from "page/scene/scene_view.js";
 
@@ -15,6 +14,12 @@ import { isAway } from "page/scene/scene_view.js";
 
 /** The width of a letter of the monospaced font, as a share of its size. */
 const LETTER_WIDTH = 0.605;
+
+/** @param {string} slot */
+const endOf = (slot) => slot.slice(serviceOf(slot).length + 1);
+
+/** @param {string} text */
+const isNumber = (text) => /^\d+$/.test(text);
 
 /** A node: a box whose walls are the gauges of CPU and memory, with its name below. */
 export class Crate {
@@ -111,10 +116,9 @@ export class Square {
 
   /** @param {SquareLabels} labels */
   fitLabel(labels) {
-    const service = serviceOf(this.#slot);
-    const { text, fontSize, letters } = labels.ofService(service);
+    const { text, fontSize, letters } = labels.ofService(serviceOf(this.#slot));
     setText(this.#serviceText, text);
-    setText(this.#slotText, labels.ofSlotEnd(this.#slot.slice(service.length + 1), letters));
+    setText(this.#slotText, labels.ofSlot(this.#slot, letters));
     this.button.style.fontSize = `${fontSize}px`;
   }
 }
@@ -125,16 +129,17 @@ export class SquareLabels {
   #cache = new Map();
   #side;
   #shortNames;
-  #nodeNames;
+  #slotNames;
 
   /**
    * @param {Scene} scene
+   * @param {string[]} slots
    * @param {number} side
    */
-  constructor(scene, side) {
+  constructor(scene, slots, side) {
     this.#side = side;
     this.#shortNames = new Map([...scene.services.keys()].map((name) => [name, shortServiceName(scene, name)]));
-    this.#nodeNames = scene.nodes.map((node) => node.name);
+    this.#slotNames = [...new Set(slots.map(endOf))].filter((end) => !isNumber(end));
   }
 
   /**
@@ -156,17 +161,24 @@ export class SquareLabels {
   }
 
   /**
-   * @param {string} end The number of a slot, or the name of its node.
+   * Return the number of a slot, or the name of its node.
+   * @param {string} slot
    * @param {number} letters
    */
-  ofSlotEnd(end, letters) {
+  ofSlot(slot, letters) {
     if (this.#side < 27) return "";
-    return this.#nodeNames.includes(end) ? fitName(end, this.#nodeNames, letters) : shorten(end, letters);
+    const end = endOf(slot);
+    if (end.length <= letters) return end;
+    return isNumber(end) ? `…${end.slice(end.length + 1 - letters)}` : fitName(end, this.#slotNames, letters);
   }
 }
 
-/** @type {typeof shortenAmong} Fewer than five letters leave no room for an ellipsis. */
-const fitName = (name, names, letters) => (letters < 5 ? abbreviateAmong : shortenAmong)(name, names, letters);
+/** @type {typeof shortenAmong} On a small square, ellipses would take the place of most letters. */
+function fitName(name, names, letters) {
+  const text = shortenAmong(name, names, letters);
+  const ellipses = text.split("…").length - 1;
+  return letters < 5 * ellipses ? abbreviateAmong(name, names, letters) : text;
+}
 
 /** @param {number} side */
 function largestFontSize(side) {

@@ -104,8 +104,9 @@ export class CratePicture {
     const nodeNames = scene.nodes.map((node) => node.name);
     const tagWidth = labelHeight < 50 ? 0 : TAG_WIDTH;
     for (const crate of this.#crates) crate.fitLabel(nodeNames, sizes.pitch / sizes.label, tagWidth / sizes.label);
-    const labels = new SquareLabels(scene, side);
-    for (const slot of this.#census.arm.tracks.keys()) {
+    const slots = [...this.#census.arm.tracks.keys()];
+    const labels = new SquareLabels(scene, slots, side);
+    for (const slot of slots) {
       getOrCreate(this.#squares, slot, () => this.#createSquare(slot)).fitLabel(labels);
     }
   }

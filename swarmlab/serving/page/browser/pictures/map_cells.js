@@ -160,7 +160,13 @@ export class CellPainter {
       pen.fillStyle = theme.colour("ink");
       pen.font = "11px monospace";
       pen.textAlign = "right";
-      pen.fillText(this.#labelOf(first.name), x + width - 2, y + 12);
+      // An outline keeps the name legible on a full cell.
+      pen.strokeStyle = theme.colour("crate");
+      pen.lineWidth = 3;
+      pen.lineJoin = "round";
+      const label = this.#labelOf(first.name);
+      pen.strokeText(label, x + width - 2, y + 12);
+      pen.fillText(label, x + width - 2, y + 12);
     }
   }
 }
