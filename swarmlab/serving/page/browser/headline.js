@@ -1,6 +1,7 @@
 // The text above the pictures: the headline, remarks and the list of services. It also sets the title of the tab.
 
 import { Container, createElement, createLink, findElement, setText } from "page/basics/elements.js";
+import { shortenAmong } from "page/basics/names.js";
 import { capitalize, countOf, formatNumber } from "page/basics/text.js";
 import { groupNodesByState, listServices, summarize } from "page/scene/sentences.js";
 
@@ -83,7 +84,10 @@ export class Headline {
   #drawServices() {
     const all = listServices(this.#view);
     const room = innerWidth > PHONE_WIDTH ? 12 : 6;
-    const shown = all.length > room ? all.slice(0, room - 1) : all;
+    const letters = innerWidth > PHONE_WIDTH ? 26 : 16;
+    const names = all.map(({ name }) => name);
+    const first = all.length > room ? all.slice(0, room - 1) : all;
+    const shown = first.map((service) => ({ ...service, shortName: shortenAmong(service.name, names, letters) }));
     const others = all.length - shown.length;
     this.#services.update([shown, others], () => {
       const buttons = shown.map((service) => this.#createServiceButton(service));
@@ -93,15 +97,15 @@ export class Headline {
     });
   }
 
-  /** @param {ReturnType<typeof listServices>[number]} service */
-  #createServiceButton({ name, running, tasks, isTroubled }) {
+  /** @param {ReturnType<typeof listServices>[number] & {shortName: string}} service */
+  #createServiceButton({ name, shortName, running, tasks, isTroubled }) {
     const counts = `${formatNumber(running)} of ${countOf(tasks, "task")} running`;
     const label = `service ${name}, ${counts}${isTroubled ? ", degraded" : ""}`;
     const button = createElement(
       "button",
       { className: isTroubled ? "trouble" : "", ariaLabel: label, title: label },
       createElement("i", { className: "dot", style: this.#view.scene.styleOf(name) }),
-      createElement("b", {}, name),
+      createElement("b", {}, shortName),
       createElement("span", {}, `${running < tasks ? `${formatNumber(running)}/` : "×"}${formatNumber(tasks)}`),
     );
     button.onclick = () => this.#actions.openNamed("service", name, button);

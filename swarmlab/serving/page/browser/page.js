@@ -201,7 +201,7 @@ export class Page {
     const { scene, censuses } = this.view;
     const census = censuses[armIndex];
     if (!census || (kind !== "task" && kind !== "node" && kind !== "service" && kind !== "list")) return;
-    const key = kind === "node" ? scene.nodes.find((node) => node.name === name)?.id : name;
+    const key = kind === "node" ? this.view.findNode(name)?.id : name;
     if (key === undefined) return;
     /** @type {Selected} */
     const selected = { census, kind, name: key, change };

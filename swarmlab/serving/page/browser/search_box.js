@@ -156,7 +156,7 @@ export class SearchBox {
     const view = this.#view;
     const nodes = view.scene.nodes.filter((node) => this.#matchesNode(node));
     /** @type {SearchResult[]} */
-    const best = this.#bestObjects(nodes, ({ id }) => view.stateOf(id) !== "gone").map(({ id, name }) => {
+    const best = this.#bestObjects(nodes, ({ id }) => view.isMember(id)).map(({ id, name }) => {
       return { kind: "node", id, name, remark: view.stateOf(id) };
     });
     return { kind: "node", best, count: nodes.length };

@@ -111,6 +111,23 @@ export class SceneView {
     return event?.state || this.scene.nodesById.get(node)?.state || "ready";
   }
 
+  /**
+   * Return whether a node belongs to the cluster at this time.
+   * @param {string} node
+   */
+  isMember(node) {
+    return this.stateOf(node) !== "gone";
+  }
+
+  /**
+   * Return the node that has a name at this time, or else the last one that had it.
+   * @param {string} name
+   */
+  findNode(name) {
+    const named = this.scene.nodes.filter((node) => node.name === name);
+    return named.find((node) => this.isMember(node.id)) ?? named.at(-1);
+  }
+
   /** Return the last event of nodes but a silence. Its moves stay visible until the next one. */
   lastNodeEvent() {
     return this.scene.nodeEvents.findLast(
