@@ -6,7 +6,7 @@ import { readLogKey } from "page/basics/log_key.js";
 import { getOrCreate, required } from "page/basics/lookup.js";
 import { sleep } from "page/basics/sleep.js";
 import { LISTS } from "page/details/lists.js";
-import { createSectionBody, hasContent, textSection, toSection, truncateRows } from "page/details/sections.js";
+import { createSectionBody, hasContent, isLog, textSection, toSection, truncateRows } from "page/details/sections.js";
 import { describeNode, describeService, describeTask } from "page/details/subjects.js";
 import { selectedQuestions } from "page/forecast/questions.js";
 import { serviceOf } from "page/scene/arm.js";
@@ -19,6 +19,7 @@ import { serviceOf } from "page/scene/arm.js";
 
 const POLL_MILLISECONDS = 2000;
 const MOST_FORECAST_ROWS = 8;
+const PAUSED_LOG = "The log does not follow the clock. It is updated again when you go back to now.";
 const FORECAST_HEADINGS = {
   loss: "What if it fails",
   drain: "What if it is drained",
@@ -116,7 +117,9 @@ export class DetailsPanel {
   async #poll(selected) {
     const view = this.#view;
     while (view.selected === selected) {
-      if (view.isFollowing && !view.isDisconnected) {
+      // During a pause the log stands still, so that it can be read and selected.
+      const isWanted = view.isFollowing || !this.#serverSections.length;
+      if (isWanted && !view.isDisconnected) {
         const sections = await fetchSections(selected);
         if (view.selected !== selected) return;
         this.#serverSections = sections;
@@ -152,7 +155,9 @@ export class DetailsPanel {
   #describe(selected) {
     const view = this.#view;
     const { census, kind, name } = selected;
-    const fromServer = view.isFollowing ? this.#serverSections : [];
+    // Explanations hold only for the present.
+    const pausedLog = this.#serverSections.filter(isLog).map((log) => ({ ...log, note: PAUSED_LOG }));
+    const fromServer = view.isFollowing ? this.#serverSections : pausedLog;
     const forecasts = this.#forecastSections(selected);
     switch (kind) {
       case "task":

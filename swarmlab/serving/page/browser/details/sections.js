@@ -2,7 +2,7 @@
 // A section is plain data, so that the panel can compare it with the one that it shows.
 
 import { createCommand, createElement, createLink } from "page/basics/elements.js";
-import { capitalize, formatNumber } from "page/basics/text.js";
+import { capitalize, formatNumber, withLocalTimes } from "page/basics/text.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Detail, NetworkNotice } from "page/scene/messages.js" */
@@ -13,7 +13,8 @@ import { capitalize, formatNumber } from "page/basics/text.js";
 /** @typedef {{change: string, isShown: boolean, sentence: string, rows: Row[], notes: string[]}} ForecastBody */
 /**
  * @typedef {{heading: string, armIndex?: number} & (
- *   | {form: "text" | "code", body: string}
+ *   | {form: "text", body: string}
+ *   | {form: "code", body: string, note?: string}
  *   | {form: "commands", body: string[]}
  *   | {form: "links", body: Links}
  *   | {form: "rows", body: Row[]}
@@ -45,13 +46,19 @@ export function networkSections({ say, remedy, nodes = [] }) {
   return [textSection("Trouble", say), textSection("Remedy", remedy), linksSection("Where", links)];
 }
 
+/** @param {{heading: string}} section */
+export const isLog = ({ heading }) => heading.endsWith(" log");
+
 /**
+ * Return a section of the server. Its times become local ones, except in a log, which is the user's own text.
  * @param {Detail} detail
  * @returns {Section}
  */
 export function toSection([heading, body, form]) {
   if (typeof body !== "string") return rowsSection(heading, body);
-  return { heading, form: form === "code" ? "code" : "text", body };
+  // A progress bar separates its states by carriage returns.
+  const text = isLog({ heading }) ? body.replaceAll(/\r\n?/g, "\n") : withLocalTimes(body);
+  return form === "code" ? { heading, form, body: text } : textSection(heading, text);
 }
 
 /** @param {Section} section */
@@ -76,14 +83,17 @@ export const truncateRows = (rows, limit) =>
  * @param {PageActions} actions
  * @returns {HTMLElement[]}
  */
-export function createSectionBody({ form, body, armIndex }, actions) {
+export function createSectionBody(section, actions) {
+  const { form, body, armIndex } = section;
   /** @type {OpenLink} */
   const open = ({ kind, name }, button) => actions.openNamed(kind, name, button, armIndex);
   switch (form) {
     case "text":
       return [createElement("p", {}, body)];
-    case "code":
-      return [createElement("pre", {}, body)];
+    case "code": {
+      const notes = section.note ? [createElement("p", { className: "aside" }, section.note)] : [];
+      return [createElement("pre", {}, body), ...notes];
+    }
     case "commands":
       return body.map(createCommand);
     case "links":

@@ -4,6 +4,7 @@ import { getOrCreate, required } from "page/basics/lookup.js";
 import { capitalize, compareNaturally, countOf, formatNumber, quoteForShell } from "page/basics/text.js";
 import {
   commandsSection,
+  isLog,
   linksSection,
   networkSections,
   rowsSection,
@@ -87,10 +88,10 @@ export function describeTask(view, selected, serverSections) {
   const { census } = selected;
   const task = census.tasks.get(selected.name);
   const past = pastOfTask(view, selected);
-  if (!task) return [textSection("State", "It does not exist at this time."), past];
+  if (!task) return [textSection("State", "It does not exist at this time."), past, ...serverSections.filter(isLog)];
   const { stop, kind, service } = task;
   const node = stop.node ? scene.nodeName(stop.node) : "no node";
-  const reason = stop.why && !serverSections.length ? `Because ${stop.why}.` : "";
+  const reason = stop.why && serverSections.every(isLog) ? `Because ${stop.why}.` : "";
   const why = textSection(stop.node ? `Why on ${node}` : "Why it is pending", reason);
   if (census.isShadow) {
     const state = `${census.arm.strategy} would have it on ${node}. The real task is in the other panel.`;
@@ -207,7 +208,7 @@ export function describeService(view, name, serverSections, forecasts) {
   const { image = "", replicas } = scene.service(name);
   const trouble = view.troubles().find((each) => each.service === name);
   const failures = trouble?.failures ? `; ${countOf(trouble.failures, "failure")} so far` : "";
-  const log = serverSections.filter((section) => section.heading.endsWith(" log"));
+  const log = serverSections.filter(isLog);
   const explanations = serverSections.filter((section) => !log.includes(section));
   // If tasks fail, their log is the best explanation, so it comes first.
   const isFailing = Boolean(trouble?.slots.length);
