@@ -12,6 +12,8 @@ import { groupNodesByState, listServices, summarize } from "page/scene/sentences
 
 /** A headline with more letters is set smaller. */
 const LONG_HEADLINE = 60;
+/** The letters of a name in the list of services. */
+const NAME_LENGTH = 26;
 /** The width up to which page.css has the layout for phones. */
 const PHONE_WIDTH = 700;
 
@@ -84,10 +86,9 @@ export class Headline {
   #drawServices() {
     const all = listServices(this.#view);
     const room = innerWidth > PHONE_WIDTH ? 12 : 6;
-    const letters = innerWidth > PHONE_WIDTH ? 26 : 16;
     const names = all.map(({ name }) => name);
     const first = all.length > room ? all.slice(0, room - 1) : all;
-    const shown = first.map((service) => ({ ...service, shortName: shortenAmong(service.name, names, letters) }));
+    const shown = first.map((service) => ({ ...service, shortName: shortenAmong(service.name, names, NAME_LENGTH) }));
     const others = all.length - shown.length;
     this.#services.update([shown, others], () => {
       const buttons = shown.map((service) => this.#createServiceButton(service));
