@@ -81,7 +81,7 @@ def compute_counterfactual(
     """
     history = RecordedHistory(frames)
     live = history.began.cast.host()
-    other = _load_other(history.began.cast, live, strategy, parameters, queue)
+    other = load_other(history.began.cast, live, strategy, parameters, queue)
     notes: list[str] = []
     recorded = _recorded(history, live)
     return Counterfactual(
@@ -93,7 +93,8 @@ def compute_counterfactual(
     )
 
 
-def _load_other(config: PluginHostConfig, live: Host, strategy: str, parameters: Mapping[str, str], queue: str) -> Host:
+def load_other(config: PluginHostConfig, live: Host, strategy: str, parameters: Mapping[str, str], queue: str) -> Host:
+    """Return the plugins of the recorded host `live`, with another strategy or queue."""
     if strategy:
         config = config.with_current_defaults()
     if not queue:
@@ -123,9 +124,7 @@ def _rerun(history: RecordedHistory, host: Host, notes: list[str], *, afresh: bo
         counter.sample(at, rerun.cluster.view)
         if afresh and rerun.failure:
             raise rerun.failure
-    name = host.strategy.name
-    notes += [f"{name}: {text}" for text in rerun.refused]
-    notes += [f"{name}: {text}" for text in rerun.faults]
+    notes += rerun.list_notes()
     return counter.summary(host, rerun.cluster.view)
 
 
@@ -193,6 +192,10 @@ class Rerun:
                     self._repeat(actions)
         self.cluster.events.run_until(self._history.end)
         yield self._history.end
+
+    def list_notes(self) -> list[str]:
+        """Return the rejected requests and the faults, each with the name of the strategy."""
+        return [f"{self.cluster.host.strategy.name}: {text}" for text in (*self.refused, *self.faults)]
 
     def _on_record(self, _: api.Duration, __: str, event: str, fields: Mapping[str, Any]) -> None:
         if event == "plugin-failed":

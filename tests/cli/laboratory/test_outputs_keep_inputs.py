@@ -99,10 +99,3 @@ def test_the_page_and_the_plots_of_results_replace_neither_them_nor_their_worklo
 )
 def test_an_earlier_output_is_no_input(line):
     assert [main(line.split()), main(line.split())] == [0, 0]
-
-
-@pytest.mark.parametrize("flags", ["--html a --strategy binpack", "--page --queue easy", "--html a --shadow binpack"])
-def test_the_page_of_a_recording_refuses_flags_that_it_would_ignore(flags, capfd):
-    assert main(["replay", "day.rec", *flags.split()]) == Exit.USAGE
-    page, *_, other, _ = flags.split()
-    assert f"{page} shows the recording itself, and cannot be combined with {other}" in capfd.readouterr().err

@@ -37,6 +37,8 @@ def _names_its_strategy(options: argparse.Namespace) -> None:
 def replay_arguments(parser: Parser) -> None:
     """Runs the recorded strategy on the recorded input, and compares each decision with the original. --strategy or
     --queue instead simulates another policy with the same requests, node failures and task lifetimes.
+
+    --page and --html play the recording in the web UI, beside a simulation of --strategy, --queue or each --shadow.
     """
     parser.own_exits = {Exit.OK: "all decisions are the same", Exit.ERROR: "failure, or a decision differs"}
     add_output(parser)
@@ -53,10 +55,5 @@ def _sets_another(options: argparse.Namespace) -> None:
     other = "--strategy" if options.strategy else "--queue" if options.queue else ""
     if options.shadow and other:
         raise UsageError(f"--shadow and {other} cannot be combined", "swarmlab replay")
-    if (options.page or options.html) and (other or options.shadow):
-        page = "--page" if options.page else "--html"
-        raise UsageError(
-            f"{page} shows the recording itself, and cannot be combined with {other or '--shadow'}", "swarmlab replay"
-        )
     if options.set and not other:
         raise UsageError("--set needs --strategy or --queue", "swarmlab replay")

@@ -33,10 +33,7 @@ def replay(options: argparse.Namespace) -> int:
     if options.html:
         check_outputs([("--html", Path(options.html))], lambda: [path])
     if wants_page(options):
-        from swarmlab.edges.disk.recording import frames_of
-        from swarmlab.serving.page import recorded_scene
-
-        return show_page(recorded_scene(frames_of(path)), options)
+        return _play(path, options)
     if options.strategy or options.queue:
         return _otherwise(path, options)
     if options.shadow:
@@ -50,6 +47,33 @@ def replay(options: argparse.Namespace) -> int:
     if not show_data((f"{row.service}/{row.node}" for row in found.rows), found, options.output):
         _show(found, options.output)
     return Exit.OK if found.identical else Exit.ERROR
+
+
+def _play(path: Path, options: argparse.Namespace) -> int:
+    """Show the recording as a page, beside simulations of the other strategies."""
+    from swarmlab.control_plane.recording.frames import Gap, RecordingEnd
+    from swarmlab.edges.disk.recording import frames_of
+    from swarmlab.laboratory.reports.replay_scenes import ReplayArm, replay_scene
+    from swarmlab.plugin import parse_choice
+
+    arms = [ReplayArm(choice.name, choice.parameters) for choice in map(parse_choice, shadow_names(options.shadow))]
+    if options.strategy or options.queue:
+        arms.append(ReplayArm(options.strategy or "", labels("--set", options.set), options.queue or ""))
+    scene, faults = replay_scene(lambda: frames_of(path), arms)
+    missed, is_whole = 0, False
+    for frame in frames_of(path):
+        missed += frame.commits if isinstance(frame, Gap) else 0
+        is_whole = isinstance(frame, RecordingEnd)
+    gaps = _describe_gaps(missed, is_whole=is_whole)
+    for note in (*gaps, *faults):
+        print_line(f"note: {note}", error=True)
+    return show_page(scene, options)
+
+
+def _describe_gaps(missed: int, *, is_whole: bool) -> list[str]:
+    """Return the notes about what a recording lacks."""
+    notes = [f"{missed} commits are missing: the recording was written too slowly"] if missed else []
+    return notes if is_whole else [*notes, "the recording is truncated; its complete part was replayed"]
 
 
 def _beside(path: Path, options: argparse.Namespace) -> int:
@@ -141,9 +165,6 @@ def _show(found: "ReplayResult", output: str) -> None:
         )
     if found.unasked:
         notes.append(f"{found.unasked} other placements were decided before the recording, or in a gap of it")
-    if found.missed:
-        notes.append(f"{found.missed} commits are missing: the recording was written too slowly")
-    if not found.whole:
-        notes.append("the recording is truncated; its complete part was replayed")
+    notes += _describe_gaps(found.missed, is_whole=found.whole)
     for note in (*notes, *found.faults):
         print_line(f"note: {note}", error=True)
