@@ -15,7 +15,7 @@ from swarmlab.laboratory.experiment.runs import Arm, Interrupted, RunResult, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.mean_charts import choose_chart_metrics
 from swarmlab.laboratory.reports.overview import find_first_winner
-from swarmlab.laboratory.reports.scene_charts import Series, clip, scene_charts
+from swarmlab.laboratory.reports.scene_charts import clip, scene_charts
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.serving.page import Scene, join_scenes
 
@@ -27,7 +27,7 @@ class _RecordedRun(NamedTuple):
     """A run with its scene."""
 
     scene: Scene
-    series: Series
+    series: dict[str, Sequence[tuple[float, float]]]
     #: The scene shows the cluster of this second at its start.
     opening: float = 0.0
 
@@ -36,7 +36,10 @@ def scenario_scene(results: Sequence[RunResult]) -> Scene:
     """Return the scene of the runs of a scenario, with a panel for each. Raises the same as `record_runs`."""
     # A strategy that moves tasks stands beside the one that it is compared with, on the right.
     ordered = sorted(results, key=lambda result: (result.metrics["moves"] > 0, result.run.strategy))
-    return _join([_recorded_run(result.run.strategy, result) for result in ordered])
+    runs = [_recorded_run(result.run.strategy, result) for result in ordered]
+    for run in runs:
+        run.series.pop("restarts", None)  # The summary of a scenario has another count by this name.
+    return _join(runs)
 
 
 def record_runs(results: Mapping[str, RunResult], judged: Sequence[str] = ()) -> Scene:
@@ -112,14 +115,15 @@ def _join(runs: Sequence[_RecordedRun], judged: Sequence[str] = (), own: Collect
 
 
 def _recorded_run(name: str, result: RunResult) -> _RecordedRun:
-    recorded = result.scene or _repeat(name, result)
+    recorded = result.scene or repeat_scene(name, result)
     if recorded.refusal:
         raise api.StateError(recorded.refusal)
+    # The moves of the result's series include those of the warm-up, unlike the metric and the recorded series.
     own = {metric: tuple(zip(result.at, values, strict=True)) for metric, values in result.series.items()}
-    return _RecordedRun(msgspec.json.decode(recorded.json, type=Scene), {**recorded.series, **own}, recorded.opening)
+    return _RecordedRun(msgspec.json.decode(recorded.json, type=Scene), {**own, **recorded.series}, recorded.opening)
 
 
-def _repeat(name: str, result: RunResult) -> RunScene:
+def repeat_scene(name: str, result: RunResult) -> RunScene:
     """Return the scene of a result that has none, such as one from a folder."""
     observer = SceneObserver(result.run, of_scenario=is_scenario(result.run.workload), strict=True)
     run = replace(result.run, metrics=_CHEAP, samples=False, scene=False)

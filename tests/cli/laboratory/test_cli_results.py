@@ -65,6 +65,28 @@ def test_runs_are_played(runs: Path, tmp_path: Path, capsys: pytest.CaptureFixtu
     assert "wanted: the same workload, cluster, seed and horizon" in capsys.readouterr().err
 
 
+def test_a_run_with_relative_paths_is_played_from_any_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Its inputs are still protected there. Results that have moved alone are played where their inputs are."""
+    (project := tmp_path / "project").mkdir()
+    monkeypatch.chdir(project)
+    shutil.copy(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml", "story.yml")
+    Path("mine.py").write_text(
+        "from swarmlab.plugin import *\nclass Mine(Strategy):\n"
+        "    name = 'mine'\n    def score(self, task, node):\n        return 0\n"
+    )
+    assert main(["sim", "run", "--workload", "story.yml", "--strategy", "./mine.py", "--output", "../out"]) == Exit.OK
+    monkeypatch.chdir(tmp_path)
+    assert main(["sim", "show", "out", "--html", "page.html"]) == Exit.OK
+    assert (tmp_path / "page.html").exists()
+    assert main(["sim", "show", "out", "--html", "project/story.yml"]) == Exit.STATE
+    assert "is an input and would be overwritten" in capsys.readouterr().err
+    shutil.move("out", project)
+    monkeypatch.chdir(project)
+    assert main(["sim", "show", "out", "--html", "page.html"]) == Exit.OK
+
+
 def test_tables_need_no_matplotlib(
     runs: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -3,6 +3,7 @@
 import argparse
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import chdir
 from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -35,7 +36,7 @@ def show(options: argparse.Namespace) -> int:
         print_line(f"written: {options.html}; open it in a browser")
         return Exit.OK
     if wants_page(options):
-        return _play(_by_title(runs), options)
+        return _play(runs, options)
     # Before the output, so that the plots exist even if its reader closes the pipe early.
     into = Path(options.into) if options.into else paths[0]
     drawn = _draw(runs, into, options.picture or "png") if _can_draw(options.plots) else []
@@ -59,16 +60,22 @@ def show(options: argparse.Namespace) -> int:
 
 def _list_inputs(runs: Mapping[str, "RunResult"]) -> Iterator[str | Path]:
     """Yield the files of the results in these folders, and those that a repetition of their runs reads."""
-    from swarmlab.laboratory.experiment.execution.results import RUN_FILES
+    from swarmlab.laboratory.experiment.execution.results import RUN_FILES, find_working_directory
 
     for folder, result in runs.items():
         yield from (Path(folder, name) for name in RUN_FILES)
-        yield from list_run_inputs(result.run)
+        with chdir(origin := find_working_directory(Path(folder))):
+            inputs = list_run_inputs(result.run)
+        yield from (origin / file for file in inputs)
 
 
-def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
-    from swarmlab.laboratory.reports.run_scenes import record_runs
+def _play(by_folder: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
+    from msgspec.structs import replace
 
+    from swarmlab.laboratory.experiment.execution.results import find_working_directory
+    from swarmlab.laboratory.reports.run_scenes import record_runs, repeat_scene
+
+    runs = _by_title(by_folder)
     settings = {(run.run.workload, run.run.cluster, run.run.seed, run.run.horizon) for run in runs.values()}
     if len(settings) > 1:
         raise api.InvalidSpec(
@@ -80,7 +87,11 @@ def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
     [(workload, _, seed, _)] = settings
     print_line(f"Repeating {' and '.join(runs)} on {workload} with seed {seed}")
     sys.stdout.flush()
-    return show_page(record_runs(runs), options)
+    repeated = {}
+    for folder, (name, run) in zip(by_folder, runs.items(), strict=True):
+        with chdir(find_working_directory(Path(folder))):
+            repeated[name] = replace(run, scene=repeat_scene(name, run))
+    return show_page(record_runs(repeated), options)
 
 
 def _can_draw(wanted: bool | None) -> bool:

@@ -74,6 +74,8 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     run: Run
     #: {input file: SHA-256}
     inputs: dict[str, str]
+    #: Where the relative paths of `run` and `inputs` begin, relative to the results; empty in earlier versions.
+    working_directory: str = ""
     log_sha256: str
     done: float = 1.0
     ends: Mapping[str, api.Duration] = {}
@@ -129,7 +131,9 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
     make_results_directory(directory)
     try:
         versions = {"python": platform.python_version(), **dict(list_versions())}
-        manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
+        origin = os.path.relpath(Path.cwd(), directory.resolve())
+        inputs = _inputs(outcome.run)
+        manifest = Manifest(versions=versions, inputs=inputs, working_directory=origin, **_to_shared_fields(outcome))
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
         manifest_fields = map_texts(hide_logins, map_texts(decode_names, manifest_fields))
@@ -186,6 +190,18 @@ def load(directory: PathArgument) -> RunResult:
         )
     except (OSError, ValueError, IndexError, msgspec.MsgspecError) as error:
         raise api.InvalidSpec(f"{directory}: cannot read the results: {error}") from error
+
+
+def find_working_directory(directory: Path) -> Path:
+    """Return the directory in which the run of results that `load` has read can be repeated.
+
+    That is the one in which it ran. If its input files are not there, as after a move of the results, it is the
+    current one.
+    """
+    manifest = msgspec.json.decode((directory / MANIFEST).read_bytes(), type=Manifest)
+    origin = directory / manifest.working_directory
+    has_inputs = all(os.access(origin / path, os.R_OK) for path in (".", *manifest.inputs))
+    return origin.resolve() if manifest.working_directory and has_inputs else Path.cwd()
 
 
 def _with_wait(job: JobResult) -> JobResult:

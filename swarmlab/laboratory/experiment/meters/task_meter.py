@@ -143,4 +143,5 @@ class TaskMeter(Meter):
             "unplaced": len(still) / len(waits) if len(waits) else 0.0,
             "placed": float(len(created) - self._warmup_placements),
             "restarts": float(self.restarts),
+            "moves": float(self._cluster.moves - self._warmup_moves),
         }
