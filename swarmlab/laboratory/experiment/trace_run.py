@@ -161,8 +161,8 @@ class TraceRun:
         notes += to_notes(NoteCode.METRIC, describe_idle_end(run, self._player.last_task_change, cluster))
         result = self._metrics.read_averages(self._log.sha256, done).with_metrics(self._read_metrics(done))
         result = self._metrics.finish(result, Period.AVERAGES, self._metrics.end).with_notes(before=notes)
-        if batches := self._log.proofs.describe():
-            result = result.with_notes(after=[Note(NoteCode.RUN, f"Batches: {batches}")])
+        if proofs := self._log.proofs.to_sentence():
+            result = result.with_notes(after=[Note(NoteCode.RUN, proofs)])
         result = self._metrics.finish(replace(result, held_back=held_back), Period.STARTS, cluster.elapsed)
         return self._with_facts(result)
 

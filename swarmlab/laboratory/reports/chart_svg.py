@@ -1,4 +1,4 @@
-"""Draws charts as an SVG element without external references, for a page that sets `--ink` and `--faint`."""
+"""Draws charts as SVG elements without external references, for a page that sets `--ink` and `--faint`."""
 
 import struct
 import zlib
@@ -13,35 +13,49 @@ from swarmlab.laboratory.reports.chart import FAINT, INK, Chart, ChartAxis, Char
 
 #: Units of an inch, of the width of a character, and of the height of a line of text.
 _INCH, _LETTER, _LINE = 100, 6.6, 16
+#: A chart beside others shrinks to this share of its width before it gets a row of its own.
+_LEAST_SCALE = 0.75
 _DASHES = {"-": "none", "--": "7 3", "-.": "8 3 2 3", ":": "2 3"}
 #: {style: outline around a point}
 _POINTS = {"o": "m-3 0a3 3 0 1 0 6 0a3 3 0 1 0-6 0", "<": "m-4 0l8-4v8z", ">": "m4 0l-8-4v8z"}
 _THEMED = {INK: "var(--ink)", FAINT: "var(--faint)"}
 
 
-def to_svg(grid: ChartGrid) -> str:
-    """Return the element. All charts have the same margins, so that their axes are aligned."""
+def to_html(grid: ChartGrid) -> str:
+    """Return the elements. All charts have the same margins, so that their axes are aligned.
+
+    Charts side by side are separate elements of the class `cells`, so that a narrow window can have fewer columns.
+    """
     width, charts = grid.width * _INCH / grid.columns, grid.charts
     ticks = "\n".join(text for chart in charts for text in chart.y.ticks.values())
     left = 26 + _LETTER * max(map(len, ticks.split("\n")))
     charts = [chart._replace(title=wrap_label(chart.title, int(width / _LETTER) - 1)) for chart in charts]
     extra = _LINE * max((chart.title.count("\n") for chart in charts), default=0)
     legends = [_legend(chart, left, width) for chart in charts]
-    common, common_lines = "", 0
+    common = ""
     if grid.columns > 1 and len(set(legends)) == 1:
-        common, common_lines = _legend(charts[0], left, grid.width * _INCH)
-        legends = [("", 0)] * len(charts)
+        common, legends = _common_legend(charts[0]), [("", 0)] * len(charts)
     height = grid.row_height * _INCH
     pitch = extra + height + max((lines for _, lines in legends), default=0) * _LINE
-    bottom = grid.rows * pitch
-    parts = [f'<svg viewBox="0 0 {grid.width * _INCH:g} {bottom + common_lines * _LINE:g}" role="img" font-size="11"']
-    parts.append(' fill="var(--ink)">')
-    for place, (chart, (legend, _)) in enumerate(zip(charts, legends, strict=True)):
-        row, column = divmod(place, grid.columns)
-        parts.append(f'<g transform="translate({column * width:g} {row * pitch + extra:g})">')
-        parts += _chart(chart, left, width, height)
-        parts.append(f'<g transform="translate(0 {height:g})">{legend}</g></g>')
-    return "".join([*parts, f'<g transform="translate(0 {bottom:g})">{common}</g></svg>'])
+    elements = "".join(
+        f'<svg viewBox="0 {-extra:g} {width:g} {pitch:g}" role="img" font-size="11" fill="var(--ink)">'
+        f'{"".join(_chart(chart, left, width, height))}<g transform="translate(0 {height:g})">{legend}</g></svg>'
+        for chart, (legend, _) in zip(charts, legends, strict=True)
+    )
+    if grid.columns == 1:
+        return elements
+    style = f"--columns:{grid.columns};--least:{_LEAST_SCALE * width:.0f}px"
+    return f'<div class=cells style="{style}">{elements}</div>{common}'
+
+
+def _common_legend(chart: Chart) -> str:
+    """Return the legend of a chart as text that wraps."""
+    keys = "".join(
+        f'<span><svg viewBox="-2 -5 24 10">{_mark(mark._replace(x=(0, 20), y=(0, 0)))}</svg>{escape(mark.label)}</span>'
+        for mark in chart.marks
+        if mark.label
+    )
+    return f"<div class=keys>{keys}</div>" if keys else ""
 
 
 def _chart(chart: Chart, left: float, width: float, height: float) -> Iterator[str]:

@@ -433,7 +433,8 @@ function appendCharts(root) {
   };
   appendToolbar(root, view, drawAll);
   const charts = arms.map((arm) => new GanttChart(root, arm, view, { onPoint: markAll, onZoom: drawAll }));
-  matchMedia("(prefers-color-scheme: dark)").onchange = drawAll;
+  // A canvas keeps its colours, and paper is always light.
+  for (const query of ["(prefers-color-scheme: dark)", "print"]) matchMedia(query).onchange = drawAll;
 }
 
 // A report with several workloads has a copy of this module for each. The first copy draws all charts.

@@ -15,10 +15,10 @@ from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports import run_charts
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
 from swarmlab.laboratory.reports.chart import ChartGrid
-from swarmlab.laboratory.reports.chart_svg import to_svg
+from swarmlab.laboratory.reports.chart_svg import to_html
 from swarmlab.laboratory.reports.gantt import gantt_html
 from swarmlab.laboratory.reports.mean_charts import bar_chart, choose_chart_metrics, describe_means, measure_bars
-from swarmlab.laboratory.reports.overview import ReportOverview, to_overview, to_sweep_overview
+from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.placement_charts import ShownLoad, distinguishes_nodes, placement_charts
 from swarmlab.laboratory.reports.report_text import (
     WAITS_TITLE,
@@ -48,6 +48,7 @@ _MOST_BARS = 4
 #: Number of arms whose placements stand side by side.
 _MOST_COLUMNS = 4
 _FIGURES = "<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
+_SIDE_LOSS = "<span class=worse>(worse)</span>"
 _STYLE = """
 :root { color-scheme: light dark; --ink: #22272e; --faint: #b3bac4; --paper: #ffffff; --card: #f5f6f8;
   --better: #1f7d44; --worse: #c23030; --inconclusive: #94650a; --same: #66707d; }
@@ -65,6 +66,10 @@ pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-spac
   margin: 1rem 0 .5rem calc(50% - min(50vw - 1.5rem, 44rem)); border: 1px solid var(--faint); border-radius: .5rem; }
 .plot { background: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
 .plot svg { display: block; width: 100%; min-width: 36rem; height: auto; }
+.cells { display: grid; grid-template-columns: repeat(var(--columns), 1fr); }
+.plot .cells svg { min-width: 0; }
+.keys { display: flex; flex-wrap: wrap; gap: 0 1rem; font-size: 12px; overflow-wrap: anywhere; }
+.plot .keys svg { display: inline; width: 24px; min-width: 0; margin-right: .25rem; }
 .gantt canvas { display: block; width: 100%; cursor: crosshair; touch-action: pan-y; }
 .gantt .bar { display: flex; flex-wrap: wrap; gap: .4rem; align-items: center; font-size: 13px; }
 .gantt .bar span span { margin-left: .6rem; padding-left: .25rem; border-left: .9rem solid; white-space: nowrap; }
@@ -80,9 +85,12 @@ th { font-weight: 600; } td { vertical-align: top; }
 .better, .passed { color: var(--better); } .worse, .failed { color: var(--worse); }
 .inconclusive { color: var(--inconclusive); } .same { color: var(--same); }
 .note { color: var(--same); } p.note { overflow-wrap: anywhere; }
-.overview td { white-space: normal; } .overview b { white-space: nowrap; }
+.overview td { white-space: normal; border: 0; padding-bottom: 0; } .overview b { white-space: nowrap; }
+.overview .definition td { padding: 0 0 .3rem; border-bottom: 1px solid var(--faint); font-size: .87em; }
+.definition span { display: block; position: sticky; left: 0; width: min(100%, 100vw - 3rem); }
 summary { cursor: pointer; margin: .75rem 0; overflow-wrap: anywhere; }
-@media (max-width: 46rem) { .scene { height: 96rem; } }
+@media screen and (max-width: 46rem) { .scene { height: 96rem; }
+  .cells { grid-template-columns: repeat(auto-fit, minmax(min(100%, var(--least)), 1fr)); } }
 @media print { body { padding: 0; font-size: 12px; } h1 { font-size: 1.1rem; } h2, h3, .note { break-after: avoid; }
   .scene { width: 100%; height: 50rem; margin: .5rem 0; } .scene, .plot, table { break-inside: avoid; } }
 """
@@ -123,22 +131,26 @@ def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, 
 def _overview(title: str, verdict: str, overview: ReportOverview) -> list[str]:
     head = "".join(f"<th class=name>{escape(arm)}" for arm in overview.arms)
     rows = "".join(
-        f"<tr><td class=name>{escape(row.title)}"
-        + "".join(
-            f"<td><b>{cell.value}</b> {_verdict_html(cell.verdict)}<br><span class=note>{escape(cell.change)}</span>"
-            for cell in row.cells
-        )
+        f"<tr><td class=name>{escape(row.title)}{''.join(map(_overview_cell, row.cells))}"
+        f"<tr class=definition><td colspan={1 + len(row.cells)}><span class=note>{escape(row.definition)}</span>"
         for row in overview.rows
     )
+    has_side_loss = any(cell.is_side_loss for row in overview.rows for cell in row.cells)
     # With several candidates, the worst verdict would hide the winners.
     word = f": {_verdict_html(verdict)}" if not overview.has_several_candidates else ""
     return [
         f"<h1>{escape(title)}{word}</h1>",
         f"<p>{'<br>'.join(map(escape, overview.headline))}</p>",
         f"<div class=table><table class=overview><tr><th>metric{head}{rows}</table></div>" if rows else "",
+        f"<p class=note>{_SIDE_LOSS}: this metric is no part of the candidate's verdict.</p>" if has_side_loss else "",
         f"<p class=note>{escape(overview.caption)}</p>",
         f"<ul>{''.join(f'<li>{escape(note)}' for note in overview.notes)}</ul>" if overview.notes else "",
     ]
+
+
+def _overview_cell(cell: ResultCell) -> str:
+    mark = _SIDE_LOSS if cell.is_side_loss else _verdict_html(cell.verdict)
+    return f"<td><b>{cell.value}</b> {mark}<br><span class=note>{escape(cell.change)}</span>"
 
 
 def jobs_html(runs: Mapping[str, RunResult]) -> str:
@@ -218,7 +230,9 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
     seed = min(set.intersection(*seeds) or seeds[0])
     firsts = {arm: one for arm, found in runs.items() for one in found if one.run.seed == seed}
     example = next(iter(firsts.values()))
-    metrics = choose_chart_metrics(report.comparisons)
+    # A metric that is 0 in all runs would have an empty chart.
+    with_values = {name for run in report.runs for name, value in run.metrics.items() if value}
+    metrics = [name for name in choose_chart_metrics(report.comparisons) if name in with_values]
     deciding = run_charts.deciding_panels(metrics, example)
     # A single batch has only level lines.
     varying = [
@@ -331,7 +345,7 @@ def _figures(effect: MetricChange) -> str:
 
 
 def _plot(grid: ChartGrid) -> str:
-    return f"<div class=plot>{to_svg(grid)}</div>" if grid.charts else ""
+    return f"<div class=plot>{to_html(grid)}</div>" if grid.charts else ""
 
 
 def _verdict_html(verdict: str) -> str:

@@ -17,8 +17,9 @@ from swarmlab.laboratory.ab.summary import describe_change, join_texts, mark_bou
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.ab.verdict_rule import OPEN_GAIN, TRADE_OFF
-from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, metric_info
 from swarmlab.laboratory.reports.aim_text import baseline_lines
+from swarmlab.laboratory.reports.metric_definitions import define_metric
 from swarmlab.laboratory.reports.report_text import (
     format_change,
     format_difference,
@@ -42,6 +43,8 @@ _LONG_TABLE = 7
 _AMOUNTS = ("baseline", "candidate", "difference", "low", "high")
 #: Most accounts, and most users, whose waits have a row.
 _MOST_GROUPS = 3
+#: The metric that those rows divide.
+_WAIT = "wait_seconds_mean"
 #: {verdict of a gate: its word}
 _GATE_WORDS = {"kept": "passed"}
 
@@ -55,6 +58,8 @@ class ResultCell(NamedTuple):
     verdict: str = ""
     #: The interval alone, for a narrow table; empty if `change` is as short.
     interval: str = ""
+    #: Whether the metric is worse, although it has no part in the verdict.
+    is_side_loss: bool = False
 
 
 class ResultRow(NamedTuple):
@@ -62,6 +67,8 @@ class ResultRow(NamedTuple):
 
     title: str
     cells: Sequence[ResultCell]
+    #: What its metric measures.
+    definition: str
 
 
 class ReportOverview(NamedTuple):
@@ -303,7 +310,9 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
             if effect.metric == shown.metric
         }
         baselines = [ResultCell(means.get(arm.name, "")) for arm in report.plan.baselines]
-        return ResultRow(title, [*baselines, *map(_with_baseline_name, cells, comparisons)])
+        measured = _WAIT if unit else shown.metric  # The name of a wait is that of its account or user.
+        definition = define_metric(measured, metric_info(_WAIT) if unit else shown.info)
+        return ResultRow(title, [*baselines, *map(_with_baseline_name, cells, comparisons)], definition)
 
     figures = [{each.gate.text: each for each in one.gate_figures} for one in comparisons]
     for text, first in _merge(figures).items():
@@ -324,7 +333,7 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
         [{each.metric: each for each in largest_groups(one, _MOST_GROUPS)} for one in comparisons],
     )
     for name in choose_table_metrics(comparisons) if metrics is None else metrics:
-        if name in known and not (name == "wait_seconds_mean" and any(waits)):
+        if name in known and not (name == _WAIT and any(waits)):
             cells = [
                 _to_cell(own.get(name), decides=not one.gates or name in one.undone)
                 for one, own in zip(comparisons, effects, strict=True)
@@ -362,7 +371,8 @@ def _to_cell(effect: MetricChange | None, *, decides: bool) -> ResultCell:
     scaled = {name: factor * value for name in _AMOUNTS if (value := getattr(effect, name)) is not None}
     verdict = effect.verdict if effect.counts and decides else ""
     change = format_change(shown := replace(effect, **scaled))
-    return ResultCell(_format_value(effect, "candidate"), change, verdict, _format_range(shown))
+    is_side_loss = effect.verdict == WORSE and not verdict
+    return ResultCell(_format_value(effect, "candidate"), change, verdict, _format_range(shown), is_side_loss)
 
 
 def _format_range(effect: MetricChange) -> str:

@@ -26,11 +26,12 @@ def scene_charts(
 
     Args:
         runs: The series of each panel.
-        judged: The metrics to draw, the most important first. Those that a run does not have are left out. If that
-            leaves none, usual ones are drawn, first those in which the runs differ.
+        judged: The metrics to draw, the most important first. Those that a run lacks, or that are always 0, are left
+            out. If that leaves none, usual ones are drawn, first those in which the runs differ.
         own: The measures of plugins, which keep their names.
     """
     chosen = [metric for metric in judged if all(series.get(metric) for series in runs)]
+    chosen = [metric for metric in chosen if any(value for series in runs for _, value in series[metric])]
     if not chosen:
         values = {metric: [[value for _, value in series.get(metric, ())] for series in runs] for metric in _USUAL}
         chosen = [metric for metric, lines in values.items() if all(lines) and len(set().union(*lines)) > 1]

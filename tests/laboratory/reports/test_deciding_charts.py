@@ -167,7 +167,7 @@ def test_the_first_picture_has_a_load_that_distinguishes_the_nodes(used, reserve
 @pytest.mark.parametrize(("arms", "columns"), [(2, 2), (4, 4), (6, 3)])
 def test_placements_stand_side_by_side_with_one_legend(arms, columns):
     first, *_ = _placements({str(arm): a_reserving_result() for arm in range(arms)}, 1)
-    assert (len(re.findall(r'<g transform="translate\(\d+ 0\)', first)), first.count(">50 %<")) == (columns, 1)
+    assert (re.findall(r"--columns:(\d+)", first), first.count(">50 %<")) == ([str(columns)], 1)
 
 
 def test_task_counts_lead_if_an_arm_has_no_loads_and_long_names_wrap():

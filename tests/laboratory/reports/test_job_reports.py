@@ -13,6 +13,7 @@ from command_line import run_command
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.laboratory.reports import gantt
+from swarmlab.laboratory.reports.html_report import jobs_html
 from swarmlab.laboratory.reports.markdown import MARKER
 from swarmlab.plugin import JobPeriod
 
@@ -65,6 +66,24 @@ def test_the_page_finds_a_job_in_both_arms_and_keeps_names_as_text(table, tmp_pa
         assert point(0.9) == ["", ""]
         page.get_by_text("Zoom in", exact=True).click()
         assert point(0.9)[1].startswith("job 2 of user b")
+
+
+def test_a_gantt_chart_has_dark_labels_on_paper(table, tmp_path):
+    read_ink = """canvas => {
+        const { data } = canvas.getContext("2d").getImageData(0, 0, 50, canvas.height)
+        return Math.max(...data.filter((_, index) => index % 4 === 0 && data[index + 3] > 128))
+    }"""
+    jobs = table(*(line.format(user="a") for line in JOBS))
+    (tmp_path / "page.html").write_text(jobs_html({"mine": run_workload(jobs, "1x4cpu/4GiB")}))
+    with open_browser() as page:
+        page.emulate_media(color_scheme="dark")
+        page.goto(f"file://{tmp_path}/page.html")
+        page.wait_for_function(f"({read_ink})(document.querySelector('canvas')) > 200")
+        page.evaluate(f"""() => matchMedia("print").addEventListener("change", ({{ matches }}) => {{
+            if (matches) window.inkOnPaper = ({read_ink})(document.querySelector("canvas"))
+        }})""")
+        page.pdf()
+        assert 0 < page.evaluate("inkOnPaper") < 60
 
 
 def test_a_sweep_compares_on_each_workload_and_has_each_seed(tmp_path, monkeypatch):

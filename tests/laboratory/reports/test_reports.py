@@ -101,7 +101,7 @@ def test_html_report_has_no_external_references() -> None:
     text = html_report(report, {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms})
     reader = _TagCollector()
     reader.feed(text)
-    assert reader.tags.count("svg") == 5
+    assert text.count("<div class=plot>") == 5
     assert all(refers.startswith(("#", "data:image/png;base64,")) for refers in reader.references)
     assert not re.findall(r"https?://|@import|url\((?!#)", text)
     assert "&lt;b&gt;`no` | room&lt;/b&gt;" in text

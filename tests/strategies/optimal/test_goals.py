@@ -132,7 +132,7 @@ def test_a_run_measures_the_goal_and_counts_its_proofs():
     }
     plain, best = (simulate(Run(strategy=name, **settings)) for name in ("spread", "optimal"))
     assert (plain.series["goal_cost"][-1], best.series["goal_cost"][-1]) == (6, 3)
-    assert "Batches: 1 proven best, 0 improved, 0 not improved, 0 not searched" in best.notes
+    assert "The solver proved 1 of 1 placement plan optimal" in best.notes
 
 
 @pytest.mark.parametrize("resource", ["cpu", "memory"])
