@@ -116,7 +116,7 @@ def test_moves_do_not_extend_the_averages(table):
 def test_the_new_task_of_a_move_is_not_unplaced():
     web = a_service("web")
     task = replace(a_task("t", web), annotations=api.Annotations(labels={MOVE_FROM: "old"}))
-    meter = TaskMeter(SimpleNamespace(events=SimpleNamespace(start=0), host=Host.load("spread")), 0)
+    meter = TaskMeter(SimpleNamespace(events=SimpleNamespace(start=0), moves=0, host=Host.load("spread")), 0)
     assert [meter.read([one], 9, 9)["unplaced"] for one in (task, a_task("t", web))] == [0, 1]
 
 
