@@ -385,6 +385,15 @@ def add_skip_estimates(parser: Parser) -> None:
     parser.switch("--skip-estimates", "skip the slow metrics compaction and inflation, unless an A/B test judges one")
 
 
+def needs_estimates(options: argparse.Namespace, *, writes_data: bool = False) -> bool:
+    """Return whether runs get compaction and inflation even if no A/B test judges them.
+
+    They often take longer than the run, so only output for programs has them. `writes_data`: a JSON or CSV file.
+    """
+    is_for_programs = writes_data or options.results or options.output not in ("table", "wide")
+    return bool(is_for_programs) and not options.skip_estimates
+
+
 def add_no_cache(parser: Parser) -> None:
     """Add the flag that turns the cache of runs off."""
     parser.switch("--no-cache", "neither read nor write the cache of finished runs")

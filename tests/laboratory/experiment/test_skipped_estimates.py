@@ -50,6 +50,26 @@ def test_commands(words, skips):
     assert ['"inflation"' in done.out, "--skip-estimates leaves them out" in done.err] == [not skips] * 2
 
 
+@pytest.mark.parametrize(
+    ("words", "has_estimates"),
+    [
+        (["sim", "run"], False),
+        (["sim", "run", "-o", "wide"], False),
+        (["sim", "run", "--output", "out"], True),
+        ([*AB, "-o", "wide"], False),
+        ([*AB, "--output", "out"], True),
+        ([*AB, "--json", "out.json"], True),
+        ([*AB, "--csv", "out.csv"], True),
+    ],
+)
+def test_only_output_for_programs_has_estimates(words, has_estimates, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    done = run_command([*words, "--workload", SMALL[0], "--cluster", SMALL[1]])
+    written = done.out + "".join(path.read_text() for path in tmp_path.rglob("*") if path.suffix in (".json", ".csv"))
+    assert "imbalance" in written
+    assert ["inflation" in written, "inflation took most" in done.err] == [has_estimates] * 2
+
+
 @pytest.mark.parametrize("skips", [False, True])
 def test_python(skips, caplog):
     assert ("compaction" in run_workload(*SMALL, skip_estimates=skips).metrics) != skips

@@ -6,7 +6,7 @@ from functools import partial
 
 from swarmlab.cli.laboratory.ab.sweeps import SweptWorkload, parameter_points
 from swarmlab.cli.output.formats import print_line
-from swarmlab.cli.parser import call_with_flags, limits_of
+from swarmlab.cli.parser import call_with_flags, limits_of, needs_estimates
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.laboratory.ab.existing_code import ExistingCodeTest, plan_existing_code
@@ -30,7 +30,6 @@ def create_plans(
 
 
 def _to_request(options: argparse.Namespace, workloads: Sequence[SweptWorkload]) -> TrialRequest:
-    is_for_programs = options.results or options.json or options.csv or options.output not in ("table", "wide")
     to_inputs = partial(call_with_flags, ExperimentInputs, options, limits=limits_of(options))
     candidate_parameters = labels("--candidate-set", options.candidate_set)
     return TrialRequest(
@@ -70,5 +69,5 @@ def _to_request(options: argparse.Namespace, workloads: Sequence[SweptWorkload])
         floor=options.floor,
         confidence=options.confidence,
         accepts_metrics=bool(options.accept_metrics),
-        has_estimates=bool(is_for_programs) and not options.skip_estimates,
+        has_estimates=needs_estimates(options, writes_data=bool(options.json or options.csv)),
     )

@@ -18,7 +18,7 @@ from swarmlab.cli.laboratory.sim.end_state import EXPLAINED_NODES, EndState, pri
 from swarmlab.cli.laboratory.sim.export import MetricsExport
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, report_failures, show, show_data
 from swarmlab.cli.output.table import Column
-from swarmlab.cli.parser import call_with_flags, limits_of
+from swarmlab.cli.parser import call_with_flags, limits_of, needs_estimates
 from swarmlab.formats.notation.errors import InvalidInput, UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.formats.notation.terminal import map_texts
@@ -169,10 +169,7 @@ def _runs(options: argparse.Namespace) -> list["Run"]:
     from swarmlab.laboratory.experiment.conditions import ExperimentInputs
     from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES, Arm
 
-    # The estimates fill the cluster through the user's code, again and again.
-    has_files = any(".py" in spec or "/" in spec for spec in (options.strategy or "", *options.plugin))
-    is_for_programs = options.results or options.output not in ("table", "wide")
-    metrics = WITHOUT_ESTIMATES if options.skip_estimates or (has_files and not is_for_programs) else ()
+    metrics = () if needs_estimates(options) else WITHOUT_ESTIMATES
     workload = options.scenario or options.workload
     inputs = call_with_flags(ExperimentInputs, options, workload=workload, limits=limits_of(options))
     arm = Arm(
