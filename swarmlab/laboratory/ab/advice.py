@@ -6,10 +6,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.logins import has_login, hide_logins
+from swarmlab.api.quantities import format_duration
 from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import KUBERNETES, UNTESTED, Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.next_test import suggest_reboots
 from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.summary import describe_change, format_amount, with_headline
 from swarmlab.laboratory.ab.trial import Trial
@@ -123,8 +125,16 @@ def _describe_standstill(arm: Arm, runs: Sequence[RunResult]) -> str:
     if runs[0].run.platform == KUBERNETES:
         text += " StatefulSets, local data and disruption budgets can also prevent moves."
     if not any(run.has_outages for run in runs):
-        text += " No node failed; to simulate that, add '| failures:mtbf=8h,mttr=10m' to the workload."
+        text += f" No node failed; to simulate that, {_describe_reboots(runs)}."
     return text
+
+
+def _describe_reboots(runs: Sequence[RunResult]) -> str:
+    reboots = suggest_reboots(runs[0].run)
+    text = f"add '| {reboots.transform}' to the workload"
+    if any(end >= reboots.horizon for run in runs for end in run.ends.values()):
+        return text  # A horizon would shorten this workload.
+    return f"{text}, and pass --horizon {format_duration(reboots.horizon)}"
 
 
 def _with_blocked_moves(comparison: Comparison, arm: Arm, runs: Sequence[RunResult]) -> Comparison:

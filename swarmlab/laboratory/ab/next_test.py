@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
@@ -12,7 +12,7 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.laboratory.ab.comparison import Comparison, UntestedCode
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.ab.untested import NO_EVENTS, NO_SERVICES, REFUSED_MOVES
-from swarmlab.laboratory.experiment.runs import Arm
+from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario, path_of
 from swarmlab.plugin.hosting.file_import import INIT
 from swarmlab.plugin.hosting.loading import is_file, split_member, to_plugin_name
@@ -32,6 +32,13 @@ _GUIDE = (
 )
 
 
+class RebootInputs(NamedTuple):
+    """A transform for the workload, and the earliest end of a run with it."""
+
+    transform: str
+    horizon: api.Duration
+
+
 def with_next_tests(report: TrialReport, write: CommandWriter) -> TrialReport:
     """Return the report with `next_step` and `next_command` for each candidate with untested code."""
     comparisons = [_with_next_test(one, report.plan, write) if one.untested else one for one in report.comparisons]
@@ -47,7 +54,8 @@ def _with_next_test(comparison: Comparison, plan: TrialPlan, write: CommandWrite
         advice = "let it propose moves that the guards allow; 'swarmlab help rebalancing-rules' has their settings."
         return replace(comparison, next_step=f"{start}, {advice}")
     if first.code == NO_EVENTS:
-        step, inputs = f"{start}, let the nodes reboot for a few hours:", _add_reboots(plan)
+        step, reboots = f"{start}, let the nodes reboot for a few hours:", suggest_reboots(setting)
+        inputs = {"workload": f"{setting.workload} | {reboots.transform}", "horizon": format_duration(reboots.horizon)}
     elif plan.needs_trace or any(arm.queue for arm in plan.arms):  # A scenario can run neither.
         return replace(comparison, next_step=f"{start}, pass a trace or generator in which it acts as --workload.")
     elif scenario and _can_load(scenario) and not _is_same_file(scenario, setting.workload):
@@ -59,12 +67,11 @@ def _with_next_test(comparison: Comparison, plan: TrialPlan, write: CommandWrite
     return replace(comparison, next_step=step, next_command=write(inputs))
 
 
-def _add_reboots(plan: TrialPlan) -> dict[str, str]:
-    setting = plan.setting
+def suggest_reboots(setting: Run) -> RebootInputs:
+    """Return the inputs that give a rebalancer an occasion to move tasks in this setting."""
     span = api.Duration(setting.warmup + _REBOOTS)
     failures = f"failures:mtbf={format_duration(api.Duration(_REBOOTS))},mttr=10m,span={format_duration(span)}"
-    horizon = api.Duration(max(setting.horizon, span + api.HOUR))
-    return {"workload": f"{setting.workload} | {failures}", "horizon": format_duration(horizon)}
+    return RebootInputs(failures, api.Duration(max(setting.horizon, span + api.HOUR)))
 
 
 def _ask_for_scenario(scenario: Path | None, workload: str) -> str:

@@ -214,6 +214,13 @@ def test_a_mover_on_a_stack_gets_reboots_and_no_arm_is_ranked_above_it():
     assert "A Docker Swarm places new tasks itself, so it cannot run binpack." in again
 
 
+@pytest.mark.parametrize(("hours", "horizon"), [(1, ", and pass --horizon 4h"), (9, "")])
+def test_a_mover_that_is_better_without_moves_gets_the_same_reboots(hours, horizon):
+    workload = f"services:count=3,replicas=3,cpu=0.5 | usage:cpu=0.1,span={hours}h"
+    _, found = run_ab("--workload", workload, "--cluster=3x4cpu/8GiB", "--baseline=binpack", "--candidate=rebalance")
+    assert found["standstill"].endswith(f"add '| failures:mtbf=3h,mttr=10m,span=3h' to the workload{horizon}.")
+
+
 def test_the_next_command_of_a_sweep_has_one_workload():
     Path("app.yml").write_text(STACK)
     flags = "--workload app.yml --cluster {n}x2cpu/4GiB --sweep n=2,3 --candidate rebalance --warmup 1s --seeds 2"
