@@ -209,7 +209,10 @@ class AttachedCluster(StackedContext):
         lab_service.set_shadows(config.shadow)
         stack.callback(lab_service.close)
         if config.metrics is not None:
-            source, https = page_source(core, lab_service, logs), config.metrics.certificate is not None
+            source, https = (
+                page_source(core, lab_service, logs, outage=self._outage),
+                config.metrics.certificate is not None,
+            )
             server = metrics_server(
                 config.metrics,
                 attached_source(core, lab_service, check, self._reading_error, self._own_metrics),
@@ -220,6 +223,9 @@ class AttachedCluster(StackedContext):
             lab_service.metrics, lab_service.page = self.metrics.url, self.metrics.page_url
         services = user_services(control_plane, logs, lab_handler(control_plane, lab_service))
         await stack.enter_async_context(SocketServer(config.socket, services))
+
+    def _outage(self) -> str:
+        return f"The cluster cannot be read: {error}" if (error := self._reading_error()) else ""
 
     def _find_name(self, key: str) -> str:
         """Return the name of the service or node with this id; empty if there is none."""

@@ -28,8 +28,10 @@ def page_source(
     lab_service: LabService,
     read_logs: LogReader,
     watch: Callable[[Callable[[Committed], None]], CommitWatch] | None = None,
+    *,
+    outage: Callable[[], str],
 ) -> PageSource:
-    """Return the source of the page. `watch` replaces the subscription to the commits of `core`."""
+    """Return the source of the page. `watch` replaces the subscription to `core`; `outage` is as in `PageSource`."""
 
     def strategy() -> tuple[str, str]:
         name = core.plugin_admin.cluster_strategy_name(core.view)
@@ -71,6 +73,7 @@ def page_source(
         waiting_moves=lambda: lab_service.compute(partial(find_waiting_moves, history=core.failure_history)),
         shadows=lab_service.shadowing.strategies,
         frames=lambda: lab_service.record(False),
+        outage=outage,
     )
 
 

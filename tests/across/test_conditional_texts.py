@@ -5,10 +5,8 @@ from types import SimpleNamespace
 from swarmlab.cli.diagnosis.explain import _has_suggestions
 from swarmlab.cli.laboratory.reproduce.queues import _differing
 from swarmlab.laboratory import run_workload
-from swarmlab.laboratory.experiment.meters.scene_observer import _steps
 from swarmlab.laboratory.traces.formats.submit_line import _read_options
 from swarmlab.laboratory.traces.sources import _describe_excess
-from swarmlab.serving.page.scene import SlotChange
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 from swarmlab.testing.cases import ServiceCase
 
@@ -50,10 +48,6 @@ def test_fewer_files_are_suggested_only_for_several(tmp_path):
 
 def test_a_request_for_gpus_without_a_kind_takes_any():
     assert [_read_options(f"sbatch {flag} run.sh")["gpu_kind"] for flag in ("--gres=gpu:2", "")] == ["*", ""]
-
-
-def test_one_task_waits():
-    assert next(_steps([SlotChange(at=0, slot="web.1")], 1))[1].say == "0 tasks on 0 nodes, 1 pending."
 
 
 def test_a_table_prints_only_its_first_nodes():

@@ -250,9 +250,8 @@ def _unsettled_notes(before: Snapshot, cluster: VirtualCluster) -> list[str]:
             task for task in before.tasks() if occupies_node(task) and task.status.state < api.TaskState.RUNNING
         ]
         count = "1 task is" if len(starting) == 1 else f"{len(starting)} tasks are"
-        notes.append(
-            f"the cluster is not at rest: {count} starting, and others may be stopping; the forecast includes them"
-        )
+        what = f"{count} starting, and others may be stopping" if starting else "tasks are about to start or stop"
+        notes.append(f"the cluster is not at rest: {what}; the forecast includes them")
     notes += [
         f"{service.spec.annotations.name} is being updated; the forecast includes the update"
         for service in before.services()

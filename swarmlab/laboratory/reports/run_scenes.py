@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.meters.scene_observer import SceneObserver, check_length
+from swarmlab.laboratory.experiment.meters.scene_observer import SceneObserver
 from swarmlab.laboratory.experiment.runs import Arm, Interrupted, RunResult, RunScene
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.mean_charts import choose_chart_metrics
@@ -97,7 +97,6 @@ def _record_arm(arm: Arm, results: Mapping[int, RunResult], seed: int) -> _Recor
 def _to_panel(name: str, result: RunResult) -> _RecordedRun:
     """Return the run with this name above its panel, and with a line for each metric."""
     run = _recorded_run(name, result)
-    check_length(sum(not change.stays for change in run.scene.panels[0].changes))
     scene = replace(run.scene, panels=(replace(run.scene.panels[0], strategy=name),))
     # A metric without values over time is a level line.
     levels = {metric: [(run.opening, value)] for metric, value in result.metrics.items()}

@@ -36,7 +36,7 @@ from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.http import MetricsServer
 from swarmlab.serving.lab_service import LabService
-from swarmlab.serving.page import PageSource
+from swarmlab.serving.page import NO_LEADER, PageSource
 from swarmlab.serving.page_source import page_source
 
 T = TypeVar("T")
@@ -196,8 +196,12 @@ class EmbeddedCluster(StackedContext):
         """Return what the page shows; None while no manager runs."""
         for runner in self.managers:
             watch = partial(self.watch, None)
-            return page_source(runner.manager, runner.lab_service, runner.router.logs, watch)
+            source = page_source(runner.manager, runner.lab_service, runner.router.logs, watch, outage=self._outage)
+            return source._replace(stopped_nodes=lambda: [node.node_id for node in self.nodes() if not node.running])
         return None
+
+    def _outage(self) -> str:
+        return "" if self.has_leader else NO_LEADER
 
     # ProcessBackend
 

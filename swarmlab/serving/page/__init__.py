@@ -1,7 +1,7 @@
 """The page in the browser: where tasks run, what moves and why, for one strategy or several side by side.
 
-Duty: follows the commits of a cluster, live, simulated or recorded; turns them into places of tasks over time, with the
-sentences that say what happened; makes the HTML document that plays them.
+Duty: follows the commits of a cluster, live, simulated or recorded; turns them into timelines of facts about nodes,
+services and tasks; makes the HTML document that plays them.
 Takes: snapshots and commits of the store.
 Gives: values that the page reads as JSON, and the page as text.
 Never: changes a cluster, or shows secrets, configs, environments, commands, mounts or addresses.
@@ -12,13 +12,12 @@ from swarmlab.serving.page.live_scene import CommitWatch, Detail, LiveScene, Pag
 from swarmlab.serving.page.packed_scene import encode_scene
 from swarmlab.serving.page.placement_history import NodeChange, PlacementChange, PlacementHistory
 from swarmlab.serving.page.recorded_scene import recorded_scene
-from swarmlab.serving.page.scene import Beat, Scene, StrategyPanel, join_scenes, strategy_rule
-from swarmlab.serving.page.scene_recorder import ANSWER_TIME, SceneRecorder
+from swarmlab.serving.page.scene import Scene, StrategyPanel, join_scenes, strategy_rule
+from swarmlab.serving.page.scene_recorder import NO_LEADER, SceneRecorder
 from swarmlab.serving.page.waiting_moves import WaitingMoves, find_waiting_moves
 
 __all__ = [
-    "ANSWER_TIME",
-    "Beat",
+    "NO_LEADER",
     "CommitWatch",
     "Detail",
     "LiveScene",

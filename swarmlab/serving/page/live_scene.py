@@ -1,8 +1,8 @@
 """The scene of a live cluster: all of it for a new page, and the news for those that have it."""
 
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
+from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -10,7 +10,7 @@ from swarmlab import api
 from swarmlab.control_plane.manager.meter import NetworkTroubleCache
 from swarmlab.framework.store import Committed, Snapshot, diff_snapshots
 from swarmlab.serving.page.network_notices import to_notices
-from swarmlab.serving.page.scene import Beat, PageNode, PageService, Scene, SceneNews, StrategyPanel, forget_before
+from swarmlab.serving.page.scene import Scene, SceneNews, StrategyPanel, forget_before, with_news
 from swarmlab.serving.page.scene_recorder import SceneRecorder
 from swarmlab.serving.page.waiting_moves import WaitingMoves
 
@@ -23,8 +23,6 @@ NETWORK_PERIOD = api.SECOND
 
 #: Title, text or rows of two columns, and "code" for text in a fixed font.
 Detail = tuple[str, str | Sequence[tuple[str, str]], str]
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 
 class CommitWatch(Protocol):
@@ -53,8 +51,10 @@ class PageSource(NamedTuple):
     shadows: Sequence[str] = ()
     #: Returns the frames that `shadow_scene` reads.
     frames: Callable[[], AsyncGenerator[bytes, None]] | None = None
-    #: A node that came is called empty for good once it got no task for this long.
-    patience: api.Duration = api.seconds(10)
+    #: Returns why no changes of the cluster arrive, such as a lost quorum; "" if they do.
+    outage: Callable[[], str] = str
+    #: Returns the nodes that are known not to run, whatever the store has.
+    stopped_nodes: Callable[[], Collection[api.NodeId]] = tuple
 
 
 class LiveScene:
@@ -81,23 +81,15 @@ class LiveScene:
         self._is_other = False
         self._view = view
         self._name, rule = source.strategy()
-        self._recorder = SceneRecorder(view, now, self._name, rule, patience=source.patience)
-        #: Number of changes from which on the scene forgets.
-        self._limit = MOST_CHANGES
+        self._recorder = SceneRecorder(view, now, self._name, rule)
         #: The moves that wait for approval now.
         self.waiting = WaitingMoves()
         self._network_cache = NetworkTroubleCache(view)
         #: The troubles of networks, and when to search for them again.
         self._networks = to_notices(self._network_cache.troubles())
         self._networks_due = now
-        #: What pages know: these moves and troubles, the number of events, the last one, nodes and services.
-        self._known_waiting = self.waiting
-        self._known_networks = self._networks
-        self._beats = 0
-        self._last_beat: Beat | None = None
-        self._known_nodes: dict[api.NodeId, PageNode] = {}
-        self._known_services: dict[str, PageService] = {}
-        self._know_all()
+        #: What pages have received.
+        self._known_waiting, self._known_networks = self.waiting, self._networks
 
     @property
     def view(self) -> Snapshot:
@@ -124,9 +116,9 @@ class LiveScene:
         """Add what is new in the panel of a shadow strategy. The first panel has its start."""
         before = self._shadows.get(strategy)
         self._is_other |= before is None
-        self._shadows[strategy] = panel if before is None else _longer(before, panel)
+        self._shadows[strategy] = panel if before is None else with_news(before, panel)
         news = self._shadow_news.get(strategy)
-        self._shadow_news[strategy] = panel if news is None else _longer(news, panel)
+        self._shadow_news[strategy] = panel if news is None else with_news(news, panel)
 
     def remove_shadows(self) -> None:
         """Remove the panels of the shadow strategies."""
@@ -154,34 +146,28 @@ class LiveScene:
         """Return what was recorded since the last call; None if nothing was."""
         recorder = self._recorder
         recorder.advance(now)
+        recorder.set_strategy(*self._source.strategy(), now)
+        outage = self._source.outage()
+        recorder.set_outage(outage, now)
+        # While the managers work, they record a stopped node themselves.
+        recorder.set_silent(self._source.stopped_nodes() if outage else (), now)
         self._forget()
         if now >= self._networks_due:
             self._networks = to_notices(self._network_cache.troubles())
             self._networks_due = api.after(now, NETWORK_PERIOD)
-        name, rule = self._source.strategy()
-        if name != self._name:
-            self._name, self._is_other = name, True
-            recorder.rename(name, rule)
-        shadow_news, self._shadow_news = self._shadow_news, {}
-        if self._is_other:
-            self._is_other = False
-            self._know_all()
-            self.version += 1
-            return SceneNews(version=self.version, again=True)
-        beats = self._new_beats()
         panel = recorder.news()
-        nodes, services = _changed(self._known_nodes, recorder.nodes), _changed(self._known_services, recorder.services)
+        shadow_news, self._shadow_news = self._shadow_news, {}
         waiting = self.waiting if self.waiting != self._known_waiting else None
         networks = self._networks if self._networks != self._known_networks else None
-        if not (beats or panel or shadow_news or nodes or services or waiting or networks):
+        self._known_waiting, self._known_networks = self.waiting, self._networks
+        if not (self._is_other or panel or shadow_news or waiting or networks):
             return None
         self.version += 1
-        self._know_objects()
+        if self._is_other:
+            self._is_other = False
+            return SceneNews(version=self.version, again=True)
         return SceneNews(
             version=self.version,
-            nodes=nodes,
-            services=services,
-            beats=beats,
             waiting=waiting,
             networks=networks,
             panels=(
@@ -190,49 +176,12 @@ class LiveScene:
             ),
         )
 
-    def _know_all(self) -> None:
-        """Take for granted that the pages have the whole scene."""
-        recorder = self._recorder
-        recorder.news()
-        self._know_objects()
-        self._beats, self._last_beat = len(recorder.beats), recorder.beats[-1]
-
-    def _know_objects(self) -> None:
-        self._known_nodes, self._known_services = dict(self._recorder.nodes), dict(self._recorder.services)
-        self._known_waiting, self._known_networks = self.waiting, self._networks
-
     def _forget(self) -> None:
         """Let the scene begin later if it has become too long."""
         recorder = self._recorder
-        if len(recorder.changes) + len(recorder.troubles) + len(recorder.beats) <= self._limit:
+        if recorder.length <= MOST_CHANGES:
             return
-        times = [change.at for change in recorder.changes] + [trouble.at for trouble in recorder.troubles]
-        times = sorted([*times, *(beat.at for beat in recorder.beats)])
-        first = times[len(times) // 2]
+        first = recorder.find_middle()
         recorder.forget(first)
         self._shadows = {name: forget_before(panel, first) for name, panel in self._shadows.items()}
-        # What does not run at the start of the scene is a change, too.
-        self._limit = max(MOST_CHANGES, 2 * len(recorder.changes))
         self._is_other = True
-
-    def _new_beats(self) -> Sequence[Beat]:
-        """Return the events of nodes since the last news. The last known one may have grown in the meantime."""
-        beats = self._recorder.beats
-        found = list(beats[self._beats :])
-        if beats[self._beats - 1] is not self._last_beat:
-            found.insert(0, replace(beats[self._beats - 1], replaces=True))
-        self._beats, self._last_beat = len(beats), beats[-1]
-        return tuple(found)
-
-
-def _changed(known: Mapping[_K, _V], present: Mapping[_K, _V]) -> tuple[_V, ...]:
-    return () if known == present else tuple(one for key, one in present.items() if known.get(key) != one)
-
-
-def _longer(panel: StrategyPanel, news: StrategyPanel) -> StrategyPanel:
-    return replace(
-        panel,
-        changes=(*panel.changes, *news.changes),
-        says=(*panel.says, *news.says),
-        troubles=(*panel.troubles, *news.troubles),
-    )

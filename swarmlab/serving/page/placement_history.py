@@ -1,14 +1,14 @@
 """Places of tasks over time: which node serves each slot of a service, and why."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.scheduling.facts.job_labels import has_slot_number
-from swarmlab.scheduling.facts.node_availability import shown_availability
+from swarmlab.scheduling.facts.node_availability import BOOTING, NOT_ADDED, SWITCHED_OFF, shown_availability
 from swarmlab.scheduling.facts.service_health import is_pod
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON
 from swarmlab.scheduling.rebalancer.state import find_move_of
@@ -18,6 +18,8 @@ FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
 COMPARED_NODES = 200
 #: Why a task waits before the scheduler has tried to place it.
 NOT_SCHEDULED = "no node is chosen yet"
+#: {status of a simulated machine: its state}
+_MACHINE_STATES = {SWITCHED_OFF: "asleep", BOOTING: "booting", NOT_ADDED: "absent"}
 #: Stands for a dot in the name of a node.
 _DOT = "\N{MIDDLE DOT}"
 
@@ -33,6 +35,8 @@ class SlotPlace(NamedTuple):
     moved: bool = False
     #: "" if its task runs, "starting", "stopping" or "failed".
     state: str = ""
+    #: The nano-CPUs and bytes that its task reserves.
+    reserved: tuple[int, int] = (0, 0)
 
 
 class PlacementChange(NamedTuple):
@@ -53,18 +57,27 @@ class NodeChange(NamedTuple):
     """A node has another state."""
 
     node: api.NodeId
-    #: "ready", "silent", "lost", "stopped", "paused", "drained", or "gone" for a removed node.
+    #: "ready", "silent", "lost", "stopped", "paused", "drained", "asleep", "booting", "absent" for a node that joins
+    #: later, or "gone" for a removed node.
     state: str
     before: str
 
 
 def node_state(node: api.Node) -> str:
     """Return the state of a node in the words of the page."""
+    if node.status in _MACHINE_STATES:
+        return _MACHINE_STATES[node.status]
     if node.status.state == api.NodeState.DOWN:
         return "stopped" if api.is_stopped_by_user(node) else "lost"
     if node.status.state == api.NodeState.DISCONNECTED:
         return "silent"
     return {api.Availability.DRAIN: "drained", api.Availability.PAUSE: "paused"}.get(shown_availability(node), "ready")
+
+
+def read_reservation(spec: api.TaskSpec) -> tuple[int, int]:
+    """Return the nano-CPUs and bytes that a task reserves."""
+    reserved = spec.resources.reservations if spec.resources is not None else None
+    return (reserved.nano_cpus, reserved.memory_bytes) if reserved is not None else (0, 0)
 
 
 def slot_label(task: api.Task, view: Snapshot) -> str:
@@ -87,9 +100,13 @@ class PlacementHistory:
     A slot is served by its running task, otherwise by the task that is about to run. While a move is under way, both
     tasks run for a moment, and the newer one counts. A slot whose task has ended stays in its place until the next task
     has one. The cost of a commit grows with its changes.
+
+    Args:
+        view: The cluster at the start.
+        absent: Nodes that are in the store, but join later.
     """
 
-    def __init__(self, view: Snapshot) -> None:
+    def __init__(self, view: Snapshot, absent: Collection[api.NodeId] = ()) -> None:
         self.view = view
         #: {name of the slot: its live tasks by id}
         self._tasks: dict[str, dict[api.TaskId, api.Task]] = {}
@@ -103,7 +120,7 @@ class PlacementHistory:
         self._on_node: dict[api.NodeId, dict[str, None]] = {}
         #: {(service, node): number of slots}
         self._count: Counter[tuple[str, api.NodeId]] = Counter()
-        self.states = {node.id: node_state(node) for node in view.nodes()}
+        self.states = {node.id: "absent" if node.id in absent else node_state(node) for node in view.nodes()}
         tasks = sorted(view.tasks(), key=lambda task: (task.meta.created_at or 0, task.id))
         changed = {slot: None for task in tasks if (slot := self._update(task, removed=False))}
         for _ in self._settle(changed):
@@ -132,7 +149,7 @@ class PlacementHistory:
     def _node_changed(self, node: api.Node, removed: bool) -> Iterator[NodeChange]:
         before = self.states.get(node.id, "")
         state = "gone" if removed else node_state(node)
-        if node.status.state == api.NodeState.UNKNOWN and before and not removed:
+        if node.status.state == api.NodeState.UNKNOWN and node.status not in _MACHINE_STATES and before and not removed:
             return  # After a change of leader, all nodes are unknown for a moment.
         if state != before:
             self.states[node.id] = state
@@ -184,12 +201,15 @@ class PlacementHistory:
             elif (
                 before is None
                 or (before.node, before.state) != (serving.node, serving.state)
-                or (not before.node and self._scheduler_reason(slot) not in ("", before.why))
+                or before.reserved != self._reservation(slot, serving)
+                or (not before.node and self._waiting_reason(slot) != before.why)
             ):
                 changes.append((slot, before, serving))
         changes.sort(key=lambda change: change[2] is not None and change[2].node != "")
         for slot, before, serving in changes:
-            place = None if serving is None else self._place(slot, before, serving)
+            place = None
+            if serving is not None:
+                place = self._place(slot, before, serving)._replace(reserved=self._reservation(slot, serving))
             self._move(slot, before, place)
             yield PlacementChange(slot, place, before)
 
@@ -238,7 +258,7 @@ class PlacementHistory:
     def _place(self, slot: str, before: SlotPlace | None, serving: "_Serving") -> SlotPlace:
         task, node, state = serving
         if not node:
-            return SlotPlace(node, self._waiting_reason(slot, before))
+            return SlotPlace(node, self._waiting_reason(slot))
         if before is not None and before.node == node:
             return before._replace(state=state)
         if task is not None and MOVE_FROM in task.annotations.labels:
@@ -247,16 +267,24 @@ class PlacementHistory:
             return SlotPlace(node, move.reason, moved=True, state=state)
         return SlotPlace(node, self._choice_reason(slot.rpartition(".")[0], node), state=state)
 
-    def _waiting_reason(self, slot: str, before: SlotPlace | None) -> str:
-        if before is not None and before.node and self.states.get(before.node, "gone") in ("lost", "stopped", "gone"):
-            node = self.view.node(before.node)
-            name = api.node_name(node) if node is not None else before.node
-            state = self.states.get(before.node, "gone")
-            return f"{name} {'was removed' if state == 'gone' else f'is {state}'}"
-        return self._scheduler_reason(slot) or NOT_SCHEDULED
+    def _reservation(self, slot: str, serving: "_Serving") -> tuple[int, int]:
+        """Return what a slot reserves on its node, or requests while it waits. An ended task reserves nothing."""
+        if serving.task is not None and serving.state != "failed":
+            return read_reservation(serving.task.spec)
+        tasks = reversed(self._tasks.get(slot, {}).values())
+        return next((read_reservation(task.spec) for task in tasks if serving.node in ("", task.node_id)), (0, 0))
 
-    def _scheduler_reason(self, slot: str) -> str:
-        return next((task.status.err for task in reversed(self._tasks[slot].values()) if task.status.err), "")
+    def _waiting_reason(self, slot: str) -> str:
+        """Return why a slot waits, in the words of `swarmlab explain`."""
+        tasks = [task for task in self._tasks[slot].values() if task.desired_state <= api.TaskState.COMPLETE]
+        if error := next((task.status.err for task in reversed(tasks) if task.status.err), ""):
+            return error
+        if not any(task.desired_state == api.TaskState.READY for task in tasks):
+            return NOT_SCHEDULED
+        stopping = (task for task in self._tasks[slot].values() if task.desired_state > api.TaskState.COMPLETE)
+        if any(self.states.get(task.node_id, "lost") not in ("lost", "stopped") for task in stopping):
+            return "starts when the task before it in its slot has stopped"
+        return "waits for the restart delay of its service"
 
     def _choice_reason(self, service: str, node: api.NodeId) -> str:
         """Return how many tasks of the service the node had, compared with the other nodes."""

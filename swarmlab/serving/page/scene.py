@@ -1,6 +1,10 @@
-"""Scenes: what a page plays. Events of nodes; for each strategy the places of all tasks, and a sentence about them."""
+"""Scenes: what a page plays. For each strategy a timeline of facts, each with the second from which it holds.
 
-from collections.abc import Mapping, Sequence
+A fact holds until the next one about the same node, service or slot. The browser derives its sentences from them.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
 
@@ -11,8 +15,10 @@ from swarmlab.serving.page.waiting_moves import WaitingMoves
 
 
 class PageNode(api.Value, frozen=True, kw_only=True):
-    """A node, as the page shows it."""
+    """A node from this time on. Before its first fact, it does not exist."""
 
+    #: Seconds since the start of the scene.
+    at: float = 0.0
     id: api.NodeId
     name: str
     #: Value of the label that tasks are spread over; empty: none.
@@ -22,13 +28,14 @@ class PageNode(api.Value, frozen=True, kw_only=True):
     memory: int = 0
     #: Labels that users have set.
     labels: Mapping[str, str] = {}
-    #: Its state at the start of the scene, as in `NodeChange`; empty: ready.
-    state: str = ""
+    #: As in `NodeChange`; also "back" or "flapping" for a node that is ready again.
+    state: str = "ready"
 
 
 class PageService(api.Value, frozen=True, kw_only=True):
-    """A service, as the page shows it, with the reservation of one task."""
+    """A service from this time on, with the reservation of a new task."""
 
+    at: float = 0.0
     name: str
     image: str = ""
     #: The stack that it belongs to. Other labels may hold credentials, such as those for a proxy.
@@ -37,22 +44,20 @@ class PageService(api.Value, frozen=True, kw_only=True):
     memory: int = 0
     #: None: it is not replicated.
     replicas: int | None = None
+    #: The state of its last update, such as "updating" or "rollback_started"; empty: it has had none.
+    update: str = ""
+    removed: bool = False
 
 
-class Beat(api.Value, frozen=True, kw_only=True):
-    """An event of nodes, which is the same for all strategies."""
+class ControlStatus(api.Value, frozen=True, kw_only=True):
+    """The control plane from this time on."""
 
-    #: Seconds since the start of the scene.
     at: float
-    #: The headline; empty: the page counts tasks and nodes.
-    say: str
-    nodes: tuple[api.NodeId, ...] = ()
-    #: State of these nodes from now on.
-    state: str = ""
-    #: Short form, for the line of time.
-    mark: str = ""
-    #: Takes the place of the event before it, which was a part of it.
-    replaces: bool = False
+    #: The strategy in use, and its rule; empty: those of the panel.
+    strategy: str = ""
+    rule: str = ""
+    #: Why no changes of the cluster arrive, such as a lost quorum; empty: they do.
+    outage: str = ""
 
 
 class SlotChange(api.Value, frozen=True, kw_only=True):
@@ -67,7 +72,10 @@ class SlotChange(api.Value, frozen=True, kw_only=True):
     moved: bool = False
     #: As in `SlotPlace`.
     state: str = ""
-    #: It keeps its place; only its state, or the reason why it waits, is another one.
+    #: The reservation of its task, in nano-CPUs and bytes.
+    cpus: int = 0
+    memory: int = 0
+    #: It keeps its place; only its state, its reservation or the reason why it waits is another one.
     stays: bool = False
     #: Its last task has failed.
     restarts: bool = False
@@ -75,15 +83,8 @@ class SlotChange(api.Value, frozen=True, kw_only=True):
     gone: bool = False
 
 
-class Saying(api.Value, frozen=True, kw_only=True):
-    """What a strategy made of the last event of a node."""
-
-    at: float
-    say: str
-
-
 class StrategyPanel(api.Value, frozen=True, kw_only=True):
-    """The places of all tasks with one strategy."""
+    """The cluster with one strategy. Each list of facts is in the order of time."""
 
     strategy: str
     #: What the strategy does in general, in one sentence.
@@ -92,11 +93,17 @@ class StrategyPanel(api.Value, frozen=True, kw_only=True):
     start: Mapping[api.NodeId, Sequence[str]] = {}
     #: {state, as in `SlotPlace`: slots that have it at the start}
     states: Mapping[str, Sequence[str]] = {}
+    #: {slot that has a node and a reservation at the start: nano-CPUs and bytes}
+    reservations: Mapping[str, tuple[int, int]] = {}
+    nodes: Sequence[PageNode] = ()
+    services: Sequence[PageService] = ()
+    controls: Sequence[ControlStatus] = ()
     changes: Sequence[SlotChange] = ()
-    says: Sequence[Saying] = ()
     troubles: Sequence[ServiceTrouble] = ()
     #: The strategy decides from this second on.
     since: float = 0.0
+    #: The last second of a run that ends before the scene does; None: it does not.
+    until: float | None = None
 
 
 class SceneChart(api.Value, frozen=True, kw_only=True):
@@ -117,9 +124,6 @@ class Scene(api.Value, frozen=True, kw_only=True):
     """All that a page plays."""
 
     name: str = ""
-    nodes: Sequence[PageNode] = ()
-    services: Sequence[PageService] = ()
-    beats: Sequence[Beat] = ()
     panels: Sequence[StrategyPanel] = ()
     charts: Sequence[SceneChart] = ()
     waiting: WaitingMoves = WaitingMoves()
@@ -129,6 +133,8 @@ class Scene(api.Value, frozen=True, kw_only=True):
     start: float = 0.0
     #: The last second.
     end: float = 0.0
+    #: The last second of a run that has too many changes to be played whole; None: nothing is left out.
+    run_end: float | None = None
     #: Unix time of the start in seconds; 0: virtual time.
     began: float = 0.0
     #: Number of the last news in it; see `SceneNews`.
@@ -141,9 +147,6 @@ class SceneNews(api.Value, frozen=True, kw_only=True):
     """What happened in a live scene since the last news."""
 
     version: int
-    nodes: Sequence[PageNode] = ()
-    services: Sequence[PageService] = ()
-    beats: Sequence[Beat] = ()
     panels: Sequence[StrategyPanel] = ()
     #: None: the same as before.
     waiting: WaitingMoves | None = None
@@ -164,55 +167,103 @@ def strategy_rule(name: str, proposers: Sequence[str]) -> str:
 
 
 def join_scenes(scenes: Sequence[Scene], name: str = "") -> Scene:
-    """Return one scene with the strategies of all, side by side. Its events of nodes are those of the first scene."""
-    first = scenes[0]
-    services = {service.name: service for scene in scenes for service in scene.services}
+    """Return one scene with the panels of all, side by side. It ends with the first one that is cut short."""
+    cuts = [scene.end for scene in scenes if scene.run_end is not None]
+    end = min(cuts, default=max(scene.end for scene in scenes))
     return replace(
-        first,
-        name=name or first.name,
-        services=tuple(services.values()),
-        panels=tuple(panel for scene in scenes for panel in scene.panels),
-        end=max(scene.end for scene in scenes),
+        scenes[0],
+        name=name or scenes[0].name,
+        panels=tuple(cut_after(panel, end) for scene in scenes for panel in scene.panels),
+        start=min(scene.start for scene in scenes),
+        end=end,
+        run_end=max(scene.run_end or scene.end for scene in scenes) if cuts else None,
+    )
+
+
+def cut_after(panel: StrategyPanel, last: float) -> StrategyPanel:
+    """Return a panel without the facts after this second."""
+
+    def keep(facts: Iterable[_FactT]) -> tuple[_FactT, ...]:
+        return tuple(fact for fact in facts if fact.at <= last)
+
+    return replace(
+        panel,
+        nodes=keep(panel.nodes),
+        services=keep(panel.services),
+        controls=keep(panel.controls),
+        changes=keep(panel.changes),
+        troubles=keep(panel.troubles),
+    )
+
+
+def with_news(panel: StrategyPanel, news: StrategyPanel) -> StrategyPanel:
+    """Return a panel with the facts of another one after its own."""
+    return replace(
+        panel,
+        nodes=(*panel.nodes, *news.nodes),
+        services=(*panel.services, *news.services),
+        controls=(*panel.controls, *news.controls),
+        changes=(*panel.changes, *news.changes),
+        troubles=(*panel.troubles, *news.troubles),
     )
 
 
 def forget_before(panel: StrategyPanel, first: float) -> StrategyPanel:
-    """Return a panel that begins at a later second, with the places of that time."""
-    places = {slot: node for node, slots in panel.start.items() for slot in slots}
+    """Return a panel that begins at a later second, with the facts that hold at that time."""
     states = {slot: state for state, slots in panel.states.items() for slot in slots}
-    #: The last change of each slot that waits at `first`.
-    waiting: dict[str, SlotChange] = {}
-    for change in panel.changes:
-        if change.at > first:
-            break
-        for known in (waiting, places, states):
-            known.pop(change.slot, None)
-        if change.to is not None:
-            places[change.slot], states[change.slot] = change.to, change.state
-        elif not change.gone:
-            waiting[change.slot] = replace(change, at=first, stays=False)
-    start: dict[api.NodeId, list[str]] = {}
-    for slot, node in places.items():
-        start.setdefault(node, []).append(slot)
-    troubles = {trouble.service: trouble for trouble in panel.troubles if trouble.at <= first}
-    says = [saying for saying in panel.says if saying.at <= first][-1:]
-    return replace(
+    initial = []
+    for node, slots in panel.start.items():
+        for slot in slots:
+            cpus, memory = panel.reservations.get(slot, (0, 0))
+            initial.append(SlotChange(at=0.0, slot=slot, to=node, state=states.get(slot, ""), cpus=cpus, memory=memory))
+    held, changes = _split([*initial, *panel.changes], first, lambda change: change.slot)
+    places = [change for change in held if not change.gone]
+    nodes, later_nodes = _split(panel.nodes, first, lambda node: node.id)
+    services, later_services = _split(panel.services, first, lambda service: service.name)
+    controls, later_controls = _split(panel.controls, first, lambda _: "")
+    troubles, later_troubles = _split(panel.troubles, first, lambda trouble: trouble.service)
+    # Tasks outlive their node or their service for a moment, and the tasks of Kubernetes may have no service.
+    used_nodes = {change.to for change in (*places, *changes)}
+    used_services = {change.slot.rpartition(".")[0] for change in (*places, *changes)}
+    later = replace(
         panel,
-        start={node: tuple(slots) for node, slots in start.items()},
-        states=slots_by_state(states),
-        changes=(*waiting.values(), *(change for change in panel.changes if change.at > first)),
-        says=(*(replace(saying, at=first) for saying in says), *(one for one in panel.says if one.at > first)),
-        troubles=(
-            *(replace(trouble, at=first) for trouble in troubles.values() if trouble.say),
-            *(trouble for trouble in panel.troubles if trouble.at > first),
-        ),
+        nodes=(*(node for node in nodes if node.state != "gone" or node.id in used_nodes), *later_nodes),
+        services=(*(one for one in services if not one.removed or one.name in used_services), *later_services),
+        controls=(*controls, *later_controls),
+        changes=changes,
+        troubles=(*(trouble for trouble in troubles if trouble.say), *later_troubles),
     )
+    return with_start(later, places, first)
 
 
-def slots_by_state(states: Mapping[str, str]) -> dict[str, tuple[str, ...]]:
-    """Return {state: its slots} of those that do not run."""
-    found: dict[str, list[str]] = {}
-    for slot, state in states.items():
-        if state:
-            found.setdefault(state, []).append(slot)
-    return {state: tuple(slots) for state, slots in found.items()}
+def with_start(panel: StrategyPanel, places: Iterable[SlotChange], first: float) -> StrategyPanel:
+    """Return a panel that begins at second `first` with these places. A slot without a node becomes a change."""
+    start: dict[api.NodeId, list[str]] = {}
+    states: dict[str, list[str]] = {}
+    reservations, waiting = {}, []
+    for place in places:
+        if place.to is None:
+            waiting.append(replace(place, at=first, stays=False, restarts=False))
+            continue
+        start.setdefault(place.to, []).append(place.slot)
+        if place.state:
+            states.setdefault(place.state, []).append(place.slot)
+        if place.cpus or place.memory:
+            reservations[place.slot] = place.cpus, place.memory
+    return replace(panel, start=start, states=states, reservations=reservations, changes=(*waiting, *panel.changes))
+
+
+class _Fact(Protocol):
+    """A value that holds from a second on."""
+
+    @property
+    def at(self) -> float: ...
+
+
+_FactT = TypeVar("_FactT", bound=_Fact)
+
+
+def _split(facts: Sequence[_FactT], at: float, subject: Callable[[_FactT], str]) -> tuple[list[_FactT], list[_FactT]]:
+    """Return the fact that holds for each subject at this second, and all later facts."""
+    held = {subject(fact): fact for fact in facts if fact.at <= at}
+    return list(held.values()), [fact for fact in facts if fact.at > at]

@@ -1,19 +1,23 @@
 """Troubles of services over time, in the words of `swarmlab doctor`."""
 
+import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from swarmlab import api
 from swarmlab.framework.store import Committed
-from swarmlab.scheduling.facts.service_health import START, ServiceProblem, find_problems
+from swarmlab.scheduling.facts.service_health import RECENT, START, ServiceProblem, find_problems
 from swarmlab.serving.page.placement_history import FAILED, PlacementHistory, slot_label
 
-#: A service is looked at again after this time for each of its tasks, but not before `SOON`.
+#: After a change, a service is looked at again after this time for each of its tasks, but not before `SOON`.
 PER_TASK = 2 * api.MILLISECOND
 SOON = api.SECOND
 #: So many tasks are looked at in one go, and then others have their turn for `PAUSE`.
 TASKS = 500
 PAUSE = api.Duration(api.SECOND // 4)
+_NEVER = api.Instant(2**127)
+#: The beginning of a problem's detail. The page counts the running tasks itself, at the time on its clock.
+_RUNNING = re.compile(r"\d+ of (\d+) tasks running")
 
 
 class ServiceTrouble(api.Value, frozen=True, kw_only=True):
@@ -21,8 +25,10 @@ class ServiceTrouble(api.Value, frozen=True, kw_only=True):
 
     at: float
     service: str
-    #: Empty: nothing any more.
+    #: Empty: nothing any more. Without the name of the service; after "N of M tasks running", if `wanted` is set.
     say: str = ""
+    #: The number of tasks that should run.
+    wanted: int | None = None
     #: Whether the service does less than it should.
     severe: bool = False
     #: The slots whose tasks fail.
@@ -34,7 +40,7 @@ class ServiceTrouble(api.Value, frozen=True, kw_only=True):
 
 
 class TroubleTracker:
-    """Looks at a service when a task of it has failed, and when its tasks should have started.
+    """Looks at a service after its tasks have changed, and when time alone may begin or end a trouble.
 
     Args:
         history: The places of tasks, which has each commit before this does.
@@ -45,6 +51,7 @@ class TroubleTracker:
         self._history = history
         #: {service: when to look at it}
         self._due: dict[api.ServiceId, api.Instant] = {}
+        self._earliest = _NEVER
         self._failures = Counter(task.service_id for task in history.view.tasks() if task.status.state in FAILED)
         #: When the next services may be looked at.
         self._next = now
@@ -59,59 +66,82 @@ class TroubleTracker:
         """Take over a commit."""
         for change in committed.changes:
             match change.object:
-                case api.Task() as task if task.service_id and change.kind is not api.ChangeKind.REMOVED:
+                case api.Task() as task if task.service_id:
                     before = change.old.status.state if isinstance(change.old, api.Task) else api.TaskState.NEW
-                    if task.status.state in FAILED and before not in FAILED:
-                        self._failures[task.service_id] += 1
-                        self._look(task.service_id, api.after(now, SOON))
-                    elif change.kind is api.ChangeKind.CREATED:
-                        self._look(task.service_id, api.after(now, api.Duration(START + SOON)))
+                    has_ended = before <= api.TaskState.RUNNING < task.status.state
+                    if change.kind is not api.ChangeKind.REMOVED and task.status.state in FAILED:
+                        self._failures[task.service_id] += before not in FAILED
+                    if has_ended or task.service_id in self.present:
+                        self._look_soon(task.service_id, now)
+                    elif task.status.state < api.TaskState.RUNNING:
+                        self._look(task.service_id, api.after(now, START))
                 case api.Service() as service:
                     # Its update may have failed, or the service is gone.
                     self._look(service.id, now)
+                case api.Node() as node if isinstance(change.old, api.Node) and change.old.status != node.status:
+                    for service_id in dict.fromkeys(task.service_id for task in committed.view.tasks_on(node.id)):
+                        self._look_soon(service_id, now)
 
-    def check(self, now: api.Instant) -> Iterator[ServiceTrouble]:
-        """Yield what has changed, with `at` 0."""
-        if now < self._next:
-            return
-        self._next = api.after(now, PAUSE)
-        due = sorted((at, service) for service, at in self._due.items() if at <= now)
-        seen = 0
-        lost = self._lost_nodes() if due else set()
-        for _, service in due:
-            if seen >= TASKS:
-                return
-            del self._due[service]
-            seen += len(self._history.view.tasks_of(service))
-            if trouble := self._update(service, now, lost):
-                yield trouble
+    def check(self, now: api.Instant) -> Iterator[tuple[api.Instant, ServiceTrouble]]:
+        """Yield what has changed until now, each with its instant and with `at` 0. Call this before each commit."""
+        while (at := max(self._next, self._earliest)) <= now:
+            self._next = api.after(at, PAUSE)
+            seen, lost = 0, self._lost_nodes()
+            for _, service in sorted((due, service) for service, due in self._due.items() if due <= at):
+                if seen >= TASKS:
+                    break
+                del self._due[service]
+                seen += len(self._history.view.tasks_of(service))
+                if trouble := self._update(service, at, lost):
+                    yield at, trouble
+            self._earliest = min(self._due.values(), default=_NEVER)
 
     def _update(self, service_id: api.ServiceId, now: api.Instant, lost: set[api.NodeId]) -> ServiceTrouble | None:
         """Find the trouble of a service. Return it if it has changed."""
         service, before = self._history.view.service(service_id), self.present.get(service_id)
         tasks = self._history.view.tasks_of(service_id)
-        if service is not None and (problems := find_problems(service, tasks, now, lost)):
+        problems = find_problems(service, tasks, now, lost) if service is not None else ()
+        is_settled = not problems and all(task.status.state >= api.TaskState.RUNNING for task in tasks)
+        if service is not None and not is_settled and (deadline := _find_deadline(service, tasks, now)):
+            self._look_soon(service_id, now, deadline)
+        if problems:
             trouble = self.present[service_id] = self._trouble(service_id, problems)
-            self._look(service_id, api.after(now, api.Duration(max(SOON, PER_TASK * len(tasks)))))
             return trouble if trouble != before else None
         if before is not None or service is None:
             self.present.pop(service_id, None)
             self._failures.pop(service_id, None)
         return before and ServiceTrouble(at=0.0, service=before.service, removed=service is None)
 
+    def _look_soon(self, service: api.ServiceId, now: api.Instant, earliest: int = 0) -> None:
+        if self._due.get(service, now + SOON + 1) > now + SOON:  # Otherwise the tasks need not be counted.
+            pause = max(SOON, PER_TASK * len(self._history.view.tasks_of(service)))
+            self._look(service, api.Instant(max(now + pause, earliest)))
+
     def _lost_nodes(self) -> set[api.NodeId]:
         return {node for node, state in self._history.states.items() if state in ("lost", "stopped")}
 
     def _look(self, service: api.ServiceId, at: api.Instant) -> None:
         self._due[service] = min(at, self._due.get(service, at))
+        self._earliest = min(at, self._earliest)
 
     def _trouble(self, service: api.ServiceId, problems: Iterable[ServiceProblem]) -> ServiceTrouble:
         problem = min(problems, key=lambda problem: (not problem.failed, not problem.severe))
+        count = _RUNNING.match(problem.detail)
+        rest = problem.detail[count.end() :].removeprefix("; ") if count else problem.detail
         return ServiceTrouble(
             at=0.0,
             service=problem.service,
-            say=problem.text,
+            say=rest or "the others are missing",
+            wanted=int(count[1]) if count else None,
             severe=problem.severe,
             slots=tuple(slot_label(task, self._history.view) for task in problem.failed),
             failures=self._failures[service] if problem.failed else 0,
         )
+
+
+def _find_deadline(service: api.Service, tasks: Sequence[api.Task], now: api.Instant) -> int | None:
+    """Return the next instant at which `find_problems` may have another result, although nothing has changed."""
+    reports = [task.status.timestamp for task in tasks]
+    starts = [service.meta.updated_at or service.meta.created_at, *(task.meta.created_at for task in tasks), *reports]
+    limits = [*(at + START for at in starts if at is not None), *(at + RECENT for at in reports if at is not None)]
+    return min((limit + 1 for limit in limits if limit >= now), default=None)

@@ -16,15 +16,12 @@ from swarmlab.serving.page.scene import StrategyPanel, strategy_rule
 from swarmlab.serving.page.scene_recorder import SceneRecorder
 from swarmlab.serving.page.shadow_cluster import ShadowClusters, read_frames
 
-#: A node that came is called empty for good after this time.
-_PATIENCE = api.seconds(10)
-
 
 def _record(cluster: VirtualCluster, began: api.Instant) -> tuple[SceneRecorder, StrategyPanel]:
     """Record a cluster that has just begun, in a scene that `began` earlier. Return the recorder and its panel."""
     registry, now = cluster.host.registry, cluster.events.now
     rule = strategy_rule(registry.initial.name, registry.proposer_names)
-    recorder = SceneRecorder(cluster.view, began, registry.initial.name, rule, patience=_PATIENCE)
+    recorder = SceneRecorder(cluster.view, began, registry.initial.name, rule, now=max(now, began))
     cluster.subscribe(lambda committed: recorder.apply(committed, cluster.events.now))
     [panel] = recorder.scene("", now).panels
     return recorder, replace(panel, since=max(0.0, api.between(began, now) / api.SECOND))

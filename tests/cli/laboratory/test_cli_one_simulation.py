@@ -68,9 +68,9 @@ def test_samples_and_scene_change_nothing_else(workload, cluster):
 
 
 def test_a_scene_that_is_too_large_does_not_end_its_run(monkeypatch):
-    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MOST_CHANGES", 2)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MOST_CHANGES", 0)
     result = simulation.simulate(Run(workload=TASKS, cluster="2x4cpu/16GiB", strategy="spread", scene=True))
-    assert result.scene.refusal.endswith("at most 2 times")
+    assert result.scene.refusal.endswith("at most 0 changes, and this run begins with more")
 
 
 def test_a_run_far_beyond_its_planned_end_has_few_samples_and_a_steady_progress():

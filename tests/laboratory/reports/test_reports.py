@@ -128,11 +128,10 @@ def test_html_report_plays_a_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     report, outcomes = _run_once("2x4cpu/8GiB", "poisson:rate=1/s,tasks=4,cpu=1", "spread", "binpack")
     scene = trial_scene(report, outcomes)
     assert isinstance(scene, Scene)
-    assert [panel.says[-1].say for panel in scene.panels] == ["4 tasks on 2 nodes.", "4 tasks on 1 node."]
+    assert [len({change.to for change in panel.changes if change.to}) for panel in scene.panels] == [2, 1]
     assert {change.slot for change in scene.panels[0].changes} == {f"task-1cpu-2GiB.{number}" for number in range(1, 5)}
-    left, right = scene.panels
-    nodes = tuple(replace(node, name=name) for node in scene.nodes)
-    scene = replace(scene, nodes=nodes, panels=(left, replace(right, strategy=name)))
+    left, right = (replace(one, nodes=[replace(node, name=name) for node in one.nodes]) for one in scene.panels)
+    scene = replace(scene, panels=(left, replace(right, strategy=name)))
     (tmp_path / "report.html").write_text(html_report(report, outcomes, scene))
     requests: list[str] = []
     with open_browser() as page:
@@ -141,9 +140,9 @@ def test_html_report_plays_a_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         frame = page.frame_locator("iframe")
         frame.locator("#seek").press("End")  # It plays by itself.
         assert page.inner_text("h1 + p") == report.comparisons[0].summary
-        assert frame.locator("h1").inner_text() == "4 tasks come to 2 nodes in 11s."
+        assert frame.locator("h1").inner_text() == f"spread and {name}, side by side."
         assert frame.locator("h2 code").all_inner_texts() == ["spread", name]
-        assert frame.locator("h2").last.inner_text().endswith("4 tasks on 1 node.")
+        assert frame.locator("h2").last.inner_text().endswith("4 tasks running on 1 of 2 nodes.")
         assert frame.locator("h2 b, .name b").count() == 0
         [chart, *_] = scene.charts
         assert chart.metric in [effect.metric for effect in report.comparisons[0].judged]
@@ -181,9 +180,9 @@ def test_a_scenario_is_played(monkeypatch: pytest.MonkeyPatch) -> None:
     report, outcomes = _run_once("", "examples/scenarios/rejoin.yml", "spread", "rebalance")
     scene = trial_scene(report, outcomes)
     assert isinstance(scene, Scene)
-    assert [panel.says[-1].say for panel in scene.panels] == ["It stays empty.", "2 tasks travel back."]
+    assert [sum(change.moved for change in panel.changes) for panel in scene.panels] == [0, 2]
     monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MOST_CHANGES", 5)
-    assert trial_scene(report, outcomes) == "the web UI plays runs in which tasks change nodes at most 5 times"
+    assert trial_scene(report, outcomes) == "the web UI plays at most 5 changes, and this run begins with more"
 
 
 def test_arms_get_unique_names() -> None:

@@ -12,11 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from browser import PAGE_OBJECT, open_browser
 
-from swarmlab.serving.page import Beat, Scene, StrategyPanel, page_html
+from swarmlab.serving.page import Scene, StrategyPanel, page_html
 from swarmlab.serving.page.scene import PageNode, PageService, SlotChange
 from swarmlab.studies.bench.pages import serve_page
 from swarmlab.studies.bench.scrape import SteadyDecisions
@@ -73,19 +74,13 @@ def map_scene() -> Scene:
     away = [SlotChange(at=5.0, slot=slot, why="its node is lost") for slot in slots]
     away += [SlotChange(at=6.0, slot=slot, to=others[i % len(others)]) for i, slot in enumerate(slots)]
     back = [SlotChange(at=62.0, slot=slot, to=lost[i % len(lost)], moved=True) for i, slot in enumerate(slots)]
-    return Scene(
-        nodes=nodes,
-        services=services,
-        beats=[
-            Beat(at=0.0, say="10,000 tasks running on 1,000 nodes."),
-            Beat(at=5.0, say="All nodes of rack-3 are lost.", nodes=tuple(lost), state="lost", mark="rack-3 lost"),
-            Beat(at=60.0, say="rack-3 came back.", nodes=tuple(lost), state="back", mark="rack-3 back"),
-        ],
-        panels=[
-            StrategyPanel(strategy=STRATEGIES[0], start=start, changes=away),
-            StrategyPanel(strategy=STRATEGIES[1], start=start, changes=[*away, *back]),
-        ],
+    events = ((5.0, "lost"), (60.0, "back"))
+    nodes += [replace(node, at=at, state=state) for at, state in events for node in nodes if node.id in lost]
+    reservations = {slot: (10**9, 0) for some in start.values() for slot in some}
+    first = StrategyPanel(
+        strategy=STRATEGIES[0], start=start, reservations=reservations, nodes=nodes, services=services, changes=away
     )
+    return Scene(panels=[first, replace(first, strategy=STRATEGIES[1], changes=[*away, *back])], end=80.0)
 
 
 def live_changes(scene: Scene) -> list[object]:

@@ -18,7 +18,7 @@ def _scene() -> Scene:
         PageService(name="db", image="postgres:16"),
         PageService(name=LONG),
     ]
-    return Scene(nodes=nodes, services=services, panels=[StrategyPanel(strategy="spread", start=start)])
+    return Scene(panels=[StrategyPanel(strategy="spread", nodes=nodes, services=services, start=start)])
 
 
 def test_find_and_send_the_address(tmp_path: Path) -> None:

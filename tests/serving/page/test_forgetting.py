@@ -55,17 +55,18 @@ async def test_a_live_scene_stays_short(monkeypatch: pytest.MonkeyPatch) -> None
         for _ in scene.record():
             pass
         scene.news(_now())
-        lengths.append(len(scene.scene(_now()).panels[0].changes))
+        whole = scene.scene(_now())
+        lengths.append(sum(change.at > whole.start for change in whole.panels[0].changes))
 
     source.watch(add)
     await decisions.decide(2)
     assert changes > 200
-    assert max(lengths) <= 62
+    assert max(lengths) <= 60
     late = scene.scene(_now())
     assert late.start > 0
     fresh = LiveScene(source, store.view, _now()).scene(_now())
     assert _end(late.panels[0])[0] == _end(fresh.panels[0])[0]
-    assert {node.id for node in late.nodes} == {node.id for node in fresh.nodes}
+    assert {node.id for node in late.panels[0].nodes} == {node.id for node in fresh.panels[0].nodes}
 
 
 def test_the_first_picture_has_all_troubles() -> None:

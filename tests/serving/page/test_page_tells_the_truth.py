@@ -29,7 +29,7 @@ MARKS = f"async () => {PAGE_OBJECT}.view.scene.markedEvents().map(event => event
 HISTORY = f"""async () => {{
     const scene = {PAGE_OBJECT}.view.scene, [arm] = scene.arms
     return [
-        scene.markedEvents().map(event => [event.at, event.say]), arm.verdicts.map(verdict => verdict.say),
+        scene.markedEvents().map(event => [event.at, event.say]),
         [...arm.tracks.values()].flat().filter(one => !one.isDrop).map(one => [one.slot, one.at, one.node]).sort(),
     ]
 }}"""

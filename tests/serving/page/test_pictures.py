@@ -7,12 +7,13 @@ from typing import Any
 import pytest
 from browser import PAGE_OBJECT, node_of, open_page, start_browser
 from live_page import FAULTS
+from msgspec.structs import replace
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.run_scenes import scenario_scene
-from swarmlab.serving.page import Beat, Scene, StrategyPanel, page_html
-from swarmlab.serving.page.scene import PageNode, PageService, Saying, SlotChange
+from swarmlab.serving.page import Scene, StrategyPanel, page_html
+from swarmlab.serving.page.scene import PageNode, PageService, SlotChange
 from swarmlab.serving.page.service_troubles import ServiceTrouble
 from swarmlab.sim.scenarios.scenes import STORY, STORY_SEED, STORY_STRATEGIES
 
@@ -20,7 +21,7 @@ WIDTHS = (1400, 820, 390)
 #: The sentence that a live page has below a trouble.
 COUNTS = f"""async () => {{
     const sentences = await import("page/scene/sentences.js"), view = {PAGE_OBJECT}.view
-    return sentences.describeCounts(view, sentences.groupNodesByState(view))
+    return sentences.describeCounts(view.censuses[0])
 }}"""
 #: Gives a saved page its scene, and then news, as the feed of a live cluster does.
 READ_AS_LIVE = f"""async () => {{
@@ -54,14 +55,10 @@ def crowded_scene() -> Scene:
         SlotChange(at=25.0, slot=f"big.{i}", why="no suitable node (insufficient resources)") for i in range(40)
     ]
     changes += [SlotChange(at=31.0, slot=f"{names[i // 20]}.{i}", to=f"n{i // 7}") for i in range(17, 400, 60)]
-    events = ((26.0, "n3", "drained"), (27.5, "n4", "paused"), (30.0, "n17", "lost"))
-    beats = [Beat(at=at, say=state, nodes=(node,), state=state, mark=f"worker {state}") for at, node, state in events]
-    return Scene(
-        nodes=nodes,
-        services=[PageService(name=name) for name in (*names, "big")],
-        beats=[Beat(at=0.0, say=""), *beats],
-        panels=[StrategyPanel(strategy="spread", changes=changes)],
-    )
+    events = ((26.0, 3, "drained"), (27.5, 4, "paused"), (30.0, 17, "lost"))
+    nodes += [replace(nodes[number], at=at, state=state) for at, number, state in events]
+    services = [PageService(name=name) for name in (*names, "big")]
+    return Scene(panels=[StrategyPanel(strategy="spread", nodes=nodes, services=services, changes=changes)])
 
 
 def faults_at_each_width(page: Any) -> list[str]:
@@ -78,7 +75,7 @@ def test_long_names_are_cut_where_they_are_equal(browser: Any, tmp_path: Path) -
     names = [f"argocd_argocd-{part}" for part in ("server", "repo-server", "redis", "dex-server")]
     changes = [SlotChange(at=0.0, slot=f"{name}.{i}", to=f"n{i}") for name in names for i in range(6)]
     services, panels = [PageService(name=name) for name in names], [StrategyPanel(strategy="spread", changes=changes)]
-    scene = Scene(nodes=nodes, services=services, beats=[Beat(at=0.0, say="")], panels=panels)
+    scene = Scene(panels=[replace(panels[0], nodes=nodes, services=services)])
     (tmp_path / "page.html").write_text(page_html(scene))
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
@@ -117,17 +114,17 @@ def test_metrics_follow_the_line_of_time(browser: Any, comparison: Scene, tmp_pa
 def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
     """Another service has failed later, but once. Its next task waits, and both sentences count it so."""
     troubles = [
-        ServiceTrouble(at=at, service=name, say=f"{name} fails", severe=True, slots=(f"{name}.1",), failures=count)
+        ServiceTrouble(at=at, service=name, say="it fails", severe=True, slots=(f"{name}.1",), failures=count)
         for at, name, count in ((2.0, "loop", 7), (5.0, "once", 1))
     ]
     changes = [SlotChange(at=5.0, slot="once.1", why="no room")]
     panel = StrategyPanel(strategy="spread", start={"n1": ("loop.1", "web.1")}, changes=changes, troubles=troubles)
     nodes = [PageNode(id=f"n{i}", name=f"w{i}") for i in (1, 2)]
     services = [PageService(name=name) for name in ("web", "once", "loop")]
-    (tmp_path / "page.html").write_text(page_html(Scene(nodes=nodes, services=services, panels=[panel])))
+    (tmp_path / "page.html").write_text(page_html(Scene(panels=[replace(panel, nodes=nodes, services=services)])))
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
-        assert page.inner_text("h1") == "loop fails"
+        assert page.inner_text("h1") == "loop: it fails"
         assert page.inner_text(".note") == "1 task of once is pending: no room"
         assert page.evaluate(COUNTS) == "1 task running on 1 of 2 nodes, 1 failing, 1 pending."
 
@@ -135,9 +132,9 @@ def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
 def test_open_details_outlast_a_new_node_and_a_new_scene(browser: Any, tmp_path: Path) -> None:
     """A live page builds its picture again for a new node, and reads its scene again after a lost connection."""
     panel = StrategyPanel(strategy="spread", start={"n1": ("web.1",)})
-    scene = Scene(nodes=[PageNode(id="n1", name="w1")], services=[PageService(name="web")], panels=[panel])
+    scene = Scene(panels=[replace(panel, nodes=[PageNode(id="n1", name="w1")], services=[PageService(name="web")])])
     (tmp_path / "page.html").write_text(page_html(scene))
-    news = {"nodes": [{"id": "n2", "name": "w2"}], "panels": [{"changes": [{"at": 5, "slot": "web.1", "to": "n2"}]}]}
+    news = {"panels": [{"nodes": [{"id": "n2", "name": "w2"}], "changes": [{"at": 5, "slot": "web.1", "to": "n2"}]}]}
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
         page.evaluate(READ_AS_LIVE)
@@ -151,13 +148,8 @@ def test_open_details_outlast_a_new_node_and_a_new_scene(browser: Any, tmp_path:
 
 def test_a_square_has_the_name_of_its_stack_if_two_would_look_alike(browser: Any, tmp_path: Path) -> None:
     services = (PageService(name="db"), PageService(name="a_db", stack="a"), PageService(name="a_app", stack="a"))
-    scene = Scene(
-        nodes=(PageNode(id="n1", name="w1"),),
-        services=services,
-        beats=(Beat(at=0.0, say=""),),
-        panels=(StrategyPanel(strategy="mine", start={"n1": tuple(f"{one.name}.1" for one in services)}),),
-        end=10.0,
-    )
+    nodes, start = [PageNode(id="n1", name="w1")], {"n1": tuple(f"{one.name}.1" for one in services)}
+    scene = Scene(panels=[StrategyPanel(strategy="mine", nodes=nodes, services=services, start=start)], end=10.0)
     (tmp_path / "page.html").write_text(page_html(scene))
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
@@ -170,17 +162,16 @@ def test_foreign_text_stays_text(browser: Any, tmp_path: Path) -> None:
     markup = "<b>x</b></script><script>document.title='owned'</script>"
     name = f"{markup}\x1b[2J\x1b\0\N{RIGHT-TO-LEFT OVERRIDE}" + 4000 * "W"
     shown = f"{markup}\N{SYMBOL FOR ESCAPE}\N{SYMBOL FOR NULL}\N{REPLACEMENT CHARACTER}" + 4000 * "W"
+    node = PageNode(id="n1", name=name, labels={name: name})
     scene = Scene(
-        nodes=(PageNode(id="n1", name=name, labels={name: name}), PageNode(id="n2", name="w2")),
-        services=(PageService(name=name, image=name),),
-        beats=(Beat(at=0.0, say=""), Beat(at=5.0, say=name, nodes=("n1",), state="lost", mark=name)),
         panels=(
             StrategyPanel(
                 strategy="mine",
                 rule=name,
                 start={"n1": (f"{name}.1",), "n2": (f"{name}.3", f"{name}.w2")},
                 changes=(SlotChange(at=5.0, slot=f"{name}.1", why=name),),
-                says=(Saying(at=0.0, say=markup),),
+                nodes=(node, PageNode(id="n2", name="w2"), replace(node, at=5.0, state="lost")),
+                services=(PageService(name=name, image=name),),
                 troubles=(ServiceTrouble(at=2.0, service=name, say=name, severe=True),),
             ),
         ),
@@ -189,7 +180,7 @@ def test_foreign_text_stays_text(browser: Any, tmp_path: Path) -> None:
     (tmp_path / "page.html").write_text(page_html(scene))
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
-        assert page.text_content("h1") == shown
+        assert page.text_content("h1") == f"Node {shown} is lost."
         assert page.locator(".task").evaluate_all("all => all.map(one => one.dataset.task.slice(-2))") == [
             *(".1", ".3", "w2")
         ]

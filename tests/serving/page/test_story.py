@@ -24,18 +24,11 @@ def browser():
 
 
 @pytest.mark.quick
-def test_sentences(story):
-    """Both strategies say the same until the node is back."""
-    assert [beat.say for beat in story.beats] == [
-        "",  # The page counts tasks and nodes.
-        "Node w4 stops answering.",
-        "Node w4 is lost.",
-        "Node w4 died and came back.",
-    ]
-    spread, rebalance = ([each.say for each in panel.says] for panel in story.panels)
-    same = ["All is quiet.", "Its 3 tasks wait for a node.", "Its 3 tasks restart on other nodes.", "It is empty."]
-    assert spread == [*same, "It stays empty."]
-    assert rebalance == [*same, "1 task travels back.", "2 tasks travel back."]
+def test_nodes(story):
+    """Both strategies have the same nodes, and each fact has its time."""
+    spread, rebalance = ([(int(one.at), one.name, one.state) for one in panel.nodes] for panel in story.panels)
+    assert spread == rebalance
+    assert [state for _, name, state in spread if name == "w4"] == ["ready", "silent", "lost", "back"]
 
 
 def test_a_node_that_comes_and_goes(tmp_path):
@@ -53,9 +46,8 @@ def test_a_node_that_comes_and_goes(tmp_path):
     ]
     (tmp_path / "flapping.yml").write_text("\n".join([*head, *events]))
     scene = record_scene(tmp_path / "flapping.yml")
-    assert [beat.mark for beat in scene.beats if beat.mark] == [
-        *("w2 lost", "w2 back", "w2 lost", "w2 back", "w2 lost", "w2 flapping", "w2 stable")
-    ]
+    states = [node.state for node in scene.panels[0].nodes if node.name == "w2" and node.state != "silent"]
+    assert states == ["ready", "lost", "back", "lost", "back", "lost", "flapping", "ready"]
 
 
 def test_each_failure_counts_once(tmp_path):
@@ -67,12 +59,15 @@ def test_each_failure_counts_once(tmp_path):
     assert record_scene(tmp_path / "loop.yml").panels[0].troubles[-1].failures == 20
 
 
-def test_a_global_task_does_not_restart_elsewhere(tmp_path):
+def test_a_global_task_does_not_restart_elsewhere(browser, tmp_path):
     (tmp_path / "agents.yml").write_text(
         "description: A node with a global task is lost.\nnodes: [{name: w, count: 2}]\nstrategies: [spread]\n"
         "until: 2m\nservices: {web: {replicas: 4}, agent: {mode: global}}\nevents: [{at: 20s, stop: w2}]"
     )
-    assert record_scene(tmp_path / "agents.yml").panels[0].says[-1].say == "2 of its 3 tasks restart on other nodes."
+    (tmp_path / "agents.html").write_text(page_html(record_scene(tmp_path / "agents.yml")))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/agents.html")
+        assert page.inner_text("h2 > span") == "2 of its 3 tasks restart on other nodes."
 
 
 def test_a_removed_service_has_not_recovered(browser, tmp_path):
@@ -96,6 +91,7 @@ def test_squares(story, browser, tmp_path):
         time = page.locator("#seek")
         time.focus()
         time.press("Home")
+        time.press("PageUp")  # The services are deployed.
         seen = []
         for _ in range(6):
             places = [{task: node_of(page, strategy, task) for task in MOVED} for strategy in STORY_STRATEGIES]
@@ -131,11 +127,11 @@ def test_map_of_a_large_cluster(browser, tmp_path):
             seen.append([page.inner_text("h1"), *page.locator(".call:visible").all_inner_texts()])
     assert seen == [
         ["10,000 tasks running on 1,000 nodes."],
-        ["rack-3 came back.", "rack-3: empty", "rack-3: 500 tasks"],
-        ["rack-3 came back.", "rack-3: empty", "rack-3: empty"],
+        ["All nodes of rack-3 died and came back.", "rack-3: empty", "rack-3: 500 tasks"],
+        ["All nodes of rack-3 died and came back.", "rack-3: empty", "rack-3: empty"],
         ["All nodes of rack-3 are lost.", "rack-3: lost", "rack-3: lost"],
         ["10,000 tasks running on 1,000 nodes."],
-        ["rack-3 came back.", "rack-3: empty", "rack-3: 500 tasks"],
+        ["All nodes of rack-3 died and came back.", "rack-3: empty", "rack-3: 500 tasks"],
     ]
 
 

@@ -1,33 +1,30 @@
 """Records the scene of a run, which a page plays."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from pathlib import Path
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, cast
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.quantities import count_of, format_duration
 from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
+from swarmlab.scheduling.facts.node_availability import is_asleep
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
-from swarmlab.serving.page.scene import Saying, SlotChange
+from swarmlab.serving.page.scene import SlotChange, cut_after
 
 if TYPE_CHECKING:
     from swarmlab.sim import SimCluster
 
-#: A workload is shown in this many steps. What changes within a step moves together.
-STEPS = 12
-#: Largest run that a page plays: changes of places, and nodes. Two such runs take less than 1 MB.
+#: A page plays a run until it has so many changes.
 MOST_CHANGES = 25_000
 MOST_NODES = 1_000
-#: Of a workload, only what differs at the end of a step counts. Its recording ends at this multiple of the limit.
-_UNSEEN = 4
+#: Within one second, a recording may grow to this multiple of the limit.
+_MOST_AT_ONCE = 4
 #: With more changes, tasks on nodes have no reasons.
 _MOST_REASONS = 3_000
 #: Samples of the metrics that count tasks.
@@ -42,19 +39,17 @@ class SceneObserver(Meter):
 
     def __init__(self, run: Run, *, of_scenario: bool, strict: bool = False) -> None:
         self._run, self._of_scenario, self._strict = run, of_scenario, strict
-        self._opening = 0.0
 
     def follow(self, cluster: CommittingCluster, span: api.Duration) -> None:
         """Record this cluster, which has not begun to run."""
         self._cluster, self._end = cluster, span
         self._tasks = TaskSeries(cluster, span, self._run.warmup)
         if self._of_scenario:
-            from swarmlab.sim import load_scenario
             from swarmlab.sim.scenarios.scenes import ScenarioRecording
 
-            recording = ScenarioRecording(load_scenario(Path(self._run.workload)), cluster.host)
+            recording = ScenarioRecording(cluster.host)
             recording.follow(cast("SimCluster", cluster))
-            self._scene, self._opening = recording.scene, recording.opening / api.SECOND
+            self._scene = recording.scene
         else:
             workload = _WorkloadRecording(cluster, self._refuse)
             self._scene = lambda: workload.scene(self._end)
@@ -69,7 +64,8 @@ class SceneObserver(Meter):
         """Return the scene, once the run has ended."""
         series = self._tasks.finish(self._end)
         try:
-            return RunScene(json=msgspec.json.encode(self._scene()).decode(), series=series, opening=self._opening)
+            scene = _limit_length(self._scene())
+            return RunScene(json=msgspec.json.encode(scene).decode(), series=series, opening=scene.start)
         except (api.TooLarge, api.StateError) as error:
             self._refuse(error)
             return RunScene(refusal=str(error))
@@ -117,73 +113,90 @@ class TaskSeries:
                 self._series.setdefault(metric, {})[(at - self._events.start) / api.SECOND] = float(value)
 
 
-def check_length(moves: int) -> None:
-    """Raise TooLarge if a page cannot play so many changes."""
-    if moves > MOST_CHANGES:
-        raise api.TooLarge(f"the web UI plays runs in which tasks change nodes at most {MOST_CHANGES:,} times")
+def _limit_length(scene: Scene) -> Scene:
+    """Return the beginning of a scene that has too many changes. Raises TooLarge if they all come at its start."""
+    [panel] = scene.panels
+    if len(panel.changes) > MOST_CHANGES:
+        end = round(panel.changes[MOST_CHANGES].at - 0.001, 3)
+        scene = replace(scene, panels=(cut_after(panel, end),), end=end, run_end=scene.run_end or scene.end)
+    if scene.run_end is not None and not scene.panels[0].changes:
+        raise api.TooLarge(f"the web UI plays at most {MOST_CHANGES:,} changes, and this run begins with more")
+    return scene
 
 
 class _WorkloadRecording:
-    """Records a workload in steps, each with a sentence that counts tasks and nodes."""
+    """Records each change of a workload at its time, until a page cannot play more."""
 
     def __init__(self, cluster: CommittingCluster, on_too_large: Callable[[api.TooLarge], None]) -> None:
         self._events, self._on_too_large = cluster.events, on_too_large
-        self._nodes = cluster.view.count(api.Node)
         name = cluster.host.strategy.name
         rule = strategy_rule(name, cluster.host.registry.proposer_names)
-        self._recorder = SceneRecorder(cluster.view, cluster.events.start, name, rule)
-        self._has_ended = False
+        absent = {
+            node.id
+            for node in cluster.view.nodes()
+            if node.status.state == api.NodeState.UNKNOWN and not is_asleep(node)
+        }
+        self._recorder = SceneRecorder(cluster.view, cluster.events.start, name, rule, absent=absent)
+        #: The first instant that is not recorded; None while all are.
+        self._cut: api.Instant | None = None
+        self._last = cluster.events.start
+        #: Why there is no scene.
+        self._refusal: api.TooLarge | None = None
+        if (nodes := cluster.view.count(api.Node)) > MOST_NODES:
+            self._refuse(f"the web UI plays runs with at most {MOST_NODES:,} nodes, and this one has {nodes:,}")
         cluster.subscribe(self._on_commit)
 
-    def _on_commit(self, committed: Committed) -> None:
-        if self._has_ended:
-            return
-        try:
-            self._check_size()
-            self._recorder.apply(committed, self._events.now)
-        except api.TooLarge as error:
-            self._has_ended = True
-            self._on_too_large(error)
+    def _refuse(self, text: str) -> None:
+        self._refusal = api.TooLarge(text)
+        self._on_too_large(self._refusal)
 
-    def _check_size(self) -> None:
-        if (nodes := self._nodes) > MOST_NODES:
-            raise api.TooLarge(f"the web UI plays runs with at most {MOST_NODES:,} nodes, and this one has {nodes:,}")
-        check_length(self._recorder.moves // _UNSEEN)
+    def _on_commit(self, committed: Committed) -> None:
+        if self._cut is not None or self._refusal is not None:
+            return
+        recorder, now = self._recorder, self._events.now
+        if now - self._last >= api.SECOND:
+            self._last = now
+            recorder.news()  # That leaves out the waits of tasks that got a node at once.
+            if recorder.length > MOST_CHANGES:
+                self._cut = now
+                return
+        recorder.apply(committed, now)
+        if recorder.length > _MOST_AT_ONCE * MOST_CHANGES:
+            self._cut = now
 
     def scene(self, end: api.Duration) -> Scene:
         """Return the scene until `end`, once the run has ended. Raises TooLarge."""
-        self._has_ended = True
-        self._check_size()
-        scene = self._recorder.scene("", api.after(self._events.start, end))
-        [panel] = scene.panels
+        if self._refusal is not None:
+            raise self._refusal
+        start, recorder = self._events.start, self._recorder
+        recorder.news()
+        run_end = api.after(start, end)
+        is_cut = self._cut is not None and self._cut <= run_end
+        last = api.Instant(self._cut - api.MILLISECOND) if self._cut is not None and is_cut else run_end
+        scene = recorder.scene("", last)
+        panel = cut_after(scene.panels[0], scene.end)
         slots = _short_names(panel.changes)
-        # The reason why a task waits comes after the task.
-        moves = [change for change in panel.changes if not change.stays or change.to is None]
-        moves = [change for change in moves if change.at <= scene.end]
-        changes = [replace(change, slot=slots[change.slot], state="", stays=False) for change in moves]
-        steps = list(_steps(changes, end / api.SECOND / STEPS))
-        shown = [change for news, _ in steps for change in news]
-        check_length(len(shown))
-        if len(shown) > _MOST_REASONS:
-            shown = [replace(change, why="") if change.to else change for change in shown]
-        first, *events = (beat for beat in scene.beats if beat.at <= scene.end)
-        span = format_duration(round(end / api.SECOND) * api.SECOND)
-        verb = "run on" if _has_start(changes) else "come to"
-        title = f"{count_of(len(slots), 'task')} {verb} {count_of(len(scene.nodes), 'node')} in {span}."
-        says = [saying for _, saying in steps]
-        if not _has_start(changes):
-            says.insert(0, Saying(at=0.0, say="No tasks running."))
-        return replace(
-            scene,
-            beats=(replace(first, say=title), *events),
-            panels=(
-                replace(
-                    panel,
-                    changes=tuple(shown),
-                    says=tuple(says),
-                ),
-            ),
-        )
+        has_reasons = len(panel.changes) <= _MOST_REASONS
+        changes = [
+            replace(change, slot=slots[change.slot], why=change.why if has_reasons or not change.to else "")
+            for change in _merge_instants(panel.changes)
+        ]
+        panel = replace(panel, changes=changes, until=end / api.SECOND)
+        return replace(scene, panels=(panel,), run_end=end / api.SECOND if is_cut else None)
+
+
+def _merge_instants(changes: Sequence[SlotChange]) -> list[SlotChange]:
+    """Return the changes without the states that a task has for no time, such as starting without a delay."""
+    merged: list[SlotChange] = []
+    indexes: dict[str, int] = {}
+    for change in changes:
+        index = indexes.get(change.slot)
+        if change.stays and change.to and index is not None and merged[index].at == change.at:
+            merged[index] = replace(merged[index], state=change.state, cpus=change.cpus, memory=change.memory)
+        else:
+            indexes[change.slot] = len(merged)
+            merged.append(change)
+    return merged
 
 
 def _short_names(changes: Sequence[SlotChange]) -> dict[str, str]:
@@ -196,39 +209,3 @@ def _short_names(changes: Sequence[SlotChange]) -> dict[str, str]:
             counts[service] += 1
             names[change.slot] = change.slot if slot.isdigit() else f"{service}.{counts[service]}"
     return names
-
-
-def _has_start(changes: Sequence[SlotChange]) -> bool:
-    """Return whether the first task is created on its node, as in a workload with a start."""
-    return bool(changes) and changes[0].at == 0 and changes[0].to is not None
-
-
-def _steps(changes: Sequence[SlotChange], width: float) -> Iterator[tuple[list[SlotChange], Saying]]:
-    """Yield what has changed at the end of each step, and the sentence about it."""
-    places: dict[str, api.NodeId | None] = {}
-    rest = iter([*changes, None])
-    change = next(rest)
-    for step in range(0 if _has_start(changes) else 1, STEPS + 1):
-        latest: dict[str, SlotChange] = {}
-        while change is not None and (change.at == 0 or change.at < step * width or step == STEPS):
-            latest.pop(change.slot, None)
-            latest[change.slot] = change
-            change = next(rest)
-        at = round(step * width, 3)
-        news = [
-            replace(found, at=at)
-            for slot, found in latest.items()
-            if (slot in places if found.gone else slot not in places or places[slot] != found.to)
-        ]
-        for found in news:
-            if found.gone:
-                del places[found.slot]
-            else:
-                places[found.slot] = found.to
-        used = {node for node in places.values() if node is not None}
-        waiting = sum(node is None for node in places.values())
-        text = f"{count_of(len(places) - waiting, 'task')} on {count_of(len(used), 'node')}"
-        # Tasks that leave make room for those that come.
-        news.sort(key=lambda found: not found.gone)
-        text += f", {waiting} pending" if waiting else ""
-        yield news, Saying(at=at, say=f"{text}." if places else "No tasks running.")

@@ -3,12 +3,11 @@
 import { Container, createElement, createLink, findElement, setText } from "page/basics/elements.js";
 import { shortenAmong } from "page/basics/names.js";
 import { capitalize, countOf, formatNumber } from "page/basics/text.js";
-import { groupNodesByState, listServices, summarize } from "page/scene/sentences.js";
+import { listServices, summarize } from "page/scene/sentences.js";
 
 /** @import { PageActions } from "page/actions.js" */
-/** @import { Scene } from "page/scene/scene.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
-/** @import { NodesByState, Summary } from "page/scene/sentences.js" */
+/** @import { Summary } from "page/scene/sentences.js" */
 
 /** A headline with more letters is set smaller. */
 const LONG_HEADLINE = 60;
@@ -24,8 +23,6 @@ export class Headline {
   #tabTitle = findElement("title", HTMLElement);
   #networks = new Container(findElement("#networks", HTMLElement));
   #services = new Container(findElement("#services", HTMLElement));
-  /** @type {{scene: Scene, key: string, states: NodesByState} | null} Saves a pass over all nodes in most frames. */
-  #cache = null;
   #view;
   #actions;
 
@@ -40,16 +37,11 @@ export class Headline {
 
   /** Write all texts, and return what they say. */
   draw() {
-    const { scene, nodeStatesKey: key } = this.#view;
-    if (this.#cache?.scene !== scene || this.#cache.key !== key) {
-      this.#cache = { scene, key, states: groupNodesByState(this.#view) };
-    }
-    const summary = summarize(this.#view, this.#cache.states);
-    const { headline, remarks, isEmpty } = summary;
-    const trouble = summary.networkTrouble ?? summary.trouble;
+    const summary = summarize(this.#view);
+    const { headline, remarks, isAlarming, isEmpty } = summary;
     setText(this.#heading, headline);
-    this.#heading.classList.toggle("long", headline.length > LONG_HEADLINE || Boolean(trouble));
-    this.#heading.classList.toggle("trouble", Boolean(trouble));
+    this.#heading.classList.toggle("long", headline.length > LONG_HEADLINE || isAlarming);
+    this.#heading.classList.toggle("trouble", isAlarming);
     setText(this.#remarks, remarks.join(" · "));
     this.#firstStep.hidden = !isEmpty;
     this.#drawNetworks(summary);
@@ -62,6 +54,7 @@ export class Headline {
   #titleOf({ severeTroubles, networkTrouble }) {
     const [first] = severeTroubles;
     if (this.#view.isDisconnected) return "No answer · swarmlab";
+    if (this.#view.isFollowing && this.#view.censuses[0]?.control.outage) return "Outage · swarmlab";
     if (networkTrouble) return "Network problem · swarmlab";
     if (!first || !this.#view.isFollowing) return "swarmlab";
     return `${severeTroubles.length > 1 ? `${severeTroubles.length} services` : first.service} degraded · swarmlab`;

@@ -10,6 +10,7 @@ import { ForecastClient } from "page/forecast/forecast_client.js";
 import { Headline } from "page/headline.js";
 import { ArmPanel } from "page/pictures/arm_panel.js";
 import { SceneView } from "page/scene/scene_view.js";
+import { listTimeLimits } from "page/scene/sentences.js";
 import { SearchBox } from "page/search_box.js";
 import { installShortcuts } from "page/shortcuts.js";
 import { Playback } from "page/time_line/playback.js";
@@ -201,7 +202,7 @@ export class Page {
     const { scene, censuses } = this.view;
     const census = censuses[armIndex];
     if (!census || (kind !== "task" && kind !== "node" && kind !== "service" && kind !== "list")) return;
-    const key = kind === "node" ? this.view.findNode(name)?.id : name;
+    const key = kind === "node" ? this.view.findNode(census, name)?.id : name;
     if (key === undefined) return;
     /** @type {Selected} */
     const selected = { census, kind, name: key, change };
@@ -342,13 +343,8 @@ export class Page {
     for (const census of view.censuses) census.countAt(view.position);
     // Sentences change with counts and events, not with each frame.
     const key = [
-      [view.nodeStatesKey, view.isFollowing, view.isDisconnected, innerWidth],
-      view.troubles().map((trouble) => trouble.at),
-      view.censuses.map(({ revision, arm }) => [
-        revision,
-        arm.verdicts.findLastIndex(view.isPast),
-        arm.since > view.second,
-      ]),
+      [view.factsKey, view.isFollowing, view.isDisconnected, innerWidth],
+      view.censuses.map((census) => [census.revision, listTimeLimits(view, census)]),
     ].join();
     if (this.#sentencesKey !== key) {
       this.#sentencesKey = key;

@@ -89,7 +89,7 @@ export class SearchBox {
     if (this.isActive) {
       return {
         key: `search ${this.#words.join(" ")}`,
-        matchesTask: (task) => this.#matchesTask(task),
+        matchesTask: (task, census) => this.#matchesTask(task, census),
         matchesNode: (node) => this.#matchesNode(node),
       };
     }
@@ -106,10 +106,10 @@ export class SearchBox {
     const [census] = this.#view.censuses;
     this.#list.hidden = !this.isActive || !census;
     if (!this.isActive || !census) return;
-    const key = [this.#words, census.revision, this.#view.nodeStatesKey].join();
+    const key = [this.#words, census.revision, this.#view.factsKey].join();
     if (this.#drawn?.census === census && this.#drawn.key === key) return;
     this.#drawn = { census, key };
-    const matches = [this.#findServices(census), this.#findNodes(), this.#findTasks(census)];
+    const matches = [this.#findServices(census), this.#findNodes(census), this.#findTasks(census)];
     const results = matches.flatMap(({ best }) => best);
     const status = describeMatches(matches, census);
     this.#results.update([results, status], () => [
@@ -125,13 +125,17 @@ export class SearchBox {
 
   /** @param {SceneNode} node */
   #matchesNode(node) {
-    return this.#hasAllWords(node.searchText, this.#view.stateOf(node.id));
+    return this.#hasAllWords(node.searchText, node.state);
   }
 
-  /** @param {Task} task */
-  #matchesTask(task) {
-    const node = task.stop.node ? this.#view.scene.nodesById.get(task.stop.node) : undefined;
-    return this.#hasAllWords(searchTextOf(task), task.service.searchText, node?.searchText ?? "");
+  /**
+   * @param {Task} task
+   * @param {Census} census
+   */
+  #matchesTask(task, census) {
+    const node = task.stop.node ? census.node(task.stop.node) : undefined;
+    const service = census.service(task.service.name) ?? task.service;
+    return this.#hasAllWords(searchTextOf(task), service.searchText, node?.searchText ?? "");
   }
 
   /**
@@ -142,7 +146,8 @@ export class SearchBox {
   #findServices(census) {
     /** @param {{name: string}} service */
     const hasTasks = ({ name }) => census.ofService(name).slots.size > 0;
-    const services = [...this.#view.scene.services.values()].filter(({ searchText }) => this.#hasAllWords(searchText));
+    const created = [...census.arm.services.keys()].flatMap((name) => census.service(name) ?? []);
+    const services = created.filter(({ searchText }) => this.#hasAllWords(searchText));
     /** @type {SearchResult[]} */
     const best = this.#bestObjects(services, hasTasks).map(({ name, image = "" }) => {
       const remarks = [image, hasTasks({ name }) ? "" : "no tasks at this time"];
@@ -151,13 +156,16 @@ export class SearchBox {
     return { kind: "service", best, count: services.length };
   }
 
-  /** @returns {Matches} */
-  #findNodes() {
-    const view = this.#view;
-    const nodes = view.scene.nodes.filter((node) => this.#matchesNode(node));
+  /**
+   * @param {Census} census
+   * @returns {Matches}
+   */
+  #findNodes(census) {
+    const joined = this.#view.scene.nodes.map(({ id }) => census.node(id)).filter(({ state }) => state !== "absent");
+    const nodes = joined.filter((node) => this.#matchesNode(node));
     /** @type {SearchResult[]} */
-    const best = this.#bestObjects(nodes, ({ id }) => view.isMember(id)).map(({ id, name }) => {
-      return { kind: "node", id, name, remark: view.stateOf(id) };
+    const best = this.#bestObjects(nodes, ({ id }) => census.hasNode(id)).map(({ id, name, state }) => {
+      return { kind: "node", id, name, remark: state };
     });
     return { kind: "node", best, count: nodes.length };
   }

@@ -27,3 +27,20 @@ export function required(value) {
   if (value === undefined || value === null) throw new Error("a required value is missing");
   return value;
 }
+
+/**
+ * Return the index of the last item that passes a test, or -1. All items that pass come before the others.
+ * @template Item
+ * @param {readonly Item[]} items
+ * @param {(item: Item) => boolean} passes
+ */
+export function bisect(items, passes) {
+  let low = 0;
+  let high = items.length;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (passes(required(items[middle]))) low = middle + 1;
+    else high = middle;
+  }
+  return low - 1;
+}

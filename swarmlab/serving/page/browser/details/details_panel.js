@@ -141,7 +141,7 @@ export class DetailsPanel {
     const { censuses } = this.#view;
     // The details of a service have a section for each arm, and all arms have the same history.
     const isOfAllArms = selected.kind === "service" || (selected.kind === "list" && selected.name === "history");
-    const strategy = censuses.length > 1 && !isOfAllArms ? census.arm.strategy : "";
+    const strategy = censuses.length > 1 && !isOfAllArms ? census.control.strategy : "";
     this.#panel.ariaLabel = `Details: ${title}${strategy && `, with ${strategy}`}`;
     const armIndex = censuses.indexOf(census);
     const shown = [textSection(census.isShadow ? "Shadow strategy" : "Strategy", strategy), ...sections];

@@ -40,8 +40,8 @@ const describePending = (_view, census) => {
   /** @type {Map<string, Links>} By heading. */
   const groups = new Map();
   for (const name of [...census.onNode(null).slots].sort(compareNaturally)) {
-    const { service, stop } = required(census.tasks.get(name));
-    getOrCreate(groups, `${service.name}: ${stop.why}`, () => []).push({ kind: "task", name });
+    const { service, why } = required(census.tasks.get(name));
+    getOrCreate(groups, `${service.name}: ${why}`, () => []).push({ kind: "task", name });
   }
   if (!groups.size) return [textSection("", "None at this time.")];
   const sections = [...groups]

@@ -14,7 +14,9 @@ import {
 } from "page/details/sections.js";
 import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
 import { TASK_VERBS } from "page/scene/census.js";
+import { describeUpdate } from "page/scene/events.js";
 import { isAway } from "page/scene/scene_view.js";
+import { describeTrouble } from "page/scene/sentences.js";
 
 /** @import { Links, Row, Section } from "page/details/sections.js" */
 /** @import { Census, Task } from "page/scene/census.js" */
@@ -26,7 +28,13 @@ const MOST_STOPS = 8;
 const MOST_NODE_ROWS = 12;
 const MOST_NETWORK_TROUBLES = 5;
 /** @type {Readonly<Record<string, string>>} Other tags of a node are shown as they are. */
-const TAG_WORDS = { "": "Ready", silent: "Does not answer", back: "Ready again", full: "Ready, but full" };
+const TAG_WORDS = {
+  "": "Ready",
+  silent: "Does not answer",
+  back: "Ready again",
+  gone: "Removed",
+  full: "Ready, but full",
+};
 
 /**
  * @param {Census} census
@@ -71,10 +79,23 @@ function pastOfTask({ scene, isPast }, { census, name }) {
   const stops = required(census.arm.tracks.get(name)).filter((stop) => isPast(stop) && !stop.isDrop && !stop.gone);
   // Less than a second without a node does not count as waiting.
   const lasting = stops.filter((stop, index) => stop.node || (stops[index + 1]?.at ?? Infinity) - stop.at >= 1);
-  const rows = lasting
-    .slice(-MOST_STOPS)
-    .map(({ at, node, why }) => [scene.toClock(at), node ? scene.nodeName(node) : `waited: ${why}`]);
+  const rows = lasting.slice(-MOST_STOPS).map((stop) => {
+    const { why } = stop.conditions.findLast(isPast) ?? stop;
+    return [scene.toClock(stop.at), stop.node ? scene.nodeName(stop.node) : `pending: ${why}`];
+  });
   return rowsSection("Placement history", rows);
+}
+
+/**
+ * Return the reason of a wait or a move, as `swarmlab explain` has it. That of another placement is not recorded, so
+ * the section only says what the node had then.
+ * @param {Task} task
+ * @param {string} node
+ */
+function describeReason({ stop, why }, node) {
+  if (!stop.node) return textSection("Why it is pending", why && `${capitalize(why)}.`);
+  if (stop.moved) return textSection(`Why on ${node}`, why && `Because ${why}.`);
+  return textSection("When it was placed", why && `${why}.`);
 }
 
 /**
@@ -91,8 +112,7 @@ export function describeTask(view, selected, serverSections) {
   if (!task) return [textSection("State", "It does not exist at this time."), past, ...serverSections.filter(isLog)];
   const { stop, kind, service } = task;
   const node = stop.node ? scene.nodeName(stop.node) : "no node";
-  const reason = stop.why && serverSections.every(isLog) ? `Because ${stop.why}.` : "";
-  const why = textSection(stop.node ? `Why on ${node}` : "Why it is pending", reason);
+  const why = serverSections.every(isLog) ? describeReason(task, node) : textSection("", "");
   if (census.isShadow) {
     const state = `${census.arm.strategy} would have it on ${node}. The real task is in the other panel.`;
     return [textSection("State", state), why, past];
@@ -101,7 +121,7 @@ export function describeTask(view, selected, serverSections) {
   /** @type {Links} */
   const links = [{ kind: "service", name: service.name }];
   if (stop.node) {
-    const isSilent = view.stateOf(stop.node) === "silent";
+    const isSilent = census.node(stop.node).state === "silent";
     state = isSilent ? `Unknown: ${node} does not answer` : `${capitalize(TASK_VERBS[kind])} on ${node}`;
     links.push({ kind: "node", name: node });
   }
@@ -139,8 +159,9 @@ function nodeCommands(scene, state, node) {
  */
 export function describeNode(view, { census, name: id }, forecasts) {
   const { scene } = view;
-  const node = required(scene.nodesById.get(id));
-  const state = view.stateOf(id);
+  const node = census.node(id);
+  const { state } = node;
+  if (state === "absent") return [textSection("State", "It is not in the cluster at this time.")];
   const tag = view.tagOf(census, node);
   const used = census.onNode(id);
   const isReal = scene.isLive && !census.isShadow;
@@ -158,7 +179,7 @@ export function describeNode(view, { census, name: id }, forecasts) {
     ...troubles.slice(0, MOST_NETWORK_TROUBLES).flatMap(networkSections),
     commandsSection("To see its other problems", otherTroubles ? ["swarmlab doctor"] : []),
     linksSection(tasksHeading, taskLinks(census, used.slots)),
-    textSection("What the strategy does", state === "back" ? census.arm.rule : ""),
+    textSection("What the strategy does", state === "back" ? census.control.rule : ""),
     commandsSection(
       coming ? `To move ${countOf(coming, "task")} here` : "To move tasks here",
       canGetTasks ? [rebalanceCommand(scene, "plan"), rebalanceCommand(scene, "apply")] : [],
@@ -190,7 +211,7 @@ function placesOfService(scene, census, service) {
     const slots = slotsByNode.get(node?.id ?? null);
     if (slots) rows.push([node ? [{ kind: "node", name: node.name }] : "no node", taskLinks(census, slots)]);
   }
-  const { strategy } = census.arm;
+  const { strategy } = census.control;
   const own = scene.isKubernetes ? "Tasks on each node" : `Tasks on each node, ${strategy}`;
   const heading = census.isShadow ? `With the shadow strategy ${strategy}` : own;
   return rowsSection(heading, truncateRows(rows, MOST_NODE_ROWS));
@@ -205,7 +226,10 @@ function placesOfService(scene, census, service) {
  */
 export function describeService(view, name, serverSections, forecasts) {
   const { scene } = view;
-  const { image = "", replicas } = scene.service(name);
+  const first = required(view.censuses[0]);
+  const service = first.service(name);
+  const { image = "", replicas } = service ?? {};
+  const exists = service !== undefined && !service.removed;
   const trouble = view.troubles().find((each) => each.service === name);
   const failures = trouble?.failures ? `; ${countOf(trouble.failures, "failure")} so far` : "";
   const log = serverSections.filter(isLog);
@@ -219,7 +243,9 @@ export function describeService(view, name, serverSections, forecasts) {
     commands.push(`swarmlab plan scale ${word}=${replicas + 1}`, `swarmlab service scale ${word}=${replicas + 1}`);
   }
   return [
-    textSection("Trouble", trouble ? trouble.say.slice(`${name}: `.length) + failures : ""),
+    textSection("State", exists ? "" : "It does not exist at this time."),
+    textSection("Trouble", trouble ? describeTrouble(first, trouble) + failures : ""),
+    textSection("Update", (exists && describeUpdate(service)?.say) || ""),
     ...(isFailing ? log : explanations),
     textSection("Image", image),
     ...view.censuses.map((census, armIndex) => ({ ...placesOfService(scene, census, name), armIndex })),

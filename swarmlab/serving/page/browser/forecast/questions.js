@@ -18,8 +18,9 @@ import { isAway } from "page/scene/scene_view.js";
  */
 export function hasForecast(view, census, { change, name }) {
   if (!view.isFollowing || view.isDisconnected || census.isShadow || view.scene.isKubernetes) return false;
+  if (census.control.outage) return false;
   if (change === "replica") return view.scene.service(name).replicas !== undefined;
-  const state = view.stateOf(name);
+  const state = census.node(name).state;
   return !isAway(state) && (change === "loss" || state !== "drained");
 }
 

@@ -15,10 +15,11 @@ import { isAway } from "page/scene/scene_view.js";
  * @param {Census} census
  */
 export function waitingMoves(view, census) {
-  if (!view.isFollowing || census.isShadow) return [];
+  if (!view.isFollowing || census.isShadow || census.control.outage) return [];
   const { moves = [] } = view.scene.waiting;
   const isCurrent = moves.every(
-    ({ slot, source, target }) => census.tasks.get(slot)?.stop.node === source && !isAway(view.stateOf(target)),
+    ({ slot, source, target }) =>
+      census.tasks.get(slot)?.stop.node === source && census.hasNode(target) && !isAway(census.node(target).state),
   );
   return isCurrent ? moves : [];
 }

@@ -5,7 +5,6 @@ import { countOf } from "page/basics/text.js";
 import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
 import { CratePicture } from "page/pictures/crate_picture.js";
 import { MapPicture } from "page/pictures/map_picture.js";
-import { describeOutcome } from "page/scene/sentences.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Preview } from "page/forecast/preview.js" */
@@ -23,6 +22,7 @@ export class ArmPanel {
     role: "group",
     ariaLabel: "Nodes and tasks. Arrow keys go from one to the next.",
   });
+  #strategyName = createElement("span");
   #verdict = createElement("span", { ariaLive: "polite" });
   #forecastText = createElement("div", { className: "plan", role: "status" });
   #offer;
@@ -45,16 +45,14 @@ export class ArmPanel {
       ? new MapPicture(this.stage, view, census, actions, theme)
       : new CratePicture(this.stage, view, census, actions);
     this.stage.append(this.#forecastText);
-    const { strategy } = census.arm;
     const liveRole = view.scene.isKubernetes ? "kube-scheduler and strategy " : "strategy ";
     const role = census.isShadow ? "shadow strategy " : liveRole;
-    const name = createElement("small", {}, role, createElement("code", {}, menu ?? strategy));
+    const name = createElement("small", {}, role, createElement("code", {}, menu ?? this.#strategyName));
     const offer = createElement("p", { className: "offer", hidden: !view.scene.isLive });
     this.#offer = new Container(offer);
     /** The elements whose height takes room from the picture. */
     this.texts = [createElement("h2", {}, name, this.#verdict), offer];
-    const properties = { className: "arm", ariaLabel: `strategy ${strategy}` };
-    this.element = createElement("section", properties, ...this.texts, this.stage);
+    this.element = createElement("section", { className: "arm" }, ...this.texts, this.stage);
   }
 
   layOut() {
@@ -69,7 +67,10 @@ export class ArmPanel {
 
   /** @param {Summary} summary */
   drawTexts(summary) {
-    setText(this.#verdict, describeOutcome(this.#view, this.census, summary));
+    const { strategy } = this.census.control;
+    setText(this.#strategyName, strategy);
+    this.element.ariaLabel = `strategy ${strategy}`;
+    setText(this.#verdict, summary.verdicts.get(this.census) ?? "");
     if (this.#view.scene.isLive) this.#drawOffer();
   }
 
@@ -82,8 +83,9 @@ export class ArmPanel {
     const where = targets.length > MOST_NAMED_TARGETS || count > moves.length ? "" : ` to ${targets.join(", ")}`;
     const label = moves.length ? `${countOf(count, "move")}${where}` : "";
     const command = rebalanceCommand(scene, "apply");
-    const hasHint = isFollowing && !scene.isKubernetes && !this.census.isShadow && this.census.arm.size > 0;
-    const advice = isFollowing && !this.census.isShadow && scene.waiting.advice;
+    const isCurrent = isFollowing && !this.census.control.outage;
+    const hasHint = isCurrent && !scene.isKubernetes && !this.census.isShadow && this.census.arm.size > 0;
+    const advice = isCurrent && !this.census.isShadow && scene.waiting.advice;
     this.#offer.update([label, command, hasHint, JSON.stringify(advice)], () => {
       const hint = hasHint ? [createElement("span", { className: "hint" }, POINTING_HINT)] : [];
       if (!label && advice)

@@ -67,8 +67,10 @@ export class Crate {
    * @param {{smallest: {cpus: number, memory: number}, hasRoomForNumbers: boolean}} shared Equal for all crates.
    */
   draw(view, census, preview, { smallest, hasRoomForNumbers }) {
-    const { node, button } = this;
-    const state = view.stateOf(node.id);
+    const { button } = this;
+    const node = census.node(this.node.id);
+    const { state } = node;
+    button.hidden = !census.showsNode(node.id);
     const used = census.onNode(node.id);
     const gain = preview?.gains.get(node.id);
     const change = preview?.question.name === node.id ? preview.question.change : "replica";
@@ -86,7 +88,7 @@ export class Crate {
     setText(this.#memoryText, hasNumbers ? `mem ${memory} %` : "");
     button.classList.toggle("away", looksAway);
     button.classList.toggle("dim", view.isFilteredOut(census, node) && !gain);
-    button.classList.toggle("topic", Boolean(view.lastNodeEvent()?.nodes.includes(node.id)) || state === "silent");
+    button.classList.toggle("topic", Boolean(census.lastNodeEvent()?.nodes.includes(node.id)) || state === "silent");
     button.classList.toggle("open", view.selectedName("node", census) === node.id);
     const label = view.describeNode(census, node, smallest);
     if (button.title !== label) {

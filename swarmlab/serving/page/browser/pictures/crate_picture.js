@@ -131,7 +131,8 @@ export class CratePicture {
     this.#drawGhosts(frame, ghosts);
     this.#drawPaths(frame, tasks, ghosts);
     this.#drawNote(frame);
-    if (!this.#tabStop || this.#tabStop.hidden) this.#setTabStop(this.#crates[0]?.button);
+    if (!this.#tabStop || this.#tabStop.hidden)
+      this.#setTabStop(this.#crates.find(({ button }) => !button.hidden)?.button);
   }
 
   /** @param {SceneNode} node */
@@ -168,7 +169,7 @@ export class CratePicture {
     /** @param {string | null} node */
     const sizeOfPile = (node) => census.onNode(node).slots.size + (preview?.gains.get(node)?.arrivals ?? 0);
     const showsPast = !preview && !waitingMoves(view, census).length;
-    const since = view.lastNodeEvent()?.at ?? 0;
+    const since = census.lastNodeEvent()?.at ?? 0;
     return {
       layout,
       piles: new Map([null, ...view.scene.nodesById.keys()].map((node) => [node, sizeOfPile(node)])),
@@ -213,7 +214,7 @@ export class CratePicture {
       proposed: planned.some((move) => move.slot === slot),
       covered: !(plannedSpot ?? stop).node && layout.shelfStep(piles) < 0.85 * layout.grid.side,
       dim: (view.filter && !matches) || preview?.ended.has(slot),
-      unsure: stop.node && view.stateOf(stop.node) === "silent",
+      unsure: stop.node && (this.#census.control.outage || this.#census.node(stop.node).state === "silent"),
       open: view.selectedName("task", this.#census) === slot,
     };
     button.className = Object.entries(classes)
@@ -251,10 +252,11 @@ export class CratePicture {
    * @param {PileSizes} piles
    */
   #lostSpots(piles) {
-    const { scene, isPast } = this.#view;
-    const spots = this.#census.arm.vacated.filter((spot) => {
-      if (!spot.node || !isPast(spot) || piles.get(spot.node)) return false;
-      const loss = scene.eventsByNode.get(spot.node)?.findLast((event) => isPast(event) && isDown(event.state));
+    const { isPast } = this.#view;
+    const { arm } = this.#census;
+    const spots = arm.vacated.filter((spot) => {
+      if (!spot.node || !isPast(spot) || piles.get(spot.node) || !this.#census.showsNode(spot.node)) return false;
+      const loss = arm.nodes.get(spot.node)?.findLast((fact) => isPast(fact) && isDown(fact.state));
       return loss && spot.position >= loss.position;
     });
     return [...new Map(spots.map((spot) => [`${spot.node} ${spot.place}`, spot])).values()];
@@ -309,7 +311,7 @@ export class CratePicture {
     const note = this.#note;
     const text = describeWaitingTasks(this.#census);
     const showsRule = !text && position >= scene.time.restPosition && scene.arms.length > 1;
-    setText(this.#noteText, showsRule ? this.#census.arm.rule : text);
+    setText(this.#noteText, showsRule ? this.#census.control.rule : text);
     note.title = text;
     note.classList.toggle("rule", showsRule);
     if (showsRule) {

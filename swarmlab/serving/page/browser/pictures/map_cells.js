@@ -5,7 +5,7 @@
 
 import { getOrCreate, required } from "page/basics/lookup.js";
 import { shortenAmong } from "page/basics/names.js";
-import { clamp, sum } from "page/basics/numbers.js";
+import { clamp } from "page/basics/numbers.js";
 import { isAway } from "page/scene/scene_view.js";
 
 /** @import { Cell, MapLayout } from "page/pictures/map_layout.js" */
@@ -32,6 +32,7 @@ const looksEqual = (a, b) =>
  * @param {Cell} cell
  */
 function countCell(census, { nodes }) {
+  const capacity = { cpus: 0, memory: 0 };
   const total = { tasks: 0, matching: 0, failed: 0, cpus: 0, memory: 0 };
   for (const node of nodes) {
     const tally = census.onNode(node.id);
@@ -40,9 +41,13 @@ function countCell(census, { nodes }) {
     total.failed += tally.failed;
     total.cpus += tally.cpus;
     total.memory += tally.memory;
+    const { cpus, memory, state } = census.node(node.id);
+    if (state === "absent" || state === "gone") continue;
+    capacity.cpus += cpus;
+    capacity.memory += memory;
   }
   /** @param {"cpus" | "memory"} field */
-  const shareOf = (field) => total[field] / (sum(nodes.map((node) => node[field])) || 1);
+  const shareOf = (field) => total[field] / (capacity[field] || 1);
   const reserved = Math.max(shareOf("cpus"), shareOf("memory"));
   return { tasks: total.tasks, matching: total.matching, failed: total.failed, reserved };
 }
@@ -79,9 +84,9 @@ export class CellPainter {
   paint(arrivals) {
     const { cells, width, height, cellWidth, cellHeight } = this.#layout;
     const view = this.#view;
-    const events = view.scene.nodeEvents;
     const matchRole = `s${view.scene.colourOf(view.selectedName("service") ?? "")}`;
-    const states = [events.findLastIndex(view.isPast), events.at(-1)?.at];
+    const event = this.#census.lastNodeEvent(true);
+    const states = [event?.position, event?.kind, event?.nodes.length];
     const commonKey = [matchRole, this.#theme.isDark, states, view.filter?.key].join();
     if (this.#commonKey !== commonKey) {
       this.#commonKey = commonKey;
@@ -121,8 +126,9 @@ export class CellPainter {
     const theme = this.#theme;
     const { cellWidth: width, cellHeight: height } = this.#layout;
     const first = required(nodes[0]);
-    const firstState = this.#view.stateOf(first.id);
-    const state = nodes.every((node) => this.#view.stateOf(node.id) === firstState) ? firstState : "";
+    if (!nodes.some((node) => this.#census.showsNode(node.id))) return;
+    const firstState = this.#census.node(first.id).state;
+    const state = nodes.every((node) => this.#census.node(node.id).state === firstState) ? firstState : "";
     const taskHeight = level / (tasks || 1);
     /** @type {(role: string, top: number, bandHeight: number) => void} */
     const paintBand = (role, top, bandHeight) => {

@@ -106,8 +106,8 @@ export class MapPicture {
     const selectedTask = census.tasks.get(view.selectedName("task", census) ?? "");
     const selectedNode = view.selectedName("node", census) ?? selectedTask?.stop.node;
     const lastChange = census.arm.changes.findLast(view.isPast);
-    const isMoving = !view.isSettled && lastChange && lastChange.position > view.position - FLIGHT_SECONDS;
-    const cellsKey = [census.revision, view.nodeStatesKey, this.#theme.isDark].join();
+    const isMoving = !view.isSettled && lastChange && lastChange.position > view.position - this.#longestWay();
+    const cellsKey = [census.revision, view.factsKey, this.#theme.isDark].join();
     const plans = [preview?.sentence, selectedQuestions(view).length, view.isFollowing];
     const overlayKey = [cellsKey, cursor, selectedNode, plans, isMoving && view.position].join();
     if (this.#overlayKey === overlayKey) return;
@@ -129,6 +129,11 @@ export class MapPicture {
     for (const cell of framed) this.#drawFrame(cell, 3);
   }
 
+  /** Return the seconds of playback after which the square of any change has arrived. */
+  #longestWay() {
+    return this.#census.arm.longestDelay + FLIGHT_SECONDS;
+  }
+
   /** @param {string | null | undefined} node */
   #cellOf(node) {
     return node ? this.#layout.cellsByNode.get(node) : undefined;
@@ -138,7 +143,7 @@ export class MapPicture {
   #findMoves() {
     const view = this.#view;
     const { changes } = this.#census.arm;
-    const since = view.lastNodeEvent() ?? { position: 0, at: 0 };
+    const since = this.#census.lastNodeEvent() ?? { position: 0, at: 0 };
     const progressOf = progressAt(view);
     /** @type {Map<Cell, number>} */
     const arrivals = new Map();
@@ -146,7 +151,7 @@ export class MapPicture {
     const flights = [];
     for (let index = changes.findLastIndex(view.isPast); index >= 0; index--) {
       const { position, slot, stop } = required(changes[index]);
-      if (position < since.position && position <= view.position - FLIGHT_SECONDS) break;
+      if (position < since.position && position <= view.position - this.#longestWay()) break;
       if (!stop?.travels || this.#census.tasks.get(slot)?.stop !== stop) continue;
       const from = this.#cellOf(stop.from);
       const to = this.#cellOf(stop.node);
@@ -173,7 +178,7 @@ export class MapPicture {
   #drawCallout() {
     const view = this.#view;
     const { cellsByNode, cellWidth, cellHeight, width, height } = this.#layout;
-    const nodes = (view.lastNodeEvent()?.nodes ?? []).filter((node) => cellsByNode.has(node));
+    const nodes = (this.#census.lastNodeEvent()?.nodes ?? []).filter((node) => cellsByNode.has(node));
     const [first] = nodes;
     this.#callout.hidden = !first;
     if (!first) return;
@@ -188,7 +193,7 @@ export class MapPicture {
     const title = nodes.length > 1 ? group || countOf(nodes.length, "node") : name;
     const tasks = sum(nodes.map((node) => this.#census.onNode(node).slots.size));
     const content = tasks ? countOf(tasks, "task") : "empty";
-    const state = view.stateOf(first);
+    const { state } = this.#census.node(first);
     const titles = view.scene.nodes.map((node) => (nodes.length > 1 ? node.group : node.name));
     setText(this.#callout, `${shortenAmong(title, titles, 30)}: ${isAway(state) ? state : content}`);
     const y = Math.min(bottom + 5, height - 26);
@@ -228,9 +233,14 @@ export class MapPicture {
     this.#pen.strokeRect(cell.x - 1.5, cell.y - 1.5, this.#layout.cellWidth + 3, this.#layout.cellHeight + 3);
   }
 
+  /** @param {number} index That of a cell. */
+  #nodesAt(index) {
+    return (this.#layout.cells[index]?.nodes ?? []).filter((node) => this.#census.showsNode(node.id));
+  }
+
   /** @param {number} index */
   #open(index) {
-    const node = this.#layout.cells[index]?.nodes[0];
+    const [node] = this.#nodesAt(index);
     if (!node) return;
     this.#cursor = index;
     this.#actions.open({ census: this.#census, kind: "node", name: node.id }, this.#canvas);
@@ -240,7 +250,7 @@ export class MapPicture {
   #pointAt(index) {
     if (this.#pointed === index) return;
     this.#pointed = index;
-    const nodes = this.#layout.cells[index]?.nodes ?? [];
+    const nodes = this.#nodesAt(index);
     const [first] = nodes;
     const single = nodes.length === 1 ? first : undefined;
     let title = "";

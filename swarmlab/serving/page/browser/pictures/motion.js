@@ -18,7 +18,10 @@ const MOST_PATHS = 16;
  */
 export function progressAt({ position, isSettled }) {
   if (isSettled || prefersReducedMotion()) return () => 1;
-  return (stop) => (position >= stop.position + stop.duration ? 1 : clamp((position - stop.position) / stop.duration));
+  return (stop) => {
+    const elapsed = position - stop.position - stop.delay;
+    return elapsed >= stop.duration ? 1 : clamp(elapsed / stop.duration);
+  };
 }
 
 /**

@@ -1,12 +1,14 @@
-// The history of one strategy in a scene: where each task was, in which state, and which services were in trouble.
+// The history of one strategy in a scene: its nodes, its services and their troubles, and where each task was.
 //
 // The track of a slot lists all its stops, each with the position at which the task set out for it. The picture
 // follows from the tracks and one position alone, so time can be dragged in both directions.
 
-import { getOrCreate, required } from "page/basics/lookup.js";
+import { bisect, getOrCreate, required } from "page/basics/lookup.js";
+import { describeControlChange, describeTurn, describeUpdate, kindOfChange } from "page/scene/events.js";
 import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scale.js";
 
-/** @import { ServiceTrouble, SlotChange, SlotState } from "page/scene/messages.js" */
+/** @import { ControlStatus, PageNode, PageService, ServiceTrouble } from "page/scene/messages.js" */
+/** @import { SlotChange, SlotState } from "page/scene/messages.js" */
 /** @import { Moment } from "page/scene/time_scale.js" */
 
 /**
@@ -19,31 +21,68 @@ import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scal
  * @property {string} slot
  * @property {number} at
  * @property {number} position
- * @property {number} duration Seconds of playback until the task has arrived.
+ * @property {number} delay Seconds of playback until its square sets out. It counts at the stop before that.
+ * @property {number} duration Seconds of playback from then until the square has arrived.
  * @property {string | null} from The last node that the slot had before.
- * @property {string} why
+ * @property {Condition[]} conditions Those after the first, while the task stays at this stop.
  * @property {boolean} moved Whether the rebalancer moved the task.
  * @property {boolean} gone Whether the slot no longer exists.
  * @property {boolean} isFirst Whether the slot has had no node yet.
  * @property {boolean} travels Whether the task comes from a node, and not by a restart after a failure.
  * @property {boolean} isDrop Whether the task only drops into a gap of its pile.
  */
-/** @typedef {Spot & Journey} Stop */
-/** @typedef {{position: number, state: SlotState, keepsFailing: boolean}} Condition */
-/** @typedef {Required<Omit<ServiceTrouble, "removed">> & {position: number, firstPosition: number}} Trouble */
+/** @typedef {{position: number, state: SlotState, why: string, cpus: number, memory: number}} Condition */
+/** @typedef {Spot & Journey & Condition} Stop */
+/**
+ * @typedef {Required<Omit<ServiceTrouble, "removed" | "wanted">> & {wanted: number | undefined, position: number,
+ *   firstPosition: number}} Trouble
+ */
 /** @typedef {{position: number, at: number, mark: string, say: string, state?: string}} SceneEvent */
+/** @typedef {Required<PageNode> & {position: number, searchText: string}} NodeFact */
+/** @typedef {PageService & {cpus: number, memory: number, position: number, searchText: string}} ServiceFact */
+/**
+ * @typedef {object} NodeEvent Nodes that change alike within one second.
+ * @property {number} position
+ * @property {number} at
+ * @property {string} kind As `kindOfChange` returns it.
+ * @property {string} state
+ * @property {NodeFact[]} facts
+ */
 
 /** The position of everything that was there before the scene began. */
-const BEFORE_START = -9;
+export const BEFORE_START = -9;
+/** With more drops of tasks in their piles, a recorded scene is too large for crates. */
+const MOST_DROPS = 200_000;
 
 /** @param {string} slot */
 export const serviceOf = (slot) => slot.slice(0, slot.lastIndexOf("."));
 
+/** @type {(change: SlotChange, position: number) => Condition} */
+const toCondition = ({ state = "", why = "", cpus = 0, memory = 0 }, position) => ({
+  position,
+  state,
+  why,
+  cpus,
+  memory,
+});
+
 export class Arm {
   /** @type {Map<string, Stop[]>} By slot. */
   tracks = new Map();
-  /** @type {Map<string, Condition[]>} By slot. A slot that always ran has none. */
-  conditions = new Map();
+  /** @type {Map<string, {position: number, keepsFailing: boolean}[]>} By slot, for those that have failed. */
+  failures = new Map();
+  /** @type {Map<string, NodeFact[]>} By id. */
+  nodes = new Map();
+  /** @type {Map<string, ServiceFact[]>} By name. */
+  services = new Map();
+  /** @type {(Required<ControlStatus> & {position: number})[]} */
+  controls;
+  /** @type {number[]} The positions of all facts about nodes, services, troubles and the control plane, sorted. */
+  factPositions = [];
+  /** @type {NodeEvent[]} */
+  nodeEvents = [];
+  /** @type {Map<string, Stop[]>} By node: the stops for which tasks left it. */
+  departures = new Map();
   /** @type {{position: number, slot: string, stop?: Stop}[]} All stops and conditions, sorted by position. */
   changes = [];
   /** @type {Map<Moment, Stop[]>} The tasks that got a node. */
@@ -52,55 +91,95 @@ export class Arm {
   vacated = [];
   /** @type {{position: number, at: number}[]} When a slot got its first node or was removed. */
   resizes = [];
-  /** @type {{position: number, say: string}[]} What the strategy made of each event of a node. */
-  verdicts = [];
   /** @type {Map<string, Trouble[]>} By service. */
   troubles = new Map();
-  /** @type {SceneEvent[]} The beginning and end of each trouble. */
-  troubleEvents = [];
+  /** @type {SceneEvent[]} Those of services and the control plane. */
+  events = [];
   /** The number of slots at the end. */
   size = 0;
+  /** The most slots at a time. */
+  largestSize = 0;
+  /** The longest delay of a stop. */
+  longestDelay = 0;
   /** The most tasks that a node has ever had. */
   highestPile = 1;
   /** @type {string[]} */
   #changedSlots = [];
-  /** @type {string[]} */
-  #changedServices = [];
+  #drops = 0;
+  #mostDrops;
   /** @type {Map<string | null, string[]> | null} The slots on each node at the end. A map draws no piles. */
   #piles;
 
   /**
-   * @param {{strategy: string, rule: string, since: number}} panel
+   * @param {{strategy: string, rule: string, since: number, until: number | null}} panel
    * @param {boolean} hasPiles
+   * @param {boolean} isLive
    */
-  constructor({ strategy, rule, since }, hasPiles) {
+  constructor({ strategy, rule, since, until }, hasPiles, isLive) {
+    /** The name of the arm. A census has the strategy at its position. */
     this.strategy = strategy;
-    this.rule = rule;
     this.since = since;
+    this.until = until ?? Infinity;
+    this.controls = [{ at: 0, position: BEFORE_START, strategy, rule, outage: "" }];
     this.#piles = hasPiles ? new Map() : null;
+    this.#mostDrops = isLive ? Infinity : MOST_DROPS;
   }
 
-  /** Return the slots and services that have had news since the last call. */
+  get hasPiles() {
+    return this.#piles !== null;
+  }
+
+  /** Return the slots that have had news since the last call. */
   popChanged() {
-    return { slots: this.#changedSlots.splice(0), services: this.#changedServices.splice(0) };
+    return this.#changedSlots.splice(0);
   }
 
-  /** @param {string} service */
-  markServiceChanged(service) {
-    this.#changedServices.push(service);
+  /** @param {NodeFact} fact */
+  addNode(fact) {
+    const { id, at, position, state } = fact;
+    const facts = getOrCreate(this.nodes, id, () => []);
+    const before = facts.at(-1)?.state ?? "absent";
+    facts.push(fact);
+    if (position < 0) return;
+    this.#addFactPosition(position);
+    if (state === before) return;
+    const kind = kindOfChange(before, state);
+    const last = this.nodeEvents.at(-1);
+    if (last?.kind === kind && last.state === state && at - last.at <= 1) last.facts.push(fact);
+    else this.nodeEvents.push({ position, at, kind, state, facts: [fact] });
   }
 
-  /** @param {{slot: string, to: string, state: SlotState}} place */
-  addInitialTask({ slot, to, state }) {
-    this.addStop({ slot, to, at: 0 }, BEFORE_START);
-    if (state) this.conditions.set(slot, [{ position: BEFORE_START, state, keepsFailing: false }]);
+  /**
+   * @param {PageService & {searchText: string}} service
+   * @param {number} position
+   */
+  addService(service, position) {
+    const facts = getOrCreate(this.services, service.name, () => []);
+    const texts = position >= 0 && service.update !== facts.at(-1)?.update && describeUpdate(service);
+    if (texts) this.events.push({ position, at: service.at ?? 0, ...texts });
+    facts.push({ cpus: 0, memory: 0, ...service, position });
+    if (position >= 0) this.#addFactPosition(position);
+  }
+
+  /**
+   * @param {ControlStatus} status
+   * @param {number} position
+   */
+  addControl({ at, strategy, rule = "", outage = "" }, position) {
+    const first = required(this.controls[0]);
+    const control = { at, position, strategy: strategy ?? first.strategy, rule: strategy ? rule : first.rule, outage };
+    if (position >= 0)
+      this.events.push({ position, at, ...describeControlChange(required(this.controls.at(-1)), control) });
+    this.controls.push(control);
+    this.#addFactPosition(position);
   }
 
   /**
    * @param {SlotChange} change
    * @param {number} position
    */
-  addStop({ slot, at, to, why = "", moved = false, gone = false, restarts = false }, position) {
+  addStop(change, position, delay = 0) {
+    const { slot, at, to, moved = false, gone = false, restarts = false } = change;
     const node = to ?? null;
     const track = getOrCreate(this.tracks, slot, () => []);
     const previous = track.at(-1);
@@ -115,12 +194,13 @@ export class Arm {
     const stop = {
       slot,
       at,
-      position,
+      ...toCondition(change, position),
+      conditions: [],
+      delay,
       duration: position < 0 || gone ? 0 : travelSeconds,
       node,
       place: pile.length,
       from,
-      why,
       moved,
       gone,
       isFirst,
@@ -130,6 +210,9 @@ export class Arm {
     pile.push(slot);
     track.push(stop);
     this.size += Number(!gone) - Number(existed);
+    this.longestDelay = Math.max(this.longestDelay, delay);
+    this.largestSize = Math.max(this.largestSize, this.size);
+    if (existed && previous.node) getOrCreate(this.departures, previous.node, () => []).push(stop);
     if (node) this.highestPile = Math.max(this.highestPile, pile.length);
     this.#changedSlots.push(slot);
     if (position >= 0) {
@@ -140,41 +223,42 @@ export class Arm {
   }
 
   /**
-   * @param {string} slot
+   * Add a change of a task that keeps its place.
+   * @param {SlotChange} change
    * @param {number} position
-   * @param {Partial<Condition>} news
    */
-  addCondition(slot, position, news) {
+  addCondition(change, position) {
+    const { slot } = change;
+    required(this.tracks.get(slot)?.at(-1)).conditions.push(toCondition(change, position));
     this.#changedSlots.push(slot);
-    if (!this.conditions.has(slot) && !news.state && !news.keepsFailing) return;
-    const conditions = getOrCreate(this.conditions, slot, () => []);
-    conditions.push({ state: "", keepsFailing: false, ...conditions.at(-1), ...news, position });
     this.#insertChange({ position, slot });
   }
 
   /**
-   * @param {ServiceTrouble} trouble
+   * @param {ServiceTrouble} news
    * @param {number} position
    */
-  addTrouble({ at, service, say = "", severe = false, slots = [], failures = 0, removed = false }, position) {
+  addTrouble({ at, service, say = "", wanted, severe = false, slots = [], failures = 0, removed = false }, position) {
     const troubles = getOrCreate(this.troubles, service, () => []);
     const previous = troubles.at(-1);
     const firstPosition = previous?.say ? previous.firstPosition : position;
-    troubles.push({ position, at, service, say, severe, slots, failures, firstPosition });
-    if (Boolean(previous?.say) !== Boolean(say)) {
-      let verb = slots.length ? "fails" : "degraded";
-      if (removed) verb = "was removed";
-      else if (!say) verb = "recovers";
-      const ending = `${service} ${removed ? "was removed" : "is no longer degraded"}.`;
-      this.troubleEvents.push({ position, at, mark: `${service} ${verb}`, say: say || ending });
-    }
+    const trouble = { position, at, service, say, wanted, severe, slots, failures, firstPosition };
+    troubles.push(trouble);
+    this.#addFactPosition(position);
+    if (Boolean(previous?.say) !== Boolean(say)) this.events.push({ position, at, ...describeTurn(trouble, removed) });
     const failedBefore = previous?.slots ?? [];
-    for (const slot of failedBefore) {
-      if (!slots.includes(slot)) this.addCondition(slot, position, { keepsFailing: false });
+    for (const slot of new Set([...failedBefore, ...slots])) {
+      const keepsFailing = slots.includes(slot);
+      if (keepsFailing === failedBefore.includes(slot)) continue;
+      getOrCreate(this.failures, slot, () => []).push({ position, keepsFailing });
+      this.#changedSlots.push(slot);
+      this.#insertChange({ position, slot });
     }
-    for (const slot of slots) {
-      if (!failedBefore.includes(slot)) this.addCondition(slot, position, { keepsFailing: true });
-    }
+  }
+
+  /** @param {number} position */
+  #addFactPosition(position) {
+    this.factPositions.splice(bisect(this.factPositions, (other) => other <= position) + 1, 0, position);
   }
 
   /**
@@ -192,14 +276,16 @@ export class Arm {
       const track = required(this.tracks.get(other));
       const stop = required(track.at(-1));
       if (stop.place === place) return;
-      const dropPosition = Math.max(stop.position, position + DROP_SECONDS);
-      track.push({ ...stop, position: dropPosition, duration: DROP_SECONDS, place, isDrop: true });
+      const dropPosition = Math.max(stop.position + stop.delay, position + DROP_SECONDS);
+      track.push({ ...stop, position: dropPosition, delay: 0, duration: DROP_SECONDS, place, isDrop: true });
+      this.#drops++;
     });
+    if (this.#drops > this.#mostDrops) this.#piles = null;
   }
 
   /** @param {Arm["changes"][number]} change */
   #insertChange(change) {
-    const before = this.changes.findLastIndex((other) => other.position <= change.position);
+    const before = bisect(this.changes, (other) => other.position <= change.position);
     this.changes.splice(before + 1, 0, change);
   }
 }

@@ -1,13 +1,14 @@
-// Counts the tasks of one arm at one position. Pictures, sentences and details all read this count, so they agree.
+// The facts of one arm at one position: its nodes, services and strategy, and the count of its tasks.
+// Pictures, sentences and details all read them here, so they agree.
 //
 // A task on its way counts where it will arrive. Each count looks only at the slots that changed since the last one,
 // which keeps playback smooth in large clusters.
 
-import { getOrCreate, required } from "page/basics/lookup.js";
+import { bisect, getOrCreate, required } from "page/basics/lookup.js";
 import { serviceOf } from "page/scene/arm.js";
 import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
 
-/** @import { Arm, Stop } from "page/scene/arm.js" */
+/** @import { Arm, NodeFact, Stop } from "page/scene/arm.js" */
 /** @import { Scene, SceneService } from "page/scene/scene.js" */
 
 /** For each kind of task, what such a task does. */
@@ -24,6 +25,9 @@ export const TASK_VERBS = Object.freeze({
  * @property {string} slot
  * @property {Stop} stop
  * @property {SceneService} service
+ * @property {string} why Why it is pending, or what is known about the choice of its node.
+ * @property {number} cpus
+ * @property {number} memory
  * @property {keyof typeof TASK_VERBS} kind
  * @property {boolean} matches Whether the filter selects it; false without a filter.
  * @property {string} [searchText] Set by the first search.
@@ -58,8 +62,11 @@ export class Census {
   #byService = new Map();
   /** @type {number | null} The position of the last count. */
   #position = null;
-  /** @type {((task: Task) => boolean) | undefined} */
+  /** The last position whose facts hold. */
+  #latest = 0;
+  /** @type {((task: Task, census: Census) => boolean) | undefined} */
   #filter;
+  #filteredKey = -1;
   #scene;
 
   /**
@@ -71,6 +78,68 @@ export class Census {
     this.arm = arm;
     /** Whether the arm shows what another strategy would do with a live cluster. */
     this.isShadow = scene.isLive && arm !== scene.arms[0];
+  }
+
+  /** The strategy in use, its rule, and why no changes of the cluster arrive. */
+  get control() {
+    return required(this.#findCurrent(this.arm.controls));
+  }
+
+  /** Changes whenever a fact about a node, a service, a trouble or the control plane may have changed. */
+  get factsKey() {
+    return bisect(this.arm.factPositions, (position) => position <= this.#latest);
+  }
+
+  /**
+   * Return a node. Its state is "absent" before it has joined, and if only another arm has it.
+   * @param {string} id
+   * @returns {NodeFact}
+   */
+  node(id) {
+    const current = this.#findCurrent(this.arm.nodes.get(id));
+    return current ?? { ...required(this.#scene.nodesById.get(id)), state: "absent" };
+  }
+
+  /**
+   * Return whether a node is a member of the cluster.
+   * @param {string} id
+   */
+  hasNode(id) {
+    const state = this.#findCurrent(this.arm.nodes.get(id))?.state ?? "absent";
+    return state !== "absent" && state !== "gone";
+  }
+
+  /**
+   * Return a service; undefined before it is created.
+   * @param {string} name
+   */
+  service(name) {
+    return this.#findCurrent(this.arm.services.get(name));
+  }
+
+  /**
+   * Return whether a node is in the picture. A removed one stays there until the next event.
+   * @param {string} id
+   */
+  showsNode(id) {
+    return this.hasNode(id) || Boolean(this.onNode(id).slots.size || this.lastNodeEvent()?.nodes.includes(id));
+  }
+
+  /** Return the services that have tasks. */
+  activeServices() {
+    return [...this.#byService.keys()].flatMap((name) => this.service(name) ?? []);
+  }
+
+  /**
+   * Return the last event of nodes, with those of its nodes that it has reached.
+   * @param {boolean} withSilence Whether it counts that a node stops answering.
+   */
+  lastNodeEvent(withSilence = false) {
+    const events = this.arm.nodeEvents;
+    let index = bisect(events, this.#isPast);
+    while (!withSilence && events[index]?.kind === "silent") index--;
+    const event = events[index];
+    return event && { ...event, nodes: event.facts.filter(this.#isPast).map((fact) => fact.id) };
   }
 
   /** @param {string | null} node */
@@ -86,16 +155,20 @@ export class Census {
   /** @param {number} position */
   countAt(position) {
     const slots = this.#popStaleSlots(position);
-    for (const slot of slots) this.#countSlot(slot, position);
+    this.#latest = position + POSITION_TOLERANCE;
+    for (const slot of slots) this.#countSlot(slot);
     if (slots.length) this.revision++;
     this.#position = position;
+    // A filter also reads the labels of nodes and the images of services.
+    if (this.#filter && this.#filteredKey !== this.factsKey) this.setFilter(this.#filter);
   }
 
-  /** @param {((task: Task) => boolean) | undefined} filter */
+  /** @param {((task: Task, census: Census) => boolean) | undefined} filter */
   setFilter(filter) {
     this.#filter = filter;
+    this.#filteredKey = this.factsKey;
     for (const task of this.tasks.values()) {
-      if (task.matches === Boolean(filter?.(task))) continue;
+      if (task.matches === Boolean(filter?.(task, this))) continue;
       task.matches = !task.matches;
       for (const tally of this.#talliesOf(task)) tally.matching += task.matches ? 1 : -1;
     }
@@ -105,8 +178,7 @@ export class Census {
   /** Return the smallest reservations among the services that have tasks. */
   smallestReservation() {
     const smallest = { cpus: Infinity, memory: Infinity };
-    for (const { name, cpus, memory } of this.#scene.services.values()) {
-      if (!this.ofService(name).slots.size) continue;
+    for (const { cpus, memory } of this.activeServices()) {
       smallest.cpus = Math.min(smallest.cpus, cpus || Infinity);
       smallest.memory = Math.min(smallest.memory, memory || Infinity);
     }
@@ -118,14 +190,13 @@ export class Census {
    * @param {number} position
    */
   #popStaleSlots(position) {
-    const { slots, services } = this.arm.popChanged();
+    const slots = this.arm.popChanged();
     if (this.#position === null) return [...this.arm.tracks.keys()];
-    for (const service of services) for (const slot of this.ofService(service).slots) slots.push(slot);
     if (this.#position === position) return slots;
     const { changes } = this.arm;
     const from = Math.min(this.#position, position);
     const to = Math.max(this.#position, position) + POSITION_TOLERANCE;
-    for (let index = changes.findLastIndex((change) => change.position <= to); index >= 0; index--) {
+    for (let index = bisect(changes, (change) => change.position <= to); index >= 0; index--) {
       const change = required(changes[index]);
       if (change.position < from) break;
       slots.push(change.slot);
@@ -133,25 +204,33 @@ export class Census {
     return slots;
   }
 
+  /** @param {{position: number}} fact */
+  #isPast = (fact) => fact.position <= this.#latest;
+
   /**
-   * @param {string} slot
-   * @param {number} position
+   * @template {{position: number}} Fact
+   * @param {Fact[]} facts
    */
-  #countSlot(slot, position) {
+  #findCurrent(facts = []) {
+    return facts[bisect(facts, this.#isPast)];
+  }
+
+  /** @param {string} slot */
+  #countSlot(slot) {
     const counted = this.tasks.get(slot);
     if (counted) this.#addToTallies(counted, -1);
-    const latest = position + POSITION_TOLERANCE;
-    const stop = this.arm.tracks.get(slot)?.findLast((each) => each.position <= latest && !each.isDrop);
+    const stop = this.arm.tracks.get(slot)?.findLast((each) => this.#isPast(each) && !each.isDrop);
     if (!stop || stop.gone) {
       this.tasks.delete(slot);
       return;
     }
-    const condition = this.arm.conditions.get(slot)?.findLast((each) => each.position <= latest);
-    const kindOnNode = condition?.keepsFailing ? "failed" : condition?.state || "runs";
+    const { state, why, cpus, memory } = this.#findCurrent(stop.conditions) ?? stop;
+    const kindOnNode = this.#findCurrent(this.arm.failures.get(slot))?.keepsFailing ? "failed" : state || "runs";
+    const kind = stop.node ? kindOnNode : "waits";
     const service = this.#scene.service(serviceOf(slot));
     /** @type {Task} */
-    const task = { slot, stop, service, kind: stop.node ? kindOnNode : "waits", matches: false };
-    task.matches = Boolean(this.#filter?.(task));
+    const task = { slot, stop, service, why: stop.node ? stop.why : why, cpus, memory, kind, matches: false };
+    task.matches = Boolean(this.#filter?.(task, this));
     this.tasks.set(slot, task);
     this.#addToTallies(task, 1);
   }
@@ -164,11 +243,12 @@ export class Census {
     for (const tally of this.#talliesOf(task)) {
       if (sign > 0) tally.slots.add(task.slot);
       else tally.slots.delete(task.slot);
-      tally.cpus += sign * task.service.cpus;
-      tally.memory += sign * task.service.memory;
+      tally.cpus += sign * task.cpus;
+      tally.memory += sign * task.memory;
       tally[task.kind] += sign;
       if (task.matches) tally.matching += sign;
     }
+    if (!this.ofService(task.service.name).slots.size) this.#byService.delete(task.service.name);
   }
 
   /** @param {Task} task */

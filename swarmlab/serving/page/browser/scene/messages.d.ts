@@ -2,6 +2,7 @@
 // A field that has its default value is left out.
 
 export interface PageNode {
+  at?: number;
   id: string;
   name: string;
   group?: string;
@@ -12,21 +13,22 @@ export interface PageNode {
 }
 
 export interface PageService {
+  at?: number;
   name: string;
   image?: string;
   stack?: string;
   cpus?: number;
   memory?: number;
   replicas?: number;
+  update?: string;
+  removed?: boolean;
 }
 
-export interface Beat {
+export interface ControlStatus {
   at: number;
-  say: string;
-  nodes?: string[];
-  state?: string;
-  mark?: string;
-  replaces?: boolean;
+  strategy?: string;
+  rule?: string;
+  outage?: string;
 }
 
 /** The state of a slot's task; empty: it runs. */
@@ -39,6 +41,8 @@ export interface SlotChange {
   why?: string;
   moved?: boolean;
   state?: SlotState;
+  cpus?: number;
+  memory?: number;
   stays?: boolean;
   restarts?: boolean;
   gone?: boolean;
@@ -48,6 +52,7 @@ export interface ServiceTrouble {
   at: number;
   service: string;
   say?: string;
+  wanted?: number;
   severe?: boolean;
   slots?: string[];
   failures?: number;
@@ -55,8 +60,10 @@ export interface ServiceTrouble {
 }
 
 export interface StrategyPanel {
+  nodes?: PageNode[];
+  services?: PageService[];
+  controls?: ControlStatus[];
   changes?: SlotChange[];
-  says?: { at: number; say: string }[];
   troubles?: ServiceTrouble[];
 }
 
@@ -90,9 +97,6 @@ export interface NetworkNotices {
 /** A sign of life has no fields at all. */
 export interface SceneNews {
   version?: number;
-  nodes?: PageNode[];
-  services?: PageService[];
-  beats?: Beat[];
   panels?: StrategyPanel[];
   waiting?: WaitingMoves;
   networks?: NetworkNotices;
@@ -100,27 +104,29 @@ export interface SceneNews {
 }
 
 /** A panel in the form of packed_scene.py. */
-export interface PackedPanel extends Omit<StrategyPanel, "changes"> {
+export interface PackedPanel extends Omit<StrategyPanel, "nodes" | "services" | "changes"> {
   strategy: string;
   rule: string;
   since: number;
-  places: Partial<Record<SlotState, Record<string, (number | [slotEnd: string, node: number])[]>>>;
-  changes: [slotEnd: string, node: number, shape: number][];
-  shapes: SlotChange[];
+  until: number | null;
+  places: [service: string, state: SlotState, cpus: number, memory: number, run: (number | [string, number])[]][];
+  nodes: number[];
+  services: number[];
+  changes: number[];
+  names: string[];
+  shapes: object[];
 }
 
 /** A scene in the form of packed_scene.py. */
 export interface PackedScene {
-  nodes: [id: string, name: string, shape: number][];
-  shapes: PageNode[];
-  services: PageService[];
-  beats: Beat[];
+  nodes: [id: string, name: string][];
   panels: PackedPanel[];
   charts: SceneChart[];
   waiting: WaitingMoves;
   networks: NetworkNotices;
   start: number;
   end: number;
+  run_end: number | null;
   began: number;
   version: number;
   kubernetes: boolean;

@@ -1,17 +1,18 @@
-// A scene as the page plays it: nodes, services, events of nodes, and an arm for each strategy.
+// A scene as the page plays it: an arm with the facts of each strategy, and the nodes and services of all arms.
 // A live scene grows with the news of its server.
 
 import { getOrCreate, required } from "page/basics/lookup.js";
-import { Arm } from "page/scene/arm.js";
+import { compareNaturally } from "page/basics/text.js";
+import { Arm, BEFORE_START } from "page/scene/arm.js";
+import { describeNodeEvent } from "page/scene/events.js";
 import { DROP_SECONDS, stagger, TimeScale } from "page/scene/time_scale.js";
-import { unpackScene } from "page/scene/unpack.js";
+import { unpackPanels } from "page/scene/unpack.js";
 
-/** @import { SceneEvent } from "page/scene/arm.js" */
+/** @import { NodeEvent, NodeFact, SceneEvent } from "page/scene/arm.js" */
 /** @import * as messages from "page/scene/messages.js" */
 
-/** @typedef {Required<messages.PageNode> & {searchText: string}} SceneNode */
+/** @typedef {NodeFact} SceneNode The latest fact about a node. A census has the one at its position. */
 /** @typedef {messages.PageService & {cpus: number, memory: number, index: number, searchText: string}} SceneService */
-/** @typedef {SceneEvent & {nodes: string[], state: string}} NodeEvent */
 /**
  * @typedef {object} SceneGrowth What news have added to a scene.
  * @property {number} firstPosition That of their earliest change; infinite if there is none.
@@ -50,10 +51,6 @@ export class Scene {
   nodesById = new Map();
   /** @type {Map<string, SceneService>} By name. */
   services = new Map();
-  /** @type {NodeEvent[]} */
-  nodeEvents = [];
-  /** @type {Map<string, NodeEvent[]>} */
-  eventsByNode = new Map();
   /** The last position. */
   length = 1;
   /** Grows with each change of the scene. */
@@ -65,27 +62,35 @@ export class Scene {
    * @param {boolean} needsMap Whether the picture is a map even if the cluster is small at the start.
    */
   constructor(packed, isLive, needsMap) {
-    const { nodes, panels } = unpackScene(packed);
+    const panels = unpackPanels(packed);
     this.isLive = isLive;
     this.isKubernetes = packed.kubernetes;
-    this.isMap = needsMap || nodes.length > MOST_CRATES || panels.some((panel) => panel.start.length > MOST_TASKS);
+    this.isMap =
+      needsMap || packed.nodes.length > MOST_CRATES || panels.some((panel) => panel.start.length > MOST_TASKS);
     /** Unix time of second 0; 0 in a simulation. */
     this.began = packed.began;
+    /** The last second of a run that is played only in part. */
+    this.runEnd = packed.run_end;
     this.charts = packed.charts;
     this.waiting = packed.waiting;
     this.networks = packed.networks;
     this.time = new TimeScale(packed.start, packed.end, isLive);
     this.arms = panels.map((panel) => {
-      const arm = new Arm(panel, !this.isMap);
-      for (const place of panel.start) arm.addInitialTask(place);
+      const arm = new Arm(panel, !this.isMap, isLive);
+      for (const place of panel.start) arm.addStop(place, BEFORE_START);
       return arm;
     });
-    this.addNews({ nodes, services: packed.services, beats: packed.beats, panels });
+    this.addNews({ panels });
+    const ranks = new Map(packed.nodes.map(([id], rank) => [id, rank]));
+    this.nodes.sort((a, b) => required(ranks.get(a.id)) - required(ranks.get(b.id)));
   }
 
   /** Return whether the scene has to be read again, as a map. */
   hasOutgrownCrates() {
-    const hasLargeArm = this.arms.some((arm) => arm.size > MOST_TASKS || arm.tracks.size > MOST_TRACKS);
+    const hasLargeArm = this.arms.some(
+      (arm) =>
+        !arm.hasPiles || (this.isLive ? arm.size : arm.largestSize) > MOST_TASKS || arm.tracks.size > MOST_TRACKS,
+    );
     return !this.isMap && (this.nodes.length > MOST_CRATES || hasLargeArm);
   }
 
@@ -134,47 +139,74 @@ export class Scene {
   }
 
   /**
-   * Return the events of nodes and services that have a mark on the line of time, in their order.
+   * Return the events that have a mark on the line of time, in their order. One that some arms lack names its arm.
    * @returns {SceneEvent[]}
    */
   markedEvents() {
-    const events = [...this.nodeEvents.filter((event) => event.mark), ...(this.arms[0]?.troubleEvents ?? [])];
+    const arms = this.isLive ? this.arms.slice(0, 1) : this.arms;
+    /** @type {Map<string, {event: SceneEvent, owners: Set<Arm>}>} */
+    const found = new Map();
+    for (const arm of arms) {
+      const ofNodes = arm.nodeEvents.map((event) => ({ ...event, ...this.describeEvent(event) }));
+      for (const event of [...ofNodes, ...arm.events].filter(({ mark }) => mark)) {
+        const key = `${this.time.momentAt(event.at).at} ${event.mark}`;
+        getOrCreate(found, key, () => ({ event, owners: new Set() })).owners.add(arm);
+      }
+    }
+    const events = [...found.values()].map(({ event, owners }) => {
+      const names = owners.size < arms.length ? ` (${[...owners].map((arm) => arm.strategy).join(", ")})` : "";
+      return { ...event, mark: event.mark + names, say: event.say + names };
+    });
     return events.sort((a, b) => a.at - b.at);
+  }
+
+  /**
+   * Return the sentence about an event of nodes, and its short form.
+   * @param {NodeEvent} event
+   * @param {string[]} ids Those of its nodes that it has reached.
+   */
+  describeEvent({ kind, facts }, ids = facts.map((fact) => fact.id)) {
+    const { group } = required(facts[0]);
+    const members = group && ids.length > 1 ? this.nodes.filter((node) => node.group === group) : [];
+    const isWhole = members.length === ids.length && members.every((node) => ids.includes(node.id));
+    const names = ids.map((id) => this.nodeName(id)).sort(compareNaturally);
+    return describeNodeEvent(kind, names, isWhole ? group : "");
   }
 
   /**
    * @param {messages.SceneNews} news
    * @returns {SceneGrowth}
    */
-  addNews({ nodes = [], services = [], beats = [], panels = [], waiting = this.waiting, networks = this.networks }) {
+  addNews({ panels = [], waiting = this.waiting, networks = this.networks }) {
     const nodeCount = this.nodes.length;
-    for (const node of nodes) this.#putNode(node);
-    for (const service of services) this.#putService(service);
     this.waiting = waiting;
     this.networks = networks;
-    this.#addMoments(beats, panels);
+    this.time.addMoments(panels.flatMap((panel, armIndex) => this.#findTurns(panel, armIndex)));
     let firstPosition = Infinity;
     let lastPosition = this.length;
-    for (const { at, position } of this.#addChanges(beats, panels)) {
-      firstPosition = Math.min(firstPosition, position);
-      lastPosition = Math.max(lastPosition, position);
-      this.time.extendTo(at);
+    for (const [armIndex, panel] of panels.entries()) {
+      for (const { at, position } of this.#addFacts(panel, armIndex)) {
+        if (position < 0) continue;
+        firstPosition = Math.min(firstPosition, position);
+        lastPosition = Math.max(lastPosition, position + DROP_SECONDS);
+        if (this.isLive) this.time.extendTo(at);
+      }
     }
-    this.length = this.isLive ? Math.max(this.time.restPosition, lastPosition + DROP_SECONDS) : this.time.end.position;
+    this.length = this.isLive ? Math.max(this.time.restPosition, lastPosition) : this.time.end.position;
     this.revision++;
-    return { firstPosition, hasNewNodes: this.nodes.length > nodeCount, hasChangedNodes: nodes.length > 0 };
+    const hasChangedNodes = panels.some((panel) => panel.nodes?.length);
+    return { firstPosition, hasNewNodes: this.nodes.length > nodeCount, hasChangedNodes };
   }
 
-  /** @param {messages.PageNode} node */
-  #putNode(node) {
-    const fields = { group: "", cpus: 0, memory: 0, labels: {}, ...node, searchText: toSearchText(node) };
-    const existing = this.nodesById.get(node.id);
+  /** @param {NodeFact} fact */
+  #putNode(fact) {
+    const existing = this.nodesById.get(fact.id);
     if (existing) {
-      Object.assign(existing, fields);
+      Object.assign(existing, fact);
     } else {
-      const added = { state: "", ...fields };
+      const added = { ...fact };
       this.nodes.push(added);
-      this.nodesById.set(node.id, added);
+      this.nodesById.set(fact.id, added);
     }
   }
 
@@ -182,90 +214,93 @@ export class Scene {
   #putService(service) {
     const index = this.services.get(service.name)?.index ?? this.services.size;
     this.services.set(service.name, { cpus: 0, memory: 0, ...service, index, searchText: toSearchText(service) });
-    for (const arm of this.arms) arm.markServiceChanged(service.name);
   }
 
   /**
-   * Events of nodes, new places, and the beginning and end of a trouble make moments. A crash loop adds none.
-   * @param {messages.Beat[]} beats
-   * @param {messages.StrategyPanel[]} panels
+   * Return the facts that make moments: those about nodes, updates and the control plane, new places, and the beginning
+   * and end of a trouble. A live scene adds none for a crash loop, which has no end.
+   * @param {messages.StrategyPanel} panel
+   * @param {number} armIndex
+   * @returns {{at: number, arrivesIn?: number | undefined}[]}
    */
-  #addMoments(beats, panels) {
-    const troubled = new Set();
-    for (const [service, troubles] of this.arms[0]?.troubles ?? []) if (troubles.at(-1)?.say) troubled.add(service);
-    const turns = [];
-    for (const { at, service, say } of panels[0]?.troubles ?? []) {
-      if (troubled.has(service) !== Boolean(say)) turns.push({ at });
-      if (say) troubled.add(service);
-      else troubled.delete(service);
-    }
-    const moves = panels.flatMap(({ changes = [] }, armIndex) =>
-      changes
-        .filter((change) => !change.stays && !change.restarts)
-        .map(({ at, to }) => ({ at, arrivesIn: to ? armIndex : undefined })),
+  #findTurns({ nodes = [], services = [], controls = [], changes = [], troubles = [] }, armIndex) {
+    const arm = required(this.arms[armIndex]);
+    /** @type {Map<string, boolean>} */
+    const troubled = new Map();
+    const turns = troubles.filter(({ service, say }) => {
+      const before = troubled.get(service) ?? Boolean(arm.troubles.get(service)?.at(-1)?.say);
+      troubled.set(service, Boolean(say));
+      return before !== Boolean(say);
+    });
+    const others = [...nodes, ...services.filter((service) => service.update), ...controls, ...turns];
+    const moves = changes.filter(({ stays, restarts, state }) =>
+      this.isLive ? !stays && !restarts : !stays || state === "failed" || state === "stopping",
     );
-    this.time.addMoments([...beats, ...moves, ...turns]);
+    return [
+      ...others.map(({ at = 0 }) => ({ at })),
+      ...moves.map(({ at, to, stays, restarts }) => ({
+        at,
+        arrivesIn: to && !stays && !restarts ? armIndex : undefined,
+      })),
+    ];
   }
 
   /**
-   * Add events of nodes, changes of slots, troubles and verdicts, and yield both times of each.
-   * @param {messages.Beat[]} beats
-   * @param {messages.StrategyPanel[]} panels
+   * Add the facts of a panel to its arm, and yield both times of each.
+   * @param {messages.StrategyPanel} panel
+   * @param {number} armIndex
    */
-  *#addChanges(beats, panels) {
-    for (const beat of beats) yield this.#addNodeEvent(beat);
-    for (const [armIndex, { changes = [], troubles = [], says = [] }] of panels.entries()) {
-      const arm = required(this.arms[armIndex]);
-      for (const change of [...changes, ...troubles].sort((a, b) => a.at - b.at)) {
-        const { at } = change;
-        if ("slot" in change) {
-          yield { at, position: this.#addSlotChange(armIndex, change) };
-        } else {
-          const position = this.time.toPosition(at);
-          arm.addTrouble(change, position);
-          yield { at, position };
-        }
-      }
-      for (const { at, say } of says) {
-        const position = this.time.toPosition(at);
-        arm.verdicts.push({ position, say });
-        yield { at, position };
-      }
+  *#addFacts({ nodes = [], services = [], controls = [], changes = [], troubles = [] }, armIndex) {
+    const arm = required(this.arms[armIndex]);
+    /** @type {(at: number) => {at: number, position: number}} What holds at the start of an arm is no event. */
+    const locate = (at) => ({
+      at,
+      position: at > Math.max(this.time.first.at, arm.since) ? this.time.toPosition(at) : BEFORE_START,
+    });
+    for (const node of nodes) {
+      const defaults = { group: "", cpus: 0, memory: 0, labels: {}, state: "ready" };
+      const fact = { ...defaults, ...node, ...locate(node.at ?? 0), searchText: toSearchText(node) };
+      this.#putNode(fact);
+      arm.addNode(fact);
+      yield fact;
+    }
+    for (const service of services) {
+      const times = locate(service.at ?? 0);
+      this.#putService(service);
+      arm.addService({ ...service, searchText: toSearchText(service) }, times.position);
+      yield times;
+    }
+    for (const control of controls) {
+      const times = locate(control.at);
+      arm.addControl(control, times.position);
+      yield times;
+    }
+    for (const change of [...changes, ...troubles].sort((a, b) => a.at - b.at)) {
+      const position = this.time.toPosition(change.at);
+      if ("slot" in change) this.#addSlotChange(armIndex, change, position);
+      else arm.addTrouble(change, position);
+      yield { at: change.at, position };
     }
   }
 
-  /** @param {messages.Beat} beat */
-  #addNodeEvent({ at, say, nodes = [], state = "", mark = "", replaces }) {
-    if (replaces) for (const node of required(this.nodeEvents.pop()).nodes) this.eventsByNode.get(node)?.pop();
-    const event = { position: this.time.momentAt(at).position, at, say, nodes, state, mark };
-    this.nodeEvents.push(event);
-    for (const node of nodes) getOrCreate(this.eventsByNode, node, () => []).push(event);
-    return event;
-  }
-
   /**
-   * Add a change to its arm, and return its position. The tasks of one moment set out one after the other.
+   * Add a change to its arm. The squares of one moment set out one after the other.
    * @param {number} armIndex
    * @param {messages.SlotChange} change
+   * @param {number} position
    */
-  #addSlotChange(armIndex, change) {
-    const { at, slot, to, stays, restarts, state = "", why = "" } = change;
+  #addSlotChange(armIndex, change, position) {
     const arm = required(this.arms[armIndex]);
-    const track = arm.tracks.get(slot) ?? [];
-    const moment = this.time.momentAt(at);
-    const rank = moment.departures.get(armIndex) ?? 0;
-    const earliest = stays || restarts ? this.time.toPosition(at) : moment.position + (to ? stagger(rank) : 0);
-    const position = Math.max(earliest, track.findLast((stop) => !stop.isDrop)?.position ?? 0);
-    if (!stays) {
-      const stop = arm.addStop(change, position);
-      if (to && !restarts) {
-        moment.departures.set(armIndex, rank + 1);
-        getOrCreate(arm.arrivals, moment, () => []).push(stop);
-      }
-    } else if (!to) {
-      required(track.at(-1)).why = why;
+    if (change.stays) {
+      arm.addCondition(change, position);
+    } else if (!change.to || change.restarts) {
+      arm.addStop(change, position);
+    } else {
+      const moment = this.time.momentAt(change.at);
+      const rank = moment.departures.get(armIndex) ?? 0;
+      moment.departures.set(armIndex, rank + 1);
+      const stop = arm.addStop(change, position, Math.max(0, moment.position + stagger(rank) - position));
+      getOrCreate(arm.arrivals, moment, () => []).push(stop);
     }
-    arm.addCondition(slot, position, { state });
-    return position;
   }
 }

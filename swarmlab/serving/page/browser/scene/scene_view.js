@@ -1,6 +1,7 @@
 // What the user looks at: a scene at one position, the selected object, and the filter.
 // All parts of the page draw from a view, and it answers their questions about the cluster at that position.
 
+import { bisect } from "page/basics/lookup.js";
 import { percent } from "page/basics/numbers.js";
 import { countOf } from "page/basics/text.js";
 import { Census } from "page/scene/census.js";
@@ -21,12 +22,12 @@ import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
 /**
  * @typedef {object} Filter What does not match it fades.
  * @property {string} key Equal for equal filters.
- * @property {(task: Task) => boolean} matchesTask
+ * @property {(task: Task, census: Census) => boolean} matchesTask
  * @property {(node: SceneNode) => boolean} matchesNode
  */
 
 /** @param {string} state */
-export const isAway = (state) => ["silent", "lost", "stopped", "gone"].includes(state);
+export const isAway = (state) => ["silent", "lost", "stopped", "gone", "asleep", "booting"].includes(state);
 
 /**
  * Return whether a node in this state has lost its tasks.
@@ -87,9 +88,9 @@ export class SceneView {
     return this.scene.time.toSecond(this.position);
   }
 
-  /** Changes whenever the state of a node may have changed. */
-  get nodeStatesKey() {
-    return `${this.scene.revision} ${this.scene.nodeEvents.findLastIndex(this.isPast)}`;
+  /** Changes whenever a fact other than the place or state of a task may have changed. */
+  get factsKey() {
+    return [this.scene.revision, this.censuses.map((census) => census.factsKey)].join();
   }
 
   /** @param {{position: number}} event */
@@ -105,39 +106,19 @@ export class SceneView {
     return selected?.kind === kind && (!census || selected.census === census) ? selected.name : undefined;
   }
 
-  /** @param {string} node */
-  stateOf(node) {
-    const event = this.scene.eventsByNode.get(node)?.findLast(this.isPast);
-    return event?.state || this.scene.nodesById.get(node)?.state || "ready";
-  }
-
-  /**
-   * Return whether a node belongs to the cluster at this time.
-   * @param {string} node
-   */
-  isMember(node) {
-    return this.stateOf(node) !== "gone";
-  }
-
   /**
    * Return the node that has a name at this time, or else the last one that had it.
+   * @param {Census} census
    * @param {string} name
    */
-  findNode(name) {
+  findNode(census, name) {
     const named = this.scene.nodes.filter((node) => node.name === name);
-    return named.find((node) => this.isMember(node.id)) ?? named.at(-1);
-  }
-
-  /** Return the last event of nodes but a silence. Its moves stay visible until the next one. */
-  lastNodeEvent() {
-    return this.scene.nodeEvents.findLast(
-      (event) => this.isPast(event) && event.nodes.length > 0 && event.state !== "silent",
-    );
+    return named.find((node) => census.hasNode(node.id)) ?? named.at(-1);
   }
 
   /** Return the troubles of an arm's services: the gravest first, and of equal ones the latest. */
   troubles(census = this.censuses[0]) {
-    const current = [...(census?.arm.troubles.values() ?? [])].flatMap((all) => all.findLast(this.isPast) ?? []);
+    const current = [...(census?.arm.troubles.values() ?? [])].flatMap((all) => all[bisect(all, this.isPast)] ?? []);
     return current
       .filter((trouble) => trouble.say)
       .sort((a, b) => gravityOf(b) - gravityOf(a) || b.firstPosition - a.firstPosition);
@@ -154,10 +135,10 @@ export class SceneView {
    * @param {SceneNode} node
    */
   tagOf(census, node, smallest = census.smallestReservation()) {
-    const state = this.stateOf(node.id);
+    const { state, ...capacity } = census.node(node.id);
     const used = census.onNode(node.id);
     /** @param {"cpus" | "memory"} field */
-    const lacks = (field) => smallest[field] <= node[field] && node[field] - used[field] < smallest[field];
+    const lacks = (field) => smallest[field] <= capacity[field] && capacity[field] - used[field] < smallest[field];
     if ((state === "ready" || state === "back") && (lacks("cpus") || lacks("memory"))) return "full";
     return state === "ready" ? "" : state;
   }
@@ -169,7 +150,8 @@ export class SceneView {
   describeNode(census, node, smallest = census.smallestReservation()) {
     const { slots, cpus, memory, failed } = census.onNode(node.id);
     const tasks = countOf(slots.size, "task") + (failed ? `, ${failed} failing` : "");
-    const reserved = `CPU ${percent(cpus, node.cpus)} %, memory ${percent(memory, node.memory)} %`;
+    const capacity = census.node(node.id);
+    const reserved = `CPU ${percent(cpus, capacity.cpus)} %, memory ${percent(memory, capacity.memory)} %`;
     return `node ${node.name}, ${this.tagOf(census, node, smallest) || "ready"}, ${tasks}, ${reserved}`;
   }
 
@@ -178,6 +160,6 @@ export class SceneView {
    * @param {SceneNode} node
    */
   isFilteredOut(census, node) {
-    return this.filter !== null && !census.onNode(node.id).matching && !this.filter.matchesNode(node);
+    return this.filter !== null && !census.onNode(node.id).matching && !this.filter.matchesNode(census.node(node.id));
   }
 }

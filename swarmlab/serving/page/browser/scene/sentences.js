@@ -1,29 +1,34 @@
-// The sentences about a cluster at the position that is shown. They all follow from the census.
+// The sentences about a cluster at the position that is shown. They all follow from the census, for live and recorded
+// scenes alike. Where no true sentence fits, there is none.
 
-import { getOrCreate, required } from "page/basics/lookup.js";
+import { bisect, getOrCreate, required } from "page/basics/lookup.js";
+import { sum } from "page/basics/numbers.js";
 import { countOf, formatNumber, shorten } from "page/basics/text.js";
-import { gravityOf } from "page/scene/scene_view.js";
+import { describeUpdate } from "page/scene/events.js";
+import { gravityOf, isAway } from "page/scene/scene_view.js";
 
-/** @import { Trouble } from "page/scene/arm.js" */
+/** @import { Stop, Trouble } from "page/scene/arm.js" */
 /** @import { Census } from "page/scene/census.js" */
 /** @import { NetworkNotice } from "page/scene/messages.js" */
-/** @import { NodeEvent } from "page/scene/scene.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
 /**
  * @typedef {object} Summary
  * @property {string} headline
+ * @property {boolean} isAlarming Whether the headline is an outage or a trouble.
  * @property {string[]} remarks What else is not as it should be.
+ * @property {Map<Census, string>} verdicts What each strategy made of the situation.
  * @property {Trouble[]} severeTroubles
- * @property {Trouble | undefined} trouble The one in the headline.
- * @property {NetworkNotice | undefined} networkTrouble The one in the headline, in place of `trouble`.
- * @property {boolean} hasVerdicts Whether the headline is one on which the scene has a verdict for each strategy.
+ * @property {NetworkNotice | undefined} networkTrouble The one in the headline.
  * @property {boolean} isEmpty Whether a live cluster has no service yet.
  */
-/** @typedef {Map<string, string[]>} NodesByState The names of the nodes that have each state. */
+/** @typedef {{topic: string, outcome: string, isAlarming?: boolean}} Situation What matters most in one arm. */
+/** @typedef {NonNullable<ReturnType<Census["lastNodeEvent"]>>} PastEvent */
 
 /** An event of nodes leaves the headline when a service grows or shrinks this much later. */
 const HEADLINE_SECONDS = 10;
+/** A node that has got no task for this long stays empty. */
+const EMPTY_SECONDS = 10;
 
 /**
  * Return how many tasks wait, and why most of them do; "" if none does.
@@ -37,8 +42,8 @@ export function describeWaitingTasks(census) {
   /** @type {Set<string>} */
   const services = new Set();
   for (const slot of slots) {
-    const { stop, service } = required(census.tasks.get(slot));
-    reasons.set(stop.why, (reasons.get(stop.why) ?? 0) + 1);
+    const { why, service } = required(census.tasks.get(slot));
+    reasons.set(why, (reasons.get(why) ?? 0) + 1);
     services.add(service.name);
   }
   const [reason, count] = [...reasons].reduce((best, other) => (other[1] > best[1] ? other : best));
@@ -49,27 +54,13 @@ export function describeWaitingTasks(census) {
 }
 
 /**
- * @param {SceneView} view
- * @returns {NodesByState}
- */
-export function groupNodesByState(view) {
-  /** @type {NodesByState} */
-  const states = new Map();
-  for (const { id, name } of view.scene.nodes) getOrCreate(states, view.stateOf(id), () => []).push(name);
-  return states;
-}
-
-/**
  * Return a sentence like "9 tasks running on 3 of 4 nodes, 1 pending."
- * @param {SceneView} view
- * @param {NodesByState} states
+ * @param {Census} census
  */
-export function describeCounts(view, states) {
-  const [census] = view.censuses;
-  if (!census) return "";
+export function describeCounts(census) {
   const { runs, failed, starting, stopping, waits } = census.total;
   const usedNodes = [...census.byNode.values()].filter((tally) => tally.runs).length;
-  const allNodes = view.scene.nodes.length - (states.get("gone")?.length ?? 0);
+  const allNodes = listNodes(census).length;
   const nodes = `${usedNodes < allNodes ? `${formatNumber(usedNodes)} of ` : ""}${countOf(allNodes, "node")}`;
   const clauses = [runs ? `${countOf(runs, "task")} running on ${nodes}` : "No tasks running"];
   for (const [state, count] of Object.entries({ failing: failed, starting, stopping, pending: waits })) {
@@ -79,80 +70,256 @@ export function describeCounts(view, states) {
 }
 
 /**
+ * Return what is wrong with a service, without its name.
+ * @param {Census} census
+ * @param {Trouble} trouble
+ */
+export function describeTrouble(census, { service, say, wanted }) {
+  return wanted === undefined ? say : `${census.ofService(service).runs} of ${wanted} tasks running; ${say}`;
+}
+
+/** @param {Census} census */
+const listNodes = (census) => [...census.arm.nodes.keys()].filter((id) => census.hasNode(id));
+
+/**
+ * Return remarks like "w2, w3 lost".
+ * @param {SceneView} view
+ * @param {Census} census
+ */
+function describeNodeStates(view, census) {
+  /** @type {Map<string, string[]>} */
+  const namesByState = new Map();
+  for (const { id, name } of view.scene.nodes) getOrCreate(namesByState, census.node(id).state, () => []).push(name);
+  return [...namesByState]
+    .filter(([state]) => !["ready", "back", "gone", "absent"].includes(state))
+    .map(([state, names]) => `${names.length > 3 ? countOf(names.length, "node") : names.join(", ")} ${state}`);
+}
+
+/**
+ * Return the sentences about the updates and rollbacks that are under way, the latest first.
+ * @param {Census} census
+ */
+function listUpdates(census) {
+  return census
+    .activeServices()
+    .filter(({ update, removed }) => !removed && (update === "updating" || update === "rollback_started"))
+    .sort((a, b) => b.position - a.position)
+    .map((service) => ({ position: service.position, say: required(describeUpdate(service)).say }));
+}
+
+/**
  * Return whether an event of nodes is the headline. A trouble goes before it, unless a node went away after the
  * trouble began. Without troubles it stays while its state lasts, or until something else has happened.
  * @param {SceneView} view
- * @param {NodeEvent} event
+ * @param {Census} census
+ * @param {PastEvent} event
  * @param {Trouble[]} troubles
  */
-function isHeadline(view, { at, position, nodes, state }, troubles) {
-  const lasts = !["back", "ready"].includes(state) && nodes.some((node) => view.stateOf(node) === state);
+function isHeadline(view, { arm }, { at, position, state }, troubles) {
   if (troubles.length) {
-    return lasts && ["silent", "lost"].includes(state) && troubles.every((each) => each.firstPosition < position);
+    return ["silent", "lost"].includes(state) && troubles.every((each) => each.firstPosition < position);
   }
-  const resize = view.scene.arms[0]?.resizes.findLast(view.isPast);
+  const resize = arm.resizes[bisect(arm.resizes, view.isPast)];
+  const lasts = !["back", "ready", "gone", "asleep"].includes(state);
   return lasts || !resize || resize.at <= at + HEADLINE_SECONDS;
 }
 
 /**
+ * Return what has become of the tasks of nodes that went away or are drained.
  * @param {SceneView} view
- * @param {NodesByState} states
- * @returns {Summary}
+ * @param {Census} census
+ * @param {PastEvent} event
  */
-export function summarize(view, states) {
-  const { scene } = view;
-  const nodeRemarks = [...states]
-    .filter(([state]) => !["ready", "back", "gone"].includes(state))
-    .map(([state, names]) => `${names.length > 3 ? countOf(names.length, "node") : names.join(", ")} ${state}`);
-  // A broken network goes before all else: it is the likely cause of what services suffer.
-  const networkTrouble = view.networkTroubles().find((each) => each.severe);
-  if (scene.isLive && view.isFollowing && !scene.services.size) {
-    const headline = `${countOf(scene.nodes.length, "node waits", "nodes wait")} for the first service.`;
-    return {
-      headline: networkTrouble?.say ?? headline,
-      remarks: nodeRemarks,
-      severeTroubles: [],
-      trouble: undefined,
-      networkTrouble,
-      hasVerdicts: false,
-      isEmpty: true,
-    };
+function describeDepartures(view, census, { position, nodes }) {
+  const [it, its, there] = nodes.length > 1 ? ["They", "Their", "them"] : ["It", "Its", "it"];
+  /** @type {Map<string, Stop>} The tasks that have left since the event, by slot. */
+  const left = new Map();
+  for (const node of nodes) {
+    const stops = census.arm.departures.get(node) ?? [];
+    const first = bisect(stops, (stop) => stop.position < position) + 1;
+    for (const stop of stops.slice(first, bisect(stops, view.isPast) + 1)) left.set(stop.slot, stop);
   }
-  const troubles = view.troubles();
-  const severeTroubles = troubles.filter((each) => each.severe);
-  const lastEvent = scene.nodeEvents.findLast((each) => view.isPast(each) && each.nodes.length > 0);
-  const event = !networkTrouble && lastEvent && isHeadline(view, lastEvent, severeTroubles) ? lastEvent : undefined;
-  const trouble = event || networkTrouble ? undefined : severeTroubles[0];
-  const title = scene.nodeEvents[0]?.say;
-  const counts = describeCounts(view, states);
-  const headline = (networkTrouble ?? event ?? trouble)?.say ?? (title || counts);
-  const others = troubles.filter((each) => each !== trouble).map((each) => each.say);
-  if (others.length > 2) others.splice(1, Infinity, `${countOf(others.length - 1, "more service")} degraded`);
-  const remarks = scene.isLive ? [headline === counts ? "" : counts, ...others, ...nodeRemarks].filter(Boolean) : [];
-  const hasVerdicts = Boolean(event || title);
-  return { headline, remarks, severeTroubles, trouble, networkTrouble, hasVerdicts, isEmpty: false };
+  const staying = new Set(nodes.flatMap((node) => [...census.onNode(node).slots]));
+  const total = new Set([...staying, ...left.keys()]).size;
+  if (!total) return `${it} had no tasks.`;
+  // A slot that was removed and is used again has another task.
+  const others = [...left.values()].flatMap(({ slot, position: leftAt }) => {
+    const end = census.arm.tracks.get(slot)?.findLast((stop) => stop.gone && view.isPast(stop));
+    return staying.has(slot) || (end && end.position >= leftAt) ? [] : (census.tasks.get(slot) ?? []);
+  });
+  const waiting = others.filter((task) => task.kind === "waits").length;
+  /** @type {(count: number, one: string, many: string) => string} */
+  const say = (count, one, many) => {
+    const share = count < total ? `${formatNumber(count)} of ${its.toLowerCase()}` : its;
+    return `${share} ${countOf(total, "task")} ${count === 1 ? one : many}.`;
+  };
+  if (staying.size) return say(staying.size, `is still on ${there}`, `are still on ${there}`);
+  if (waiting) return say(waiting, "waits for a node", "wait for a node");
+  return others.length ? say(others.length, "restarts on another node", "restart on other nodes") : "";
 }
 
 /**
- * Return what one strategy made of the situation in the headline.
+ * Return whether the nodes of the last event came so long ago that they stay empty if they have no tasks.
  * @param {SceneView} view
  * @param {Census} census
- * @param {Summary} summary
  */
-export function describeOutcome(view, census, { hasVerdicts, trouble, networkTrouble, isEmpty }) {
-  const { since, verdicts } = census.arm;
-  if (!view.isFollowing && since > view.second) return `It has been active since ${view.scene.toClock(since)}.`;
-  if (hasVerdicts) return verdicts.findLast(view.isPast)?.say ?? "";
-  const own = trouble && view.troubles(census).find((each) => each.service === trouble.service);
-  if (own?.failures) {
-    return `Tasks of ${own.service} have failed ${own.failures > 1 ? `${formatNumber(own.failures)} times` : "once"}.`;
+const isLongAfterEvent = (view, census) => view.second >= (census.lastNodeEvent(true)?.at ?? 0) + EMPTY_SECONDS;
+
+/**
+ * Return the conditions by which the sentences about an arm change although no fact does.
+ * @param {SceneView} view
+ * @param {Census} census
+ */
+export const listTimeLimits = (view, census) => [
+  isLongAfterEvent(view, census),
+  view.second >= census.arm.since,
+  view.second >= census.arm.until + 1,
+];
+
+/**
+ * Return what a strategy has made of an event of nodes.
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {PastEvent} event
+ */
+function describeEventOutcome(view, census, event) {
+  const { position, nodes, state, kind } = event;
+  const isMany = nodes.length > 1;
+  const count = sum(nodes.map((node) => census.onNode(node).slots.size));
+  const theirTasks = `${isMany ? "Their" : "Its"} ${countOf(count, "task")}`;
+  if (state === "silent") return count ? `The state of ${theirTasks.toLowerCase()} is unknown.` : "";
+  if (["asleep", "booting"].includes(state) && !count) return "";
+  if (isAway(state) || state === "drained") return describeDepartures(view, census, event);
+  if (!count) {
+    const hadTasks = nodes.some((node) =>
+      census.arm.departures.get(node)?.some((stop) => stop.position >= position && view.isPast(stop)),
+    );
+    if (!hadTasks && isLongAfterEvent(view, census)) return isMany ? "They stay empty." : "It stays empty.";
+    return isMany ? "They are empty." : "It is empty.";
   }
-  const { waits, failed, starting, stopping } = census.total;
+  const stops = nodes.flatMap((node) => [...census.onNode(node).slots].map((slot) => census.tasks.get(slot)?.stop));
+  const arrivals = stops.filter((stop) => stop && stop.position >= position);
+  const moved = arrivals.filter((stop) => stop?.moved).length;
+  if (moved && ["back", "restarted", "answers", "flapping"].includes(kind)) {
+    return `${countOf(moved, "task travels", "tasks travel")} back.`;
+  }
+  if (moved) return `${countOf(moved, "task moves", "tasks move")} there.`;
+  if (arrivals.length) return `${countOf(arrivals.length, "task starts", "tasks start")} there.`;
+  return `${theirTasks} ${count === 1 ? "stays" : "stay"}.`;
+}
+
+/**
+ * Return what the tasks do that are not running; "" if all are.
+ * @param {Census} census
+ */
+function describeActivity({ total: { waits, failed, starting, stopping } }) {
   if (waits) return `${countOf(waits, "task waits", "tasks wait")} for a node.`;
   if (failed) return `${countOf(failed, "task has", "tasks have")} failed.`;
   if (starting) return `${countOf(starting, "task starts", "tasks start")}.`;
-  if (stopping) return `${countOf(stopping, "task stops", "tasks stop")}.`;
-  return isEmpty || own || networkTrouble ? "" : "All is quiet.";
+  return stopping ? `${countOf(stopping, "task stops", "tasks stop")}.` : "";
+}
+
+/**
+ * Return what matters most in an arm: an outage, an event of nodes, a trouble, an update, or else the counts.
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {string} counts
+ * @returns {Situation}
+ */
+function describeSituation(view, census, counts) {
+  const { outage } = census.control;
+  if (outage) return { topic: `${outage}.`, outcome: "This is the last known state.", isAlarming: true };
+  const troubles = view.troubles(census);
+  const severe = troubles.filter((each) => each.severe);
+  const [update] = listUpdates(census);
+  const event = census.lastNodeEvent(true);
+  if (event && isHeadline(view, census, event, severe) && !(update && update.position > event.position)) {
+    const { say } = view.scene.describeEvent(event, event.nodes);
+    return { topic: say, outcome: describeEventOutcome(view, census, event) };
+  }
+  const activity = describeActivity(census);
+  const [trouble] = severe;
+  if (trouble) {
+    const { service, failures } = trouble;
+    const times = failures > 1 ? `${formatNumber(failures)} times` : "once";
+    const outcome = failures ? `Tasks of ${service} have failed ${times}.` : activity;
+    return { topic: `${service}: ${describeTrouble(census, trouble)}`, outcome, isAlarming: true };
+  }
+  if (update) return { topic: update.say, outcome: activity };
+  const isQuiet = !troubles.length && !listNodes(census).some((id) => isAway(census.node(id).state));
+  return { topic: counts, outcome: activity || (isQuiet ? "All is quiet." : "") };
+}
+
+/**
+ * Return the troubles and updates of an arm that are not its topic.
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {string} topic
+ */
+function listOtherTroubles(view, census, topic) {
+  const troubles = view.troubles(census).map((each) => `${each.service}: ${describeTrouble(census, each)}`);
+  const others = troubles.filter((text) => text !== topic);
+  if (others.length > 2) others.splice(1, Infinity, `${countOf(others.length - 1, "more service")} degraded`);
+  const updates = listUpdates(census).flatMap(({ say }) => (say === topic ? [] : say));
+  if (updates.length > 2) updates.splice(1, Infinity, `${countOf(updates.length - 1, "more update")} under way`);
+  return [...others, ...updates];
+}
+
+/**
+ * Return all sentences. Those above the panels are about the real cluster of a live scene, and otherwise hold for
+ * all arms. What holds only for one arm is in its verdict.
+ * @param {SceneView} view
+ * @returns {Summary}
+ */
+export function summarize(view) {
+  const { scene, censuses, second } = view;
+  const arms = censuses.map((census) => {
+    const counts = describeCounts(census);
+    const situation = describeSituation(view, census, counts);
+    return { census, counts, ...situation, others: listOtherTroubles(view, census, situation.topic) };
+  });
+  const first = required(arms[0]);
+  const subjects = scene.isLive ? [first] : arms;
+  const isShared = subjects.every(({ topic }) => topic === first.topic);
+  const { outage } = first.census.control;
+  const isEmpty = scene.isLive && view.isFollowing && !scene.services.size && !outage;
+  // A broken network is the likely cause of what services suffer.
+  const networkTrouble = outage ? undefined : view.networkTroubles().find((each) => each.severe);
+  let headline = isShared
+    ? first.topic
+    : `${arms.map(({ census }) => census.arm.strategy).join(" and ")}, side by side.`;
+  if (isEmpty)
+    headline = `${countOf(listNodes(first.census).length, "node waits", "nodes wait")} for the first service.`;
+  if (networkTrouble) headline = networkTrouble.say;
+  const shared = first.others.filter((text) => subjects.every(({ others }) => others.includes(text)));
+  const remarks = [...shared];
+  if (subjects.length === 1) {
+    if (!isEmpty) remarks.unshift(...new Set([first.counts, first.topic].filter((text) => text !== headline)));
+    remarks.push(...describeNodeStates(view, first.census));
+  }
+  if (scene.runEnd !== null) {
+    const [end, runEnd] = [scene.time.end.at, scene.runEnd].map((at) => scene.toClock(at));
+    remarks.unshift(`The playback stops at ${end} of ${runEnd}: the whole run has too many changes for a page.`);
+  }
+  /** @param {(typeof arms)[number]} arm */
+  const toVerdict = ({ census, counts, topic, outcome, others }) => {
+    const { since, until } = census.arm;
+    if (!view.isFollowing && since > second) return `It has been active since ${scene.toClock(since)}.`;
+    if (second >= until + 1) return `Its run ended at ${scene.toClock(until)}.`;
+    if (isEmpty || networkTrouble) return describeActivity(census);
+    const own = topic === headline ? [outcome] : [topic, topic === counts ? "" : outcome];
+    const texts = [...own, ...others.filter((text) => !shared.includes(text))].filter(Boolean);
+    return texts.map((text) => (text.endsWith(".") ? text : `${text}.`)).join(" ");
+  };
+  return {
+    headline,
+    isAlarming: Boolean(networkTrouble || (isShared && !isEmpty && first.isAlarming)),
+    remarks,
+    verdicts: new Map(arms.map((arm) => [arm.census, toVerdict(arm)])),
+    severeTroubles: view.troubles().filter((each) => each.severe),
+    networkTrouble,
+    isEmpty,
+  };
 }
 
 /**

@@ -3,8 +3,11 @@
 // `at` is a second in the cluster. A `position` is a second of playback, in which quiet times are shortened so that
 // every event can be seen. Events within one second form a moment. Positions follow from the events alone, not from
 // when the page received them, so all pages of a cluster show the same history.
+//
+// A fact takes effect at the position of its second, so each position shows the cluster at the time on the clock. The
+// first second of a moment passes slowly, while its tasks fly.
 
-import { required } from "page/basics/lookup.js";
+import { bisect, required } from "page/basics/lookup.js";
 import { clamp } from "page/basics/numbers.js";
 
 /** Seconds of playback in which a task flies to a node, rises to those that wait, and drops into a gap. */
@@ -24,7 +27,7 @@ const LIVE_GAP_SECONDS = 0.6;
  * @property {number} at
  * @property {number} position
  * @property {Map<number, number>} arrivals For the index of each arm, how many tasks get a node.
- * @property {Map<number, number>} departures How many of these have been given their position.
+ * @property {Map<number, number>} departures How many of these have been given their delay.
  */
 
 /**
@@ -35,6 +38,12 @@ export const stagger = (rank) => 0.36 * Math.log1p(rank);
 
 /** @param {Moment} moment */
 const durationOf = (moment) => stagger(Math.max(1, ...moment.arrivals.values()) - 1) + GAP_SECONDS;
+
+/**
+ * Return the seconds of playback that the first second of a moment takes in a recorded scene.
+ * @param {Moment} moment
+ */
+const paceOf = (moment) => Math.max(1, durationOf(moment) - GAP_SECONDS + FLIGHT_SECONDS);
 
 /** @param {number} seconds A quiet time in the cluster. */
 const compress = (seconds) => (seconds < 1 ? seconds : 1 + 0.1 * Math.log2(seconds));
@@ -74,15 +83,16 @@ export class TimeScale {
     for (const { at, arrivesIn } of events.toSorted((a, b) => a.at - b.at)) {
       const { last } = this;
       if (at - last.at > 1) {
-        const least = durationOf(last) + (this.#isLive ? LIVE_GAP_SECONDS : 0);
-        this.last = createMoment(at, last.position + Math.max(compress(at - last.at), least));
+        const quiet = compress(at - last.at);
+        const gap = this.#isLive ? Math.max(quiet, durationOf(last) + LIVE_GAP_SECONDS) : paceOf(last) + quiet - 1;
+        this.last = createMoment(at, last.position + gap);
         this.moments.push(this.last);
       }
       const { arrivals } = this.momentAt(at);
       if (arrivesIn !== undefined) arrivals.set(arrivesIn, (arrivals.get(arrivesIn) ?? 0) + 1);
     }
-    this.extendTo(this.last.at + (this.#isLive ? 0 : TAIL_SECONDS));
-    this.end.position = this.last.position + durationOf(this.last) + TAIL_SECONDS;
+    this.extendTo(this.last.at);
+    this.end.position = this.last.position + paceOf(this.last) + TAIL_SECONDS;
   }
 
   /** @param {number} at */
@@ -92,18 +102,22 @@ export class TimeScale {
 
   /** @param {number} at */
   momentAt(at) {
-    return this.moments.findLast((moment) => moment.at <= at) ?? this.first;
+    return this.moments[bisect(this.moments, (moment) => moment.at <= at)] ?? this.first;
   }
 
   /**
-   * Time passes evenly between two moments. In a live scene the next moment is unknown, so it passes ever faster.
+   * After the first second of a moment, time passes evenly until the next one. In a live scene that one is unknown, so
+   * it passes ever faster.
    * @param {number} at
    */
   toPosition(at) {
     const { before, after } = this.#neighbours((moment) => moment.at <= at);
     const elapsed = Math.max(0, at - before.at);
     if (this.#isLive) return before.position + compress(elapsed);
-    return before.position + clamp(elapsed / (after.at - before.at)) * (after.position - before.position);
+    const pace = paceOf(before);
+    if (elapsed <= 1) return before.position + elapsed * pace;
+    const share = after.at > at ? (elapsed - 1) / (after.at - before.at - 1) : 1;
+    return before.position + pace + share * (after.position - before.position - pace);
   }
 
   /** @param {number} position */
@@ -111,12 +125,15 @@ export class TimeScale {
     const { before, after } = this.#neighbours((moment) => moment.position <= position + POSITION_TOLERANCE);
     const elapsed = Math.max(0, position - before.position);
     if (this.#isLive) return Math.min(before.at + expand(elapsed), after.at);
-    return before.at + clamp(elapsed / (after.position - before.position)) * (after.at - before.at);
+    const pace = paceOf(before);
+    if (elapsed <= pace) return Math.min(before.at + elapsed / pace, after.at);
+    const share = clamp((elapsed - pace) / (after.position - before.position - pace));
+    return Math.min(before.at + 1 + share * Math.max(0, after.at - before.at - 1), after.at);
   }
 
   /** @param {(moment: Moment) => boolean} isPast */
   #neighbours(isPast) {
-    const index = Math.max(0, this.moments.findLastIndex(isPast));
+    const index = Math.max(0, bisect(this.moments, isPast));
     return { before: required(this.moments[index]), after: this.moments[index + 1] ?? this.end };
   }
 }

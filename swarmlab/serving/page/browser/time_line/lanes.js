@@ -70,30 +70,32 @@ export function createLanes(scene, axis) {
  *   says so.
  */
 function createArmLane(scene, axis, arm, lastReturn) {
-  const outages = findOutages(scene).map(({ from, to }) =>
+  const name = [...new Set(arm.controls.map((control) => control.strategy))].join(", ");
+  const outages = findOutages(scene, arm).map(({ from, to }) =>
     createElement("span", { className: "outage", style: `left:${axis.toX(from)}px;width:${axis.toX(to - from)}px` }),
   );
   if (lastReturn === undefined || [...arm.arrivals.keys()].some((moment) => moment.position >= lastReturn)) {
-    return createLane("lane", arm.strategy, [...outages, ...createArrivalMarks(scene, axis, arm, axis.width)]);
+    return createLane("lane", name, [...outages, ...createArrivalMarks(scene, axis, arm, axis.width)]);
   }
   const x = Math.max(axis.toX(lastReturn) + 8, Math.min(axis.toX(lastReturn + 1), axis.width - 100));
   const text = ["nothing moves", "none"].find((each) => x + axis.textWidth(each) * 0.9 < axis.width) ?? "";
   const marks = createArrivalMarks(scene, axis, arm, x);
-  return createLane("lane", arm.strategy, [...outages, ...marks, createItem("none", x, text)]);
+  return createLane("lane", name, [...outages, ...marks, createItem("none", x, text)]);
 }
 
 /**
  * Return the positions between which at least one node was down.
  * @param {Scene} scene
+ * @param {Arm} arm
  */
-function findOutages(scene) {
+function findOutages(scene, arm) {
   /** @type {Set<string>} */
   const down = new Set();
   /** @type {{from: number, to: number}[]} */
   const outages = [];
-  for (const { position, nodes, state } of scene.nodeEvents) {
+  for (const { position, facts, state } of arm.nodeEvents) {
     const ongoing = down.size ? outages.at(-1) : undefined;
-    for (const node of nodes) {
+    for (const { id: node } of facts) {
       if (isDown(state)) down.add(node);
       else down.delete(node);
     }
