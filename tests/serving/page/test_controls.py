@@ -96,6 +96,13 @@ def test_search_says_what_it_leaves_out(browser: Any, tmp_path: Path) -> None:
             assert page.inner_text("#found p").startswith("2 tasks in the picture match. ")
 
 
+def test_marks_of_events_keep_the_differences_of_names(browser: Any, tmp_path: Path) -> None:
+    first, second = (f"production-worker-{zone}-of-the-shop-in-europe" for zone in ("east", "west"))
+    scenario = f"nodes: [{{name: {first}}}, {{name: {second}}}]\nservices: {{web: {{}}}}\n"
+    with open_scenario(browser, tmp_path, f"{scenario}events: [{{at: 20s, drain: {first}}}]") as page:
+        assert page.locator(".mark").all_inner_texts() == ["production-wor…east… drained"]
+
+
 def test_search_finds_a_finished_job(browser: Any, tmp_path: Path) -> None:
     scenario = "nodes: [{name: w, count: 2}]\nservices: {batch: {mode: replicated-job, replicas: 2, tasks: {run: 20s}}}"
     with open_scenario(browser, tmp_path, scenario) as page:

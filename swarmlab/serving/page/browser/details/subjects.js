@@ -1,7 +1,14 @@
 // The sections of the details about a task, a node and a service. A section without content is not shown.
 
 import { getOrCreate, required } from "page/basics/lookup.js";
-import { capitalize, compareNaturally, countOf, formatNumber, quoteForShell } from "page/basics/text.js";
+import {
+  capitalize,
+  compareNaturally,
+  countOf,
+  formatNumber,
+  quoteForShell,
+  withLocalTimes,
+} from "page/basics/text.js";
 import {
   commandsSection,
   isLog,
@@ -81,7 +88,10 @@ function pastOfTask({ scene, isPast }, { census, name }) {
   const lasting = stops.filter((stop, index) => stop.node || (stops[index + 1]?.at ?? Infinity) - stop.at >= 1);
   const rows = lasting.slice(-MOST_STOPS).map((stop) => {
     const { why } = stop.conditions.findLast(isPast) ?? stop;
-    return [scene.toClock(stop.at), stop.node ? scene.nodeName(stop.node) : `pending: ${why}`];
+    return [
+      scene.toClock(stop.at),
+      stop.node ? scene.nodeName(stop.node) : `pending: ${scene.began ? withLocalTimes(why) : why}`,
+    ];
   });
   return rowsSection("Placement history", rows);
 }
@@ -89,10 +99,13 @@ function pastOfTask({ scene, isPast }, { census, name }) {
 /**
  * Return the reason of a wait or a move, as `swarmlab explain` has it. That of another placement is not recorded, so
  * the section only says what the node had then.
+ * @param {Scene} scene
  * @param {Task} task
  * @param {string} node
  */
-function describeReason({ stop, why }, node) {
+function describeReason(scene, task, node) {
+  const { stop } = task;
+  const why = scene.began ? withLocalTimes(task.why) : task.why;
   if (!stop.node) return textSection("Why it is pending", why && `${capitalize(why)}.`);
   if (stop.moved) return textSection(`Why on ${node}`, why && `Because ${why}.`);
   return textSection("When it was placed", why && `${why}.`);
@@ -112,7 +125,7 @@ export function describeTask(view, selected, serverSections) {
   if (!task) return [textSection("State", "It does not exist at this time."), past, ...serverSections.filter(isLog)];
   const { stop, kind, service } = task;
   const node = stop.node ? scene.nodeName(stop.node) : "no node";
-  const why = serverSections.every(isLog) ? describeReason(task, node) : textSection("", "");
+  const why = serverSections.every(isLog) ? describeReason(scene, task, node) : textSection("", "");
   if (census.isShadow) {
     const state = `${census.arm.strategy} would have it on ${node}. The real task is in the other panel.`;
     return [textSection("State", state), why, past];

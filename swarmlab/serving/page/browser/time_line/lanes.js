@@ -1,6 +1,7 @@
 // The lanes of the line of time: events at the top, the arrivals of tasks for each strategy, and the clock.
 
 import { createElement } from "page/basics/elements.js";
+import { shortenAmong } from "page/basics/names.js";
 import { clamp } from "page/basics/numbers.js";
 import { formatNumber } from "page/basics/text.js";
 import { serviceOf } from "page/scene/arm.js";
@@ -18,6 +19,8 @@ const LEAST_MARK_DISTANCE = 24;
 /** Up to this many tasks of a mark get a square each, of this width with its gap. */
 const MOST_SQUARES = 12;
 const SQUARE_WIDTH = 15;
+/** The letters of a name in the mark of an event. */
+const NAME_LENGTH = 20;
 
 /** @type {(className: string, name: string, items: HTMLElement[]) => HTMLElement} */
 const createLane = (className, name, items) =>
@@ -27,8 +30,12 @@ const createLane = (className, name, items) =>
 const createItem = (className, x, ...children) =>
   createElement("span", { className, style: `left:${x}px` }, ...children);
 
-/** @param {string} text */
-const shortenInMiddle = (text) => (text.length > 28 ? `${text.slice(0, 14)}…${text.slice(-13)}` : text);
+/**
+ * Shorten each long name in the mark of an event.
+ * @param {string} mark
+ * @param {string[]} names Those of all nodes and services.
+ */
+const shortenMark = (mark, names) => mark.replace(/\S+/g, (word) => shortenAmong(word, names, NAME_LENGTH));
 
 /**
  * Return the lanes above the charts, the lane of the clock, and the labels of the clock with their middles.
@@ -37,9 +44,10 @@ const shortenInMiddle = (text) => (text.length > 28 ? `${text.slice(0, 14)}…${
  */
 export function createLanes(scene, axis) {
   const events = scene.markedEvents().slice(-MOST_EVENTS);
+  const names = [...scene.nodes.map((node) => node.name), ...scene.services.keys()];
   const labels = axis.thinLabels(
     events.map((event) => {
-      const text = shortenInMiddle(event.mark);
+      const text = shortenMark(event.mark, names);
       return { x: axis.toX(event.position), width: axis.textWidth(text) + 6, text, event };
     }),
   );
