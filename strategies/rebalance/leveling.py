@@ -57,7 +57,7 @@ from .level_counts import (
 from .measured_load import MeasuredRoom
 from .refusal_texts import format_count, format_names, shortage
 from .resource_kinds import free_resources, needed_resources
-from .skew import ServiceSkew, codes_of_pairs
+from .skew import ServiceSkew, codes_of_pairs, find_skew
 
 _NEWEST_FIRST = attrgetter("age", "id")
 
@@ -154,6 +154,8 @@ class ServicePlan:
         self.own_reason = ""
         #: The result of `moves`, if a search has chosen single tasks.
         self.chosen: list[tuple[TaskView, int, int]] = []
+        #: The last `numbers` that `is_level_everywhere` has checked, and its result.
+        self._checked: tuple[Ints | None, bool] = None, False
 
     @cached_property
     def is_flat(self) -> bool:
@@ -193,7 +195,7 @@ class ServicePlan:
         return [] if self.is_flat else self.skew.branches
 
     def _skew_over(self, usable: Flags) -> ServiceSkew:
-        return ServiceSkew(usable, self._spread_domains, self.tiers if self._has_tiers else None)
+        return find_skew(usable, self._spread_domains, self.tiers if self._has_tiers else None)
 
     @property
     def has_moves(self) -> bool:
@@ -227,7 +229,7 @@ class ServicePlan:
 
         The plan always begins with the numbers at the start, so that no task moves twice.
         """
-        if self.forbidden or self._is_level():
+        if self.forbidden or self._is_level(branch):
             return False
         bounds = self._find_bounds(branch)
         for _ in range(2):
@@ -325,10 +327,26 @@ class ServicePlan:
         low = np.maximum(low, self._distribution.low)
         return self._distribution._replace(low=low, high=high, others=others, limits=limits)
 
-    def _is_level(self) -> bool:
-        if not self.is_flat:
-            return False
-        return bool(not self.may_be_uneven or not self.suited.any() or np.ptp(self.numbers[self.suited]) <= 1)
+    @property
+    def is_level_everywhere(self) -> bool:
+        """Whether it is level over all ready nodes. Then it is level whichever of them its rules allow."""
+        if self._checked[0] is not self.numbers:
+            is_uneven = self.may_be_uneven and self._skew_over(self._state.nodes.ready).excess(self.numbers)
+            self._checked = self.numbers, not is_uneven
+        return self._checked[1]
+
+    def _is_level(self, branch: ClusterView) -> bool:
+        """Return whether no room could make it more level."""
+        if self.is_flat:
+            return bool(not self.may_be_uneven or not self.suited.any() or np.ptp(self.numbers[self.suited]) <= 1)
+        if self.is_level_everywhere:
+            return True
+        # Unlike `suited`, these nodes include all that the moves of other services might open.
+        allowed = branch.nodes.ready.copy()
+        for refusal in branch.refusals(self.group):
+            if refusal.is_fixed:
+                allowed &= ~refusal.mask | (self.numbers > 0)
+        return not self._skew_over(allowed).excess(self.numbers)
 
     def _balance(self, distribution: ServiceDistribution) -> Ints:
         """Return the balanced numbers. No more tasks leave a node than may move."""
@@ -390,7 +408,7 @@ class ServicePlan:
 
     def reason(self, final: ClusterView) -> str:
         """Return why the service is not balanced in `final`, after all moves; empty if it is balanced."""
-        if self._why:
+        if self._why or self.is_level_everywhere:
             return self._why
         nodes, refusals = final.nodes, final.refusals(self.group)
         lacks_partner = np.any([each.mask for each in refusals if each.kind == "partner"], axis=0)

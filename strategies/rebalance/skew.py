@@ -6,6 +6,7 @@ of a parent falls with each move to a sibling with at least two tasks less, so t
 """
 
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -106,6 +107,21 @@ class ServiceSkew:
     def change(self, numbers: Ints, source: int, target: int) -> int:
         """Return the change of the excess if a task moves from `source` to `target`."""
         return int(self.changes(numbers, source)[0][target])
+
+
+def find_skew(usable: Flags, domains: Sequence[Counts], tiers: Ints | None = None) -> ServiceSkew:
+    """Return the `ServiceSkew` of these arguments. Most services share their tree with others, so it is cached."""
+    codes = tuple(each.astype(np.int32, copy=False).tobytes() for each in domains)
+    return _build_skew(usable.tobytes(), codes, None if tiers is None else tiers.astype(np.int64).tobytes())
+
+
+@lru_cache(32)
+def _build_skew(usable: bytes, domains: tuple[bytes, ...], tiers: bytes | None) -> ServiceSkew:
+    return ServiceSkew(
+        np.frombuffer(usable, np.bool_),
+        [np.frombuffer(each, np.int32) for each in domains],
+        None if tiers is None else np.frombuffer(tiers, np.int64),
+    )
 
 
 def _siblings(child: Ints, parent: Ints, usable: Flags) -> TreeLayer:

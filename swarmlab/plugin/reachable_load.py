@@ -61,7 +61,7 @@ class ReachableLoad:
     def find_unsuitable(view: ClusterView, group: Group) -> Flags:
         """Return the nodes that take no task of the group even with room, its partners, and none of its tasks."""
         mask = np.zeros(len(view.nodes), np.bool_)
-        if any(each.kind in ("", "apart") for each in view.refusals(group)) and view.pod_preferences(group) is None:
+        if any(each.kind in ("", "apart") for each in view.refusals(group)) and not view._is_pod(group):
             view = view.after(Placement.of(group.id, -view.nodes.tasks_of(group.service)))
         for refusal in view.refusals(group):
             if refusal.is_fixed or refusal.kind in ("", "apart"):
