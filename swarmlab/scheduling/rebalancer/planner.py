@@ -46,10 +46,14 @@ def plan_moves(
     proposers: Sequence[MoveProposer] | Strategy,
     scope: PlanScope = EVERYTHING,
     excluded: ExcludedTasks = MappingProxyType({}),
+    *,
+    explains_nodes: bool = True,
 ) -> VettedPlan:
     """Request moves from the proposers, check each, and arrange them. The same cluster gives the same plan.
 
     Each proposer gets the cluster after the accepted moves of the earlier ones. The imbalance is that of the first.
+    `explains_nodes`: add the notes about underloaded and overloaded nodes, which may take further plans. They need the
+    cluster, the usage and the plugins of this instant, so a caller that reads them cannot request them later.
     """
     proposers = (to_proposer(proposers),) if isinstance(proposers, Strategy) else proposers
     snapshot, context = context.snapshot, scope.widen(context)
@@ -91,8 +95,8 @@ def plan_moves(
     )
     if failure := explain_failure(host, proposers, plan.faults):
         return plan._replace(notes=(*plan.notes, str(failure)))
-    # Regular plans would repeat these notes in the log.
-    if context.trigger.kind in ("drift", "schedule", "repair") or context.trigger.waiting or scope.nodes:
+    is_regular = context.trigger.kind in ("drift", "schedule", "repair")  # It would repeat these notes in the log.
+    if not explains_nodes or is_regular or context.trigger.waiting or scope.nodes:
         return plan
     after = draft.view.after(Moves(moves=moves))
     notes = StandstillNotes(after, context, proposers, plan)

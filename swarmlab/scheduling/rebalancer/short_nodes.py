@@ -8,7 +8,7 @@ with it, and without the guards that time alone ends.
 import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from itertools import combinations
 from pathlib import PurePosixPath
 from posixpath import normpath
@@ -82,7 +82,12 @@ def _load_rebalance() -> Any:
 
 def find_shortfalls(view: SchedulerView, proposers: Sequence[MoveProposer]) -> dict[int, Shortfall]:
     """Return the empty and the underloaded nodes, by place. Other proposers are judged by the load of `rebalance`."""
-    nodes, source, rebalance = view.nodes, proposers[0].source, _load_rebalance()
+    source = proposers[0].source
+    return view.table.base.facts.get("shortfalls", partial(_find_shortfalls, view, source), view, source)
+
+
+def _find_shortfalls(view: SchedulerView, source: object) -> dict[int, Shortfall]:
+    nodes, rebalance = view.nodes, _load_rebalance()
     underloaded = rebalance.find_underloaded(source if isinstance(source, rebalance) else rebalance(), view, SHORT)
     empty = np.flatnonzero(nodes.ready & (nodes.guests == 0) & (nodes.guests > 1).any()).tolist()
     return {at: Shortfall(*underloaded.get(at, ())) for at in sorted({*empty, *underloaded})}

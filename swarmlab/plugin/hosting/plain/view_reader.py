@@ -32,6 +32,8 @@ class ViewReader(TableReader):
         self._moved: dict[api.TaskId, api.NodeId] = {}
         self._targets: dict[api.TaskId, list[NodeView]] = {}
         self._replicas: dict[api.ServiceId, list[TaskView]] = {}
+        #: {index of a node: its tasks}. Loops over tasks and their targets read each list many times.
+        self._node_tasks: dict[int | None, list[TaskView]] = {}
         objects.follow(self)
 
     def follow_moves(self, moves: Moves) -> None:
@@ -101,7 +103,8 @@ class ViewReader(TableReader):
 
     def find_node(self, task: TaskView) -> NodeView:
         self.has_read_others = True
-        return self.objects.nodes.by_name[self._moved.get(_to_stored(task).id, task.node_id)]
+        node = self._moved.get(_to_stored(task).id, task.node_id) if self._moved else task.node_id
+        return self.objects.nodes.by_name[node]
 
     def read_tasks(self) -> None:
         """Let the objects have the tasks of this view."""
@@ -110,16 +113,22 @@ class ViewReader(TableReader):
             self._has_tasks = True
 
     def list_tasks(self, at: int | None = None) -> list[TaskView]:
+        if at in self._node_tasks:
+            return self._node_tasks[at].copy()
         self.read_tasks()
         nodes = self.objects.nodes
         if at is not None:
-            return [*nodes.list_tasks(at)]
+            self._node_tasks[at] = nodes.list_tasks(at)
+            return self._node_tasks[at].copy()
         self.has_read_others = True
         return [task for at in nodes.lengths.nonzero()[0].tolist() for task in nodes.list_tasks(at)]
 
     @cached_property
     def _movable(self) -> dict[api.TaskId, TaskView]:
-        return {task.id: self.objects.bind_task(task) for task in self.view.movable_tasks()}
+        """The tasks are those of `node.tasks`, whose objects outlast the call."""
+        tasks = self.view.movable_tasks()
+        known = {_to_stored(task).id: task for task in self.list_tasks()} if tasks else {}
+        return {task.id: known.get(task.id) or self.objects.bind_task(task) for task in tasks}
 
     def list_movable(self) -> list[TaskView]:
         """Return `ClusterView.movable_tasks`."""

@@ -101,7 +101,10 @@ def explain_node_write(view: Snapshot, node_id: api.NodeId, effect: str, overlay
 
 
 def find_bystander(view: Snapshot, node_id: api.NodeId) -> str:
-    """Return which task a write of the node would disturb, and the way out; empty if it would disturb none."""
+    """Return which task a write of the node would disturb, and the way out; empty if it would disturb none.
+
+    It reads only the node, its tasks and the services. `SlotRules` keeps the result until one of these changes.
+    """
     node = view.node(node_id)
     if node is None or node.spec.availability != api.Availability.ACTIVE:
         return ""
@@ -151,7 +154,9 @@ def _is_displaced(view: Snapshot, task: api.Task, home: api.Node) -> bool:
             for amount in map(attrgetter, _AMOUNTS)
         )
         if has_room and not 0 < placement.max_replicas <= rank(tasks)[0]:
-            if rank(tasks) <= at_home and not placement.preferences:
+            if placement.preferences:
+                return True
+            if rank(tasks) <= at_home:
                 return False
             can_leave = True
     return can_leave
@@ -201,7 +206,7 @@ def _find_lost_resource(view: Snapshot, node: api.Node, tasks: Sequence[api.Task
 
 def _find_outdated(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:
     """If the restart policy has given up, the last task counts. Docker's API does not show the ports of a task."""
-    for service in view.services():
+    for service in filter(None, map(view.service, sorted({task.service_id for task in tasks}))):
         spec, status = service.spec.task, service.update_status
         if api.mode_of(service.spec) != api.Mode.GLOBAL or unmet_constraints(constraints_of(spec), node):
             continue

@@ -20,6 +20,7 @@ limit the number of moves, are in `state.py` beside the moves that they count.
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
+from functools import lru_cache, partial
 from itertools import pairwise
 from types import MappingProxyType
 from typing import NamedTuple
@@ -53,6 +54,7 @@ from swarmlab.scheduling.moves import (
     STOP_FIRST,
     MovePromise,
     load_promise,
+    promise_id,
     running_since,
     update_order,
 )
@@ -151,6 +153,16 @@ class VettingContext(NamedTuple):
 ExcludedTasks = Mapping[api.TaskId, api.Reason]
 
 
+class _ServiceChecks(NamedTuple):
+    """The results for one service that time does not change."""
+
+    promise: MovePromise
+    #: {whether the plan is requested: `check_service`}
+    objections: dict[bool, api.Reason | None]
+    #: {slot: its last task that has passed `_check_spec`, and the node of that task}
+    harmless: dict[int, tuple[api.Task, api.Node]]
+
+
 class SlotRules(MoveRules):
     """All rules for moves at one instant: those of labels, specs and the mover, and those of a slot's earlier moves."""
 
@@ -180,29 +192,32 @@ class SlotRules(MoveRules):
         #: {service: {node that the scheduler avoids for it: until when}}
         self._faulty = context.history.find_faulty(context.snapshot, context.now)
         self._arrived = () if self._is_requested else context.arrived
-        facts, view = context.columns.facts if context.columns else DerivedFacts(), context.snapshot
-        self._facts = facts
-        inputs = view, state.settings, state.failures, context.services, context.emptied, context.finds_spare
-        self._promises: dict[api.ServiceId, MovePromise] = facts.get("promises", dict, *inputs)
-        #: {(service, whether the plan is requested): `check_service`}
-        self._objections: dict[tuple[api.ServiceId, bool], api.Reason | None] = facts.get("objections", dict, *inputs)
-        #: {(service, slot): its last task that has passed `_check_spec`}. Time does not change that.
-        self._harmless: dict[tuple[api.ServiceId, int], api.Task] = facts.get(
-            "harmless tasks", dict, view.table(api.Service), view.table(api.Node), state.settings
-        )
-        #: Caches of what the mover's writes would disturb: those of a node, and all for the move of a service from it.
+        self._facts = context.columns.facts if context.columns else DerivedFacts()
+        #: Caches for this snapshot. The first two have values that `_facts` keeps for later plans.
+        self._services: dict[api.ServiceId, _ServiceChecks] = {}
         self._node_effects: dict[api.NodeId, str] = {}
+        #: What the mover's writes would disturb: by the pause of a node, and by the move of a service from it.
         self._displaced: dict[api.NodeId, set[api.ServiceId]] = {}
         self._effects: dict[tuple[api.ServiceId, api.NodeId], api.Reason | None] = {}
 
     # --- services
 
+    def _checks_of(self, service: api.ServiceId) -> _ServiceChecks:
+        """Return the results for the service, which are those of an earlier plan if no input has changed since."""
+        if service not in self._services:
+            view, context = self._snapshot, self._context
+            facts, stored = self._facts.of(view, api.Service, service), view.get(api.Resource, promise_id(service))
+            promise = facts.get("promise", partial(load_promise, view, service), stored)
+            promise = (context.finds_spare and promise.if_opted_in) or promise
+            tasks = view.tasks_of(service) if promise.refused_orders else ()  # Only such an objection names a volume.
+            own = view.service(service), promise, tasks
+            common = self._settings, context.state.failures, context.services, context.emptied, context.finds_spare
+            self._services[service] = facts.get("checks", lambda: _ServiceChecks(promise, {}, {}), own, common)
+        return self._services[service]
+
     def promise_of(self, service: api.ServiceId) -> MovePromise:
-        """Return the mover's promise for the service. Cached, since it is read for each task."""
-        if service not in self._promises:
-            promise = load_promise(self._snapshot, service)
-            self._promises[service] = (self._context.finds_spare and promise.if_opted_in) or promise
-        return self._promises[service]
+        """Return the mover's promise for the service."""
+        return self._checks_of(service).promise
 
     def allows(self, service: ServiceView, what: str) -> bool:
         """Also let the only replica leave a node that is emptied, unless the mover would stop it first."""
@@ -212,10 +227,10 @@ class SlotRules(MoveRules):
         return super().allows(service, what)
 
     def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
-        key = service.id, trigger.kind in self.ON_DEMAND
-        if key not in self._objections:
-            self._objections[key] = self._check_service(service, trigger)
-        return self._objections[key]
+        objections, is_requested = self._checks_of(service.id).objections, trigger.kind in self.ON_DEMAND
+        if is_requested not in objections:
+            objections[is_requested] = self._check_service(service, trigger)
+        return objections[is_requested]
 
     def _check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
         if self._context.services and service.id not in self._context.services:
@@ -291,7 +306,7 @@ class SlotRules(MoveRules):
     # --- tasks
 
     def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
-        why = super().check_task(task, service) or self._excluded.get(task.id) or self._check_spec(task, service)
+        why = super().check_task(task, service) or self._excluded.get(task.id) or self._check_harm(task, service)
         if why or self._context.is_emptying:
             return why
         if service.replicas < 2 and (why := self._check_interruption(task)):
@@ -326,15 +341,24 @@ class SlotRules(MoveRules):
     def _postpone(self, until: api.Instant) -> None:
         self.next_movable = until if self.next_movable is None else min(until, self.next_movable)
 
-    def _check_spec(self, view: TaskView, service: ServiceView) -> api.Reason | None:
-        task, promise = self._snapshot.task(view.id), self.promise_of(service.id)
-        is_docker = promise.edits_placement
-        if task is self._harmless.get((service.id, view.slot)) and not (is_docker or promise.staying_tasks):
-            return None
-        owner = self._snapshot.service(service.id)
+    def _check_harm(self, view: TaskView, service: ServiceView) -> api.Reason | None:
+        """Return what harm a move would do to the task, or to others."""
+        promise, _, harmless = self._checks_of(service.id)
+        task = self._snapshot.task(view.id)
         node = self._snapshot.node(task.node_id) if task is not None else None
-        if task is None or owner is None or node is None:
+        if task is None or node is None:
             return None
+        if harmless.get(view.slot) != (task, node) and (owner := self._snapshot.service(service.id)):
+            if why := self._check_spec(view, service, task, owner, node):
+                return why
+            if not _may_be_job(owner, task):  # That also depends on the time, and on earlier tasks.
+                harmless[view.slot] = task, node
+        return self._check_writes(service.id, node.id) if promise.edits_placement else None
+
+    def _check_spec(
+        self, view: TaskView, service: ServiceView, task: api.Task, owner: api.Service, node: api.Node
+    ) -> api.Reason | None:
+        promise = self.promise_of(service.id)
         if why := promise.staying_tasks.get(task.id):
             return api.Reason("policy", "{}", (why,))
         is_young = view.run_time < SERVER_AGE and _may_be_job(owner, task) and not self.allows(service, JOBS)
@@ -350,10 +374,7 @@ class SlotRules(MoveRules):
             return api.Reason("policy", text)
         if self.waits_for_image(task, service):
             return UNREADABLE_IMAGE
-        if self.waits_for_digest(service):
-            return NO_DIGEST
-        self._harmless[service.id, view.slot] = task
-        return self._check_writes(owner, node.id) if is_docker else None
+        return NO_DIGEST if self.waits_for_digest(service) else None
 
     def is_moved_by_docker(self, service: api.ServiceId) -> bool:
         """Return whether the managers of a Docker Swarm replace the tasks of the service."""
@@ -361,13 +382,16 @@ class SlotRules(MoveRules):
 
     def _find_bystander(self, node: api.NodeId) -> str:
         if node not in self._node_effects:
-            self._node_effects[node] = find_bystander(self._snapshot, node)
+            view = self._snapshot
+            inputs = view.node(node), view.tasks_on(node), view.table(api.Service)
+            facts = self._facts.of(view, api.Node, node)
+            self._node_effects[node] = facts.get("bystander", partial(find_bystander, view, node), *inputs)
         return self._node_effects[node]
 
-    def _check_writes(self, service: api.Service, node: api.NodeId) -> api.Reason | None:
+    def _check_writes(self, service_id: api.ServiceId, node: api.NodeId) -> api.Reason | None:
         """Return which other task Docker would stop if a task of the service left the node."""
-        view, key = self._snapshot, (service.id, node)
-        if key not in self._effects:
+        view, key = self._snapshot, (service_id, node)
+        if key not in self._effects and (service := view.service(service_id)):
             why = find_misplaced_sibling(view, service, node)
             if node not in self._displaced:
                 self._displaced[node] = find_displaced(view, node)
@@ -379,7 +403,7 @@ class SlotRules(MoveRules):
                     overlay = find_changed_overlay(view, service.id, node, (service.id,))
                     why = explain_node_write(view, node, effect, overlay) if overlay else None
             self._effects[key] = why
-        return self._effects[key]
+        return self._effects.get(key)
 
     def waits_for_image(self, task: api.Task, service: ServiceView) -> bool:
         """Return whether the task's image may declare a volume, and nobody has accepted that."""
@@ -558,9 +582,15 @@ def _find_label_mistake(service: api.Service) -> str:
                 return f"the service says {key}={text}, wanted: {', '.join(wanted[:-1])} or {wanted[-1]}"
         elif key == MAX_UNAVAILABLE and not (text.isascii() and text.isdigit()):
             return f"the service says {key}={text}, wanted: a whole number"
-        elif key not in _LABELS and key.startswith("swarm") and (near := get_close_matches(key, _LABELS, 1, 0.92)):
+        elif key not in _LABELS and key.startswith("swarm") and (near := _find_near_labels(key)):
             return f"there is no label {key}{api.did_you_mean(near)}"
     return ""
+
+
+@lru_cache(1024)
+def _find_near_labels(key: str) -> tuple[str, ...]:
+    """Cached: the search is slow, and most services have the same keys."""
+    return tuple(get_close_matches(key, _LABELS, 1, 0.92))
 
 
 def is_server(service: api.Service, task: api.Task) -> bool:

@@ -3,6 +3,9 @@
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from swarmlab import api
+from swarmlab.framework.store import Snapshot
+
 _T = TypeVar("_T")
 
 
@@ -11,6 +14,19 @@ class DerivedFacts:
 
     def __init__(self) -> None:
         self._values: dict[str, tuple[tuple[object, ...], Any]] = {}
+        #: {kind: (the table that was read last, {id of one of its objects: the facts of that object})}
+        self._owned: dict[type[api.StoreObject], tuple[object, dict[str, DerivedFacts]]] = {}
+
+    def of(self, view: Snapshot, kind: type[api.StoreObject], key: str) -> "DerivedFacts":
+        """Return the facts of one object, such as a service. They are dropped after it has left the store."""
+        table = view.table(kind)
+        last, owned = self._owned.get(kind, (None, {}))
+        if last is not table:
+            owned = {each: facts for each, facts in owned.items() if each in table.objects}
+            self._owned[kind] = table, owned
+        if key not in owned:
+            owned[key] = DerivedFacts()
+        return owned[key]
 
     def get(self, name: str, compute: Callable[[], _T], *inputs: object) -> _T:
         """Return the result of `compute`, which is called again only if `inputs` have changed.
