@@ -9,7 +9,7 @@ from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.plugin import Group, Move, Refusals, read_only
 from swarmlab.scheduling.scheduler.pods.default_spread import is_less_spread
 from swarmlab.scheduling.scheduler.pods.pod_filter import PodFilter, filter_of
-from swarmlab.scheduling.scheduler.pods.preference_costs import find_worsened, preference_costs
+from swarmlab.scheduling.scheduler.pods.preference_costs import find_worsened, steady_costs
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 
@@ -37,8 +37,8 @@ class PreferenceGuard:
             found = self._refusals[group.service] = []
             pod, counts = self._filter_of(group), self._view.nodes.tasks_of(group.service)
             if pod is not None and counts.any():
-                for each in preference_costs(pod, group.service, self._view.table):
-                    worse = (each.costs > each.costs[counts == counts.max()].min()) & (not each.spreads)
+                for each in steady_costs(pod, group.service, self._view.table):
+                    worse = each.costs > each.costs[counts == counts.max()].min()
                     if np.any(worse):
                         found.append(
                             Refusals(read_only(worse), f"{each.name} is met less", plugin="moves", kind="closed")

@@ -148,7 +148,7 @@ def _find_only_spread_key(pod: PodFilter, service: api.ServiceId, table: BranchN
     if len(keys) != 1 or rules.preferred_nodes or attractions(pod, table, with_required=False):
         return ""
     siblings = table.base.pod_services.selection(sibling_selector(rules)).members
-    counted = [siblings, *(each.services for each in (*pod.spread, *pod.bind_spread(rules.soft_spread)))]
+    counted = [siblings, *(each.services for each in (*pod.spread, *pod.soft_spread))]
     return keys.pop() if all(services.weights.keys() == {service} for services in counted) else ""
 
 

@@ -136,7 +136,12 @@ class PodFilter:
         )
         # The order of the index depends on its history.
         self._avoided = sorted(avoided, key=lambda term: (term.reason, sorted(term.services.weights)))
-        self.spread = self.bind_spread(rules.hard_spread)
+        self.spread = self._bind_spread(rules.hard_spread)
+
+    @cached_property
+    def soft_spread(self) -> list[BoundSpread]:
+        """As `spread`, for the soft constraints."""
+        return self._bind_spread(self.rules.soft_spread)
 
     def _bind_affinity(self) -> list[BoundTerm]:
         """Return the required affinity terms. Only pods count that all of them select."""
@@ -155,7 +160,7 @@ class PodFilter:
             for term in terms
         ]
 
-    def bind_spread(self, terms: Sequence[SpreadTerm]) -> list[BoundSpread]:
+    def _bind_spread(self, terms: Sequence[SpreadTerm]) -> list[BoundSpread]:
         """Return the hard, or the soft, constraints. Only nodes count that have the labels of all."""
         topologies = [self._traits.topology(term.key) for term in terms]
         found = []

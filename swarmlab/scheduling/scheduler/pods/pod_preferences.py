@@ -52,7 +52,7 @@ def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
             pods=each.pods(counter),
             counts_self=each.counts_self,
         )
-        for each in pod.bind_spread(rules.soft_spread)
+        for each in pod.soft_spread
     )
     return PodPreferences(
         taints=soft_taints(rules.nodes, traits),

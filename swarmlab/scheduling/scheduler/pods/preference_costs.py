@@ -33,14 +33,23 @@ class PreferenceCost(NamedTuple):
 def preference_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Iterator[PreferenceCost]:
     """Yield the preferences of a pod and those of others about it, the most important first."""
     yield from _list_affinity_costs(pod, service, table)
-    for spread in pod.bind_spread(pod.rules.soft_spread):
+    for spread in pod.soft_spread:
         yield _spread_cost(spread, pod.rules, PodCounter(table))
 
 
-def _list_affinity_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Iterator[PreferenceCost]:
+def steady_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Iterator[PreferenceCost]:
+    """Yield the `preference_costs` that do not spread the workload. For most pods, this counts nothing."""
+    yield from _list_affinity_costs(pod, service, table, with_spreading=False)
+    for spread in pod.soft_spread:
+        if not spread.counts_self:
+            yield _spread_cost(spread, pod.rules, PodCounter(table))
+
+
+def _list_affinity_costs(
+    pod: PodFilter, service: api.ServiceId, table: BranchNodeTable, *, with_spreading: bool = True
+) -> Iterator[PreferenceCost]:
     traits, counter = table.base.traits, PodCounter(table)
-    taints = soft_taints(pod.rules.nodes, traits)
-    if taints.any():
+    if traits.taints and (taints := soft_taints(pod.rules.nodes, traits)).any():
         yield PreferenceCost(taints, "the preference for nodes without PreferNoSchedule taints")
     if terms := preferred_nodes(pod, traits):
         names = " or ".join(name for _, _, name in terms)
@@ -48,9 +57,10 @@ def _list_affinity_costs(pod: PodFilter, service: api.ServiceId, table: BranchNo
             -np.sum([weight * met for weight, met, _ in terms], axis=0), f"the preference for nodes with {names}"
         )
     for each in sorted(attractions(pod, table, with_required=False), key=lambda each: -abs(each.weight)):
-        costs = -each.weight * each.topology.around(counter.present(each.services))
         spreads = each.weight * each.services.weights.get(service, 0) < 0
-        yield PreferenceCost(costs, f"the preference '{each.name}'", spreads, len(each.topology.values))
+        if with_spreading or not spreads:
+            costs = -each.weight * each.topology.around(counter.present(each.services))
+            yield PreferenceCost(costs, f"the preference '{each.name}'", spreads, len(each.topology.values))
 
 
 def foreign_spread(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> list[BoundSpread]:
@@ -58,7 +68,7 @@ def foreign_spread(pod: PodFilter, service: api.ServiceId, table: BranchNodeTabl
     index, found = table.base.pod_services, list[BoundSpread]()
     for other, rules in index.rules() if pod.selected_by else ():
         if other != service and any(term.pods.selects(pod.rules) for term in rules.soft_spread):
-            terms = PodFilter(rules, index, table.base.traits).bind_spread(rules.soft_spread)
+            terms = PodFilter(rules, index, table.base.traits).soft_spread
             found += (each for each in terms if service in each.services.weights)
     return found
 
@@ -111,7 +121,7 @@ def preference_ranks(pod: PodFilter, service: api.ServiceId, table: BranchNodeTa
         # Ranks would put all pods on the best node.
         columns = [soft_taints(pod.rules.nodes, table.base.traits)]
     else:
-        columns = [each.costs for each in preference_costs(pod, service, table) if not each.spreads]
+        columns = [each.costs for each in steady_costs(pod, service, table)]
     return to_ranks(columns)
 
 
@@ -127,7 +137,7 @@ def list_preference_keys(pod: PodFilter, service: api.ServiceId, table: BranchNo
     node leaves no such choice: it follows the taints, and precedes the other preferences.
     """
     costs = [*_list_affinity_costs(pod, service, table)]
-    costs += (_lenient_spread_cost(each, pod.rules, service, table) for each in pod.bind_spread(pod.rules.soft_spread))
+    costs += (_lenient_spread_cost(each, pod.rules, service, table) for each in pod.soft_spread)
     spreading = sorted((each for each in costs if each.spreads), key=lambda each: each.domains)
     spreading_keys, others = [each.costs for each in spreading], [each.costs for each in costs if not each.spreads]
     if HOSTNAME not in _spread_labels(pod.rules):
