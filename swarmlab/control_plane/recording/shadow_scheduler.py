@@ -131,7 +131,7 @@ class ShadowScheduler:
         trigger = Trigger(frame.trigger, frame.nodes)
         state, history = load_state(self._view), self._columns.failure_history()
         context = VettingContext(self._view, state, trigger, frame.flapping, frame.at, frame.arrived, history)
-        return plan_moves(context, self.host, self.host.registry.find_proposers())
+        return plan_moves(context, self.host, self.host.registry.find_proposers(), explains_nodes=False)
 
     def pop_faults(self) -> tuple[PluginError, ...]:
         return self.host.caller.pop_faults()

@@ -213,7 +213,7 @@ class ManualPlans(Struct, eq=False):
         if measuring is None or sum(map(is_live, view.tasks())) > MOST_TASKS:
             return
         context = self.rebalancer.term.vetting_context(Trigger("manual", scope.nodes), now)
-        moves = len(plan_moves(context, host, measuring, scope).moves)
+        moves = len(plan_moves(context, host, measuring, scope, explains_nodes=False).moves)
         if moves > len(plan.moves):
             yield (
                 "usage=auto balances utilization only in simulations; started with "

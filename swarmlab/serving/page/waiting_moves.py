@@ -71,7 +71,8 @@ def find_waiting_moves(
         ]
         if not services:
             return WaitingMoves(advice=advice)
-    plan = plan_moves(context, host, proposers, PlanScope(tuple(sorted(service.id for service in services))))
+    scope = PlanScope(tuple(sorted(service.id for service in services)))
+    plan = plan_moves(context, host, proposers, scope, explains_nodes=False)
     if plan.faults:
         raise plan.faults[0]
     names = {service.id: api.name_of(service) for service in view.services()}
