@@ -1,6 +1,6 @@
 """Rules for which running tasks may move, as far as they follow from a service's labels and a task's mounts."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from posixpath import normpath
 from typing import ClassVar
 
@@ -11,6 +11,9 @@ from swarmlab.plugin.objects import ServiceView, TaskView
 #: What `MoveRules.ALLOW` can let move.
 ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE = "one-replica", "volumes", "jobs", "unknown-image"
 NODE_ADDRESS, UNPINNED_IMAGE = "node-address", "unpinned-image"
+
+#: For each task: a key that sorts the newest first and that time does not change, and its id.
+MovableTasks = Sequence[tuple[int, api.TaskId]]
 
 #: A value of the reasons that suggest this flag.
 SHARED_FLAG = "--shared"
@@ -123,6 +126,10 @@ class MoveRules:
             )
         text = "it has a local {} at {} ({}); {} or {} names storage that all nodes share, and {}"
         return api.Reason("volume", text, (kind, target, source, SHARED_FLAG, self.SHARED, way_out))
+
+    def _recall_movable(self, service: ServiceView, check: Callable[[], MovableTasks]) -> MovableTasks:  # noqa: ARG002
+        """Return the result of `check`, which calls `check_task` for the stored tasks of the service, or a kept one."""
+        return check()
 
     def find_local_data(self, task: TaskView, service: ServiceView) -> tuple[str, str, str] | None:
         """Return the first of the task's `local_volumes` that no label or setting declares as shared."""

@@ -12,7 +12,7 @@ This module has the branches. `view_reads` has what a view shows of the store, a
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from functools import cached_property
+from functools import cached_property, partial
 
 import numpy as np
 from msgspec.structs import replace
@@ -34,8 +34,10 @@ from swarmlab.plugin import (
     Reservation,
     ResolvedTerm,
     Scores,
+    ServiceView,
     TaskView,
 )
+from swarmlab.plugin.move_rules import MovableTasks
 from swarmlab.plugin.placing import place_on_node
 from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.facts.task_states import host_ports
@@ -114,6 +116,10 @@ class SchedulerView(PlacementRules):
         self.move_rules = self._root.move_rules = rules
         self._root.find_targets = find_targets
         self._root.needs_all_rules = not self._root.host.caller.strict
+
+    def _check_tasks(self, service: ServiceView) -> MovableTasks:
+        check = partial(super()._check_tasks, service)
+        return check() if self._moved_tasks else self.move_rules._recall_movable(service, check)
 
     def _find_equal_targets(self, task: TaskView) -> EqualTargets:
         find = self._root.find_targets

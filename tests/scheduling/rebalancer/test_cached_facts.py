@@ -1,21 +1,25 @@
 """After each kind of change, the columns of earlier plans give the same facts as new ones."""
 
 import random
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store import apply
-from swarmlab.plugin import Host, Trigger
+from swarmlab.plugin import Host, Trigger, hookimpl
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.scheduling.facts.node_availability import SWITCHED_OFF
-from swarmlab.scheduling.moves import PROMISE_EXTENSION, MovePromise, to_promise_resource
+from swarmlab.scheduling.moves import PROMISE_EXTENSION, START_FIRST, MovePromise, to_promise_resource
+from swarmlab.scheduling.rebalancer.guards import rules as rules_module
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
-from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
+from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
+from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
-from swarmlab.scheduling.rebalancer.state import RebalancerState
+from swarmlab.scheduling.rebalancer.state import MoveRecord, RebalancerState
+from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
 from swarmlab.testing import START, a_node, a_service, a_task, a_view, an_endpoint
@@ -28,6 +32,9 @@ NETWORK = api.Network(id="net", spec=api.NetworkSpec(annotations=api.Annotations
 HOST_NETWORK = replace(NETWORK, driver_state=api.Driver("host"))
 NODES = [a_node(f"n{at}", labels={"zone": "a"}) for at in range(4)]
 LATER = MovePromise(objection="its owner has not opted in", if_opted_in=MovePromise())
+DOCKER = MovePromise(edits_placement=True, default_order=START_FIRST)
+BY_ZONE = api.PlacementPreference(spread=api.SpreadOver("node.labels.zone"))
+VOLUME = api.Mount(type=api.MountType.VOLUME, source="data", target="/data")
 
 
 def with_task_spec(service, **fields):
@@ -91,6 +98,28 @@ def set_context(**fields):
     return lambda context: context._replace(**fields)
 
 
+def put_task(key, service, node, slot, **spec):
+    """Return a step that creates or replaces a running task, with these fields in its spec."""
+
+    def step(context):
+        task = replace(a_task(key, context.snapshot.service(service), node=node, slot=slot), status=RUNNING)
+        fields = {"spec": replace(task.spec, **spec), "desired_state": task.desired_state, "status": RUNNING}
+        if context.snapshot.task(key):
+            return update(api.Task, key, **fields)(context)
+        return commit(context, api.Create(replace(task, **fields)))
+
+    return step
+
+
+#: Docker has to mark n1 for a move of port, which has two tasks there.
+MARKED = [promise(DOCKER), put_task("port.3", "port", "n1", 3)]
+#: The service port has one replica, which may move.
+SINGLE = [
+    set_state(settings=RebalancerSettings(allow="node-address,one-replica")),
+    update_spec(api.Service, "port", replicated=api.ReplicatedService(1)),
+]
+OTHER_ZONE = a_service("job", constraints=["node.labels.zone==b"]).spec.task
+
 #: {name: the steps that prepare a change, and then that change}
 CHANGES = {
     "a service forbids moves": [label("web", {"swarmlab.rebalance": "never"})],
@@ -141,6 +170,36 @@ CHANGES = {
     "a plan finds spare nodes": [promise(LATER), set_context(finds_spare=True)],
     "a node flaps": [set_context(flapping=("n0",))],
     "tasks fail on a node": [set_context(history=FailureHistory(((FIRST.now, ("web", 1), "n0"),) * 5))],
+    "a slot has moved": [set_state(made=(MoveRecord(FIRST.now, "web", 1, "web.0", "n0", "n1"),))],
+    "a cooldown ends": [
+        set_state(made=(MoveRecord(FIRST.now, "web", 1, "web.0", "n0", "n1"),)),
+        lambda context: context._replace(now=context.now + 2 * api.HOUR),
+    ],
+    "nodes restart in turn": [*SINGLE, set_state(turns_end=FIRST.now + api.HOUR)],
+    "a requested plan ignores the turns": [
+        *SINGLE,
+        set_state(turns_end=FIRST.now + api.HOUR),
+        set_context(trigger=Trigger("manual")),
+    ],
+    "Docker has just placed a replica": [*SINGLE, promise(DOCKER), set_context(since=START - api.HOUR)],
+    "an image loses its digest": [promise(DOCKER), promise(replace(DOCKER, has_unpinned_image=True))],
+    "a neighbor gets another constraint": [*MARKED, update_spec(api.Service, "job", task=OTHER_ZONE)],
+    "a neighbor loses its label": [*MARKED, update_spec(api.Node, "n1", annotations=api.Annotations())],
+    "a neighbor overbooks the node": [
+        *MARKED,
+        put_task("job.1", "job", "n1", 1, resources=a_service("job", cpus=99).spec.task.resources),
+    ],
+    "a neighbor with data could be displaced": [
+        *MARKED,
+        update_spec(
+            api.Service, "proxy", task=replace(SERVICES[3].spec.task, placement=api.Placement(preferences=(BY_ZONE,)))
+        ),
+        put_task("proxy.1", "proxy", "n1", 1, container=api.ContainerSpec(image="proxy", mounts=(VOLUME,))),
+    ],
+    "a task gets data that outranks an objection": [
+        promise(MovePromise(default_order=START_FIRST, refused_orders={START_FIRST: "it uses its slot"})),
+        put_task("port.1", "port", "n1", 1, container=api.ContainerSpec(image="port", mounts=(VOLUME,))),
+    ],
     "time passes": [lambda context: context._replace(now=context.now + api.HOUR)],
 }
 
@@ -166,6 +225,9 @@ def read_facts(context, host, columns):
         "columns": [each.tolist() for each in arrays],
         "tasks": (view.all_tasks(), view.task_usage()),
         "targets": {task.id: view.move_targets(task).tolist() for task in view.movable_tasks()},
+        "objections": [rules.check_service(each, context.trigger) for each in view.services.values()],
+        "order": [task.id for task in view.movable_tasks()],
+        "next": rules.next_movable,
     }
 
 
@@ -181,7 +243,7 @@ def test_a_change_and_its_reversal_reach_the_cached_facts(name, host):
     after = CHANGES[name][-1](before)
     first = read_facts(before, host, columns)
     assert read_facts(after, host, columns) == read_facts(after, host, None) != first
-    assert read_facts(before, host, columns) == first
+    assert read_facts(before, host, columns) == read_facts(before, host, columns) == first
 
 
 @pytest.mark.search(3)
@@ -192,3 +254,67 @@ def test_changes_in_any_order_reach_the_cached_facts(seed, host):
             context = step(context)
         context = context._replace(now=context.now + api.SECOND)
         assert read_facts(context, host, columns) == read_facts(context, host, None), name
+
+
+def even_tasks(cluster):
+    for task in cluster.movable_tasks:
+        if targets := [node for node in task.targets if len(task.node.tasks) - len(node.tasks) >= 2]:
+            yield task.move_to(targets[0])
+
+
+def create_host(strategy, closed):
+    """Return a host with a custom rebalancer, and a filter that refuses one node."""
+    shipped = Host.load(strategy, ["affinity"], strict=True)
+    mine = SimpleNamespace(
+        swarmlab_rebalance=hookimpl(even_tasks), swarmlab_filter=hookimpl(lambda node: node.name != closed)
+    )
+    return Host(shipped.strategy, {**shipped.hooks.plugins, "mine": mine}, strict=True)
+
+
+@pytest.mark.search(3)
+def test_plans_with_the_cached_facts_equal_those_without(seed):
+    rng, context, columns = random.Random(seed), FIRST, SchedulerColumns()
+    strategy = rng.choice(["spread", "rebalance"])
+    host = create_host(strategy, "")
+
+    def compare_plans(name):
+        proposers = host.registry.find_proposers()
+        plan = plan_moves(context._replace(columns=columns), host, proposers)
+        assert plan == plan_moves(context, host, proposers), name
+        return plan
+
+    assert compare_plans("at first").moves
+    for name in rng.sample(sorted(CHANGES), 8):
+        for step in CHANGES[name]:
+            context = step(context)
+            compare_plans(name)
+        if rng.random() < 0.3:
+            host.registry.replace(create_host(strategy, rng.choice(NODES).id).registry)
+            compare_plans("a reload")
+
+
+def test_a_later_plan_checks_only_the_changed_service_and_node(host, monkeypatch):
+    def list_movable(context):
+        context = context._replace(columns=columns)
+        return create_view(context, host, ProposerRules(context, MoveChecks(context), {})).movable_tasks()
+
+    def record(owner, name, describe):
+        function = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda *given: checked.add(describe(*given)) or function(*given))
+
+    columns, before, checked = SchedulerColumns(), promise(DOCKER)(FIRST), set()
+    list_movable(before)
+    record(SlotRules, "_check_service", lambda _, service, __: service.id)
+    record(SlotRules, "_check_spec", lambda _, task, *__: f"the spec of {task.id}")
+    record(SlotRules, "check_task", lambda _, task, __: task.id)
+    record(rules_module, "find_bystander", lambda _, node: node)
+    after = put_task("web.3", "web", "n0", 3)(before)._replace(now=before.now + api.MINUTE)
+    assert len(list_movable(after)) == len(TASKS) + 1
+    assert checked == {"web.1", "web.2", "web.3", "the spec of web.3", "n0"}
+
+
+def test_the_facts_of_a_removed_object_are_dropped():
+    facts, without = DerivedFacts(), a_view(*NODES[1:])
+    first, second = (facts.of(FIRST.snapshot, api.Node, node) for node in ("n0", "n1"))
+    assert facts.of(without, api.Node, "n1") is second
+    assert facts.of(FIRST.snapshot, api.Node, "n0") is not first

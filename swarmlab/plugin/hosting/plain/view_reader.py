@@ -2,13 +2,14 @@
 
 from collections.abc import Sequence
 from functools import cached_property
+from itertools import compress
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Counts, Moves
 from swarmlab.plugin.groups import Group, Reservation
-from swarmlab.plugin.hosting.plain.bound_objects import PlacedTask
+from swarmlab.plugin.hosting.plain.bound_objects import BoundTask, PlacedTask
 from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
 from swarmlab.plugin.names import ServiceName, find_stack
 from swarmlab.plugin.nodes import TableReader, TaskUsage, Usage
@@ -113,8 +114,8 @@ class ViewReader(TableReader):
             self._has_tasks = True
 
     def list_tasks(self, at: int | None = None) -> list[TaskView]:
-        if at in self._node_tasks:
-            return self._node_tasks[at].copy()
+        if (tasks := self._node_tasks.get(at)) is not None:
+            return tasks.copy()
         self.read_tasks()
         nodes = self.objects.nodes
         if at is not None:
@@ -126,9 +127,9 @@ class ViewReader(TableReader):
     @cached_property
     def _movable(self) -> dict[api.TaskId, TaskView]:
         """The tasks are those of `node.tasks`, whose objects outlast the call."""
-        tasks = self.view.movable_tasks()
-        known = {_to_stored(task).id: task for task in self.list_tasks()} if tasks else {}
-        return {task.id: known.get(task.id) or self.objects.bind_task(task) for task in tasks}
+        ids = self.view._list_movable(None, None)
+        known = {task.id: task for task in self.list_tasks() if type(task) is BoundTask} if ids else {}
+        return {task: known[task] for task in ids if task in known}
 
     def list_movable(self) -> list[TaskView]:
         """Return `ClusterView.movable_tasks`."""
@@ -156,8 +157,8 @@ class ViewReader(TableReader):
         if self.group is not None:
             raise api.InvalidSpec("task.targets is read during a placement, wanted: in swarmlab_rebalance")
         if task.id in self._movable and task.id not in self._targets:
-            places = self.view.move_targets(_to_stored(task)).nonzero()[0].tolist()
-            self._targets[task.id] = [*map(self.objects.nodes.all.__getitem__, places)]
+            targets = self.view.move_targets(_to_stored(task))
+            self._targets[task.id] = [*compress(self.objects.nodes.all, targets.tolist())]
         return [*self._targets.get(task.id, ())]
 
     def _note_usage(self) -> None:

@@ -15,7 +15,7 @@ from swarmlab.scheduling.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.scheduling.orchestrator.slots import ServiceContexts
 from swarmlab.scheduling.rebalancer.guards.bystanders import constraints_of
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
-from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.scheduling.scheduler.object_views import to_task_view
 
 _NONE_UNAVAILABLE = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
 ASLEEP = api.Reason("target", "the target has to boot first")
@@ -32,7 +32,6 @@ class MoveChecks:
     def __init__(self, context: VettingContext) -> None:
         self._snapshot, self._trigger, self._now = context.snapshot, context.trigger, context.now
         self._flapping, self._emptied = context.flapping, context.emptied
-        self._service_objections: dict[api.ServiceId, api.Reason | None] = {}
         self.rules = SlotRules(context)
         replicated = [service.id for service in self._snapshot.services() if service.spec.replicated is not None]
         self._service_contexts = ServiceContexts(self._snapshot, frozenset(replicated), context.now)
@@ -88,9 +87,7 @@ class MoveChecks:
         return why if why and why.code != "target" else None
 
     def _check_service(self, service: api.Service) -> api.Reason | None:
-        if service.id not in self._service_objections:
-            self._service_objections[service.id] = self.rules.check_service(to_service_view(service), self._trigger)
-        return self._service_objections[service.id]
+        return self.rules.check_service(self.rules.view_of(service), self._trigger)
 
     def _check_target(self, service: api.ServiceId, node: api.Node) -> api.Reason | None:
         if node.id in self._flapping:
@@ -134,7 +131,7 @@ class MoveChecks:
         service = self._snapshot.service(move.service)
         if task is None or service is None:
             return TASK_GONE
-        why = self.rules.check_task(to_task_view(task, self._now), to_service_view(service))
+        why = self.rules.check_task(to_task_view(task, self._now), self.rules.view_of(service))
         return why or self.rules.check_return(move) or self.rules.check_pace(service)
 
     def find_substitute(self, move: Move, planned: Collection[api.TaskId]) -> Move | None:

@@ -6,13 +6,15 @@ them, so that the proposer chooses another move in its next call.
 
 import random
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Host, Move, ServiceView, TaskView
+from swarmlab.plugin.move_rules import MovableTasks
 from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_targets
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
@@ -42,6 +44,16 @@ def create_view(context: VettingContext, host: Host, rules: SlotRules) -> Schedu
     return view
 
 
+class _PassedTasks(NamedTuple):
+    """The active tasks of a service, all of which have passed `check_task`."""
+
+    since: api.Instant
+    tasks: MovableTasks
+    #: Their entries in `_read_tasks` and `_alike` of `ProposerRules`.
+    ids: set[api.TaskId]
+    alike: dict[api.TaskId, api.NodeId]
+
+
 class ProposerRules(SlotRules):
     """The rules for the calls of one proposer in one plan."""
 
@@ -50,6 +62,8 @@ class ProposerRules(SlotRules):
     ) -> None:
         super().__init__(context, excluded)
         self._checks, self._scores = checks, scores
+        #: How often `check_task` has returned a reason.
+        self._refusals = 0
         #: Tasks whose rules the proposer has read; and services whose targets it has read.
         self._read_tasks: set[api.TaskId] = set()
         self._read_targets: set[api.ServiceId] = set()
@@ -66,9 +80,26 @@ class ProposerRules(SlotRules):
     def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
         self._read_tasks.add(task.id)
         why = super().check_task(task, service) or self._staying.get((task.service, task.node_id))
+        self._refusals += bool(why)
         if not why and task.spec_version == service.spec_version and (task.service, task.slot) not in self._last_from:
             self._alike[task.service][task.id] = task.node_id
         return why
+
+    def _recall_movable(self, service: ServiceView, check: Callable[[], MovableTasks]) -> MovableTasks:
+        """Keep the result if all tasks may move. Time ends refusals, but begins none."""
+        if self._excluded or self._staying:
+            return check()
+        facts = self._facts.of(self._snapshot, api.Service, service.id)
+        kept: list[_PassedTasks] = facts.get("passed tasks", list, self._list_task_inputs(service.id))
+        if kept and kept[0].since <= self._now:
+            self._read_tasks |= kept[0].ids
+            self._alike[service.id] |= kept[0].alike
+            return kept[0].tasks
+        refusals, tasks = self._refusals, check()
+        if self._refusals == refusals:
+            alike = {task: node for _, task in tasks if (node := self._alike[service.id].get(task))}
+            kept[:] = [_PassedTasks(self._now, tasks, {task for _, task in tasks}, alike)]
+        return tasks
 
     def find_targets(self, view: SchedulerView, task: TaskView) -> EqualTargets:
         """Return the answer behind `ClusterView.move_targets` on a branch."""

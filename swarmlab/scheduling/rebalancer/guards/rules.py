@@ -20,7 +20,7 @@ limit the number of moves, are in `state.py` beside the moves that they count.
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 from itertools import pairwise
 from types import MappingProxyType
 from typing import NamedTuple
@@ -44,7 +44,7 @@ from swarmlab.plugin.move_rules import (
     VOLUMES,
     split_list,
 )
-from swarmlab.scheduling.facts.mounts import find_engine_socket, find_shared_writes
+from swarmlab.scheduling.facts.mounts import find_engine_socket, find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.node_availability import read_traits
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, ended_at, has_stopped, tasks_at
 from swarmlab.scheduling.moves import (
@@ -163,6 +163,15 @@ class _ServiceChecks(NamedTuple):
     harmless: dict[int, tuple[api.Task, api.Node]]
 
 
+class _NodeChecks(NamedTuple):
+    """The results for one node that other nodes and their tasks do not change."""
+
+    #: As `find_bystander`.
+    bystander: str
+    #: Whether a task has local data. `find_displaced` names no others.
+    has_data: bool
+
+
 class SlotRules(MoveRules):
     """All rules for moves at one instant: those of labels, specs and the mover, and those of a slot's earlier moves."""
 
@@ -179,7 +188,9 @@ class SlotRules(MoveRules):
         self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
         self._last_from: dict[tuple[api.ServiceId, int], dict[api.NodeId, MoveRecord]] = {}
         self._rests: dict[api.ServiceId, list[api.Instant]] = {}
+        self._made: dict[api.ServiceId, list[MoveRecord]] = {}
         for move in () if context.is_emptying else state.made:
+            self._made.setdefault(move.service, []).append(move)
             if move.rests_until > context.now + LONG_WAIT:
                 self._rests.setdefault(move.service, []).append(move.rests_until)
             self._last[move.service, move.slot] = move
@@ -193,11 +204,13 @@ class SlotRules(MoveRules):
         self._faulty = context.history.find_faulty(context.snapshot, context.now)
         self._arrived = () if self._is_requested else context.arrived
         self._facts = context.columns.facts if context.columns else DerivedFacts()
-        #: Caches for this snapshot. The first two have values that `_facts` keeps for later plans.
-        self._services: dict[api.ServiceId, _ServiceChecks] = {}
-        self._node_effects: dict[api.NodeId, str] = {}
-        #: What the mover's writes would disturb: by the pause of a node, and by the move of a service from it.
-        self._displaced: dict[api.NodeId, set[api.ServiceId]] = {}
+        #: All that `_checks_of` reads, besides the store.
+        self._scope = state.settings, state.failures, context.services, context.emptied, context.finds_spare
+        view = context.snapshot
+        self._services: dict[api.ServiceId, _ServiceChecks] = self._facts.get("service checks", dict, view, self._scope)
+        #: Caches of what the mover's writes would disturb: any write of a node, its pause, a service's move from it.
+        self._nodes: dict[api.NodeId, _NodeChecks] = self._facts.get("node checks", dict, view)
+        self._displaced: dict[api.NodeId, set[api.ServiceId]] = self._facts.get("displaced", dict, view)
         self._effects: dict[tuple[api.ServiceId, api.NodeId], api.Reason | None] = {}
 
     # --- services
@@ -210,14 +223,18 @@ class SlotRules(MoveRules):
             promise = facts.get("promise", partial(load_promise, view, service), stored)
             promise = (context.finds_spare and promise.if_opted_in) or promise
             tasks = view.tasks_of(service) if promise.refused_orders else ()  # Only such an objection names a volume.
-            own = view.service(service), promise, tasks
-            common = self._settings, context.state.failures, context.services, context.emptied, context.finds_spare
-            self._services[service] = facts.get("checks", lambda: _ServiceChecks(promise, {}, {}), own, common)
+            inputs = view.service(service), promise, tasks, self._scope
+            self._services[service] = facts.get("checks", lambda: _ServiceChecks(promise, {}, {}), *inputs)
         return self._services[service]
 
     def promise_of(self, service: api.ServiceId) -> MovePromise:
         """Return the mover's promise for the service."""
         return self._checks_of(service).promise
+
+    def view_of(self, service: api.Service) -> ServiceView:
+        """Return `to_service_view` of a service of the snapshot."""
+        facts = self._facts.of(self._snapshot, api.Service, service.id)
+        return facts.get("view", partial(to_service_view, service), service)
 
     def allows(self, service: ServiceView, what: str) -> bool:
         """Also let the only replica leave a node that is emptied, unless the mover would stop it first."""
@@ -325,6 +342,23 @@ class SlotRules(MoveRules):
         times = self._ago(moved_at), format_duration(settings.cooldown)
         return api.Reason("recent", "its slot was moved {}, and stays for {}", times)
 
+    def _list_task_inputs(self, service: api.ServiceId) -> tuple[object, ...]:
+        """Return all that `check_task` reads for the service's tasks, except for the time and the excluded tasks."""
+        view, context, promise = self._snapshot, self._context, self.promise_of(service)
+        tasks = view.tasks_of(service)
+        # Whether a write of such a node is needed depends on the tasks of all services.
+        fragile = self._fragile_nodes if promise.edits_placement else ()
+        others = view if fragile and any(task.node_id in fragile for task in tasks) else None
+        timing = self._is_requested, bool(context.trigger.waiting), context.state.turns_end, context.since
+        own = view.service(service), promise, tasks, self._made.get(service)
+        return own, view.table(api.Node), others, timing, self._scope
+
+    @cached_property
+    def _fragile_nodes(self) -> frozenset[api.NodeId]:
+        """The nodes whose write or pause would disturb a task."""
+        ids = (node.id for node in self._snapshot.nodes())
+        return frozenset(node for node in ids if self._find_bystander(node) or self._find_displaced(node))
+
     def _check_interruption(self, task: TaskView) -> api.Reason | None:
         """Return why an automatic plan for balance leaves this only replica alone; None if it need not."""
         context, service = self._context, self._snapshot.service(task.service)
@@ -380,22 +414,31 @@ class SlotRules(MoveRules):
         """Return whether the managers of a Docker Swarm replace the tasks of the service."""
         return self.promise_of(service).edits_placement
 
+    def _read_node(self, node: api.NodeId) -> _NodeChecks:
+        if node not in self._nodes:
+            view, tasks = self._snapshot, self._snapshot.tasks_on(node)
+
+            def check() -> _NodeChecks:
+                return _NodeChecks(find_bystander(view, node), any(map(find_local_volumes, tasks)))
+
+            inputs = view.node(node), tasks, view.table(api.Service)
+            self._nodes[node] = self._facts.of(view, api.Node, node).get("checks", check, *inputs)
+        return self._nodes[node]
+
     def _find_bystander(self, node: api.NodeId) -> str:
-        if node not in self._node_effects:
-            view = self._snapshot
-            inputs = view.node(node), view.tasks_on(node), view.table(api.Service)
-            facts = self._facts.of(view, api.Node, node)
-            self._node_effects[node] = facts.get("bystander", partial(find_bystander, view, node), *inputs)
-        return self._node_effects[node]
+        return self._read_node(node).bystander
+
+    def _find_displaced(self, node: api.NodeId) -> set[api.ServiceId]:
+        if node not in self._displaced:
+            self._displaced[node] = find_displaced(self._snapshot, node) if self._read_node(node).has_data else set()
+        return self._displaced[node]
 
     def _check_writes(self, service_id: api.ServiceId, node: api.NodeId) -> api.Reason | None:
         """Return which other task Docker would stop if a task of the service left the node."""
         view, key = self._snapshot, (service_id, node)
         if key not in self._effects and (service := view.service(service_id)):
             why = find_misplaced_sibling(view, service, node)
-            if node not in self._displaced:
-                self._displaced[node] = find_displaced(view, node)
-            effect, displaced = self._find_bystander(node), self._displaced[node] - {service.id}
+            effect, displaced = self._find_bystander(node), self._find_displaced(node) - {service.id}
             if why is None and (effect or displaced):
                 if needs_mark(view, service.id, node, self.order_of(service)):
                     why = explain_node_write(view, node, effect) if effect else explain_pause(view, node, displaced)
