@@ -7,13 +7,17 @@ from typing import Any
 import pytest
 from browser import node_of, open_page, start_browser
 from command_line import run_command
+from msgspec.structs import replace
 
-from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.ab.trial import Trial
+from swarmlab.laboratory.ab.trial_report import TrialPlan
+from swarmlab.laboratory.experiment.runs import Arm, Run, name_arms
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.reports.run_scenes import record_runs
-from swarmlab.serving.page import page_html
+from swarmlab.laboratory.reports.run_scenes import record_runs, trial_scene
+from swarmlab.serving.page import Scene, page_html
 
 REJOIN = str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml")
+TASKS = "poisson:rate=1/s,tasks=4,cpu=1"
 STRATEGIES = ("spread", "binpack", "rebalance")
 SHOWN = "all => all.map(menu => menu.value)"
 
@@ -96,3 +100,19 @@ def test_details_and_links_stay_in_their_arm(browser: Any, saved: str) -> None:
             page.click(f"#details .link:text-is('{task.partition('.')[0]}')")
             page.click(f"#sections section:has(h4:has-text('{strategy}')) .link:text-is('{task}')")
             assert read_details() == (strategy, strategy)
+
+
+def test_a_report_says_which_arms_it_cannot_play() -> None:
+    """The others are played at the first seed that most arms have."""
+    arms = name_arms(Arm(strategy=name) for name in ("spread", "binpack", "random", "rebalance"))
+    trial = Trial(TrialPlan(arms=arms, setting=Run(workload=TASKS, cluster="2x4cpu/8GiB", strategy=""), seeds=3))
+    for arm, seeds in zip(arms, ((1, 2, 3), (2, 3), (1,), (2, 3)), strict=True):
+        for seed in seeds:
+            trial.results[arm.name][seed] = simulate(arm.run(trial.plan.setting, seed))
+    report, outcomes = trial.report(), {arm.name: trial.outcomes(arm.name) for arm in arms}
+    scene = trial_scene(report, outcomes)
+    assert isinstance(scene, Scene)
+    missing = "There is no playback of random: random has no result at seed 2."
+    assert scene.name == f"spread, binpack and rebalance at seed 2. {missing}"
+    older = replace(report.plan, arms=(*(replace(arm, ref="v1") for arm in arms[:3]), arms[3]))
+    assert trial_scene(replace(report, plan=older), outcomes) == "spread runs another version of swarmlab"
