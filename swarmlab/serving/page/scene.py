@@ -135,6 +135,8 @@ class Scene(api.Value, frozen=True, kw_only=True):
     end: float = 0.0
     #: The last second of a run that has too many changes to be played whole; None: nothing is left out.
     run_end: float | None = None
+    #: Sentences that hold at all times, such as that a recording is truncated.
+    notes: Sequence[str] = ()
     #: Unix time of the start in seconds; 0: virtual time.
     began: float = 0.0
     #: Number of the last news in it; see `SceneNews`.

@@ -70,5 +70,8 @@ def test_a_truncated_recording_has_a_note(tmp_path: Path) -> None:
     with RecordingFile(tmp_path / "cut.rec") as file:
         for frame in list(frames_of(RECORDING))[:-5]:
             file.write(encode_frame(frame))
-    result = run_command(["replay", f"{tmp_path}/cut.rec", f"--html={tmp_path}/page"])
+    result = run_command(["replay", f"{tmp_path}/cut.rec", f"--html={tmp_path}/page.html"])
     assert (result.code, result.err) == (0, "note: the recording is truncated; its complete part was replayed\n")
+    with open_browser() as page:
+        page.goto(f"file://{tmp_path}/page.html")
+        assert page.inner_text("#also").startswith("The recording is truncated;")

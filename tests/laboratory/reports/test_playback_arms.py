@@ -14,7 +14,9 @@ from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.runs import Arm, Run, name_arms
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.run_scenes import record_runs, trial_scene
-from swarmlab.serving.page import Scene, page_html
+from swarmlab.serving.page import Scene, StrategyPanel, page_html
+from swarmlab.serving.page.scene import ControlStatus, PageNode, PageService, SlotChange
+from swarmlab.serving.page.service_troubles import ServiceTrouble
 
 REJOIN = str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml")
 TASKS = "poisson:rate=1/s,tasks=4,cpu=1"
@@ -100,6 +102,29 @@ def test_details_and_links_stay_in_their_arm(browser: Any, saved: str) -> None:
             page.click(f"#details .link:text-is('{task.partition('.')[0]}')")
             page.click(f"#sections section:has(h4:has-text('{strategy}')) .link:text-is('{task}')")
             assert read_details() == (strategy, strategy)
+
+
+def test_what_differs_between_arms_is_shown_for_each(browser: Any, tmp_path: Path) -> None:
+    """A task is pending in the second arm alone. The first one changes its strategy."""
+    common = {
+        "nodes": [PageNode(id="n1", name="w1")],
+        "services": [PageService(name="web")],
+        "start": {"n1": ["web.1"]},
+    }
+    trouble = ServiceTrouble(at=1.0, service="web", say="no room", severe=True)
+    panels = [
+        StrategyPanel(strategy="first", controls=[ControlStatus(at=1.0, strategy="later")], **common),
+        StrategyPanel(strategy="second", changes=[SlotChange(at=1.0, slot="web.2")], troubles=[trouble], **common),
+        StrategyPanel(strategy="third", **common),
+    ]
+    (tmp_path / "page.html").write_text(page_html(Scene(panels=panels, end=9.0)))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/page.html#open=service:web&arm=second")
+        assert page.locator("h2 code span").all_text_contents() == [", now later", ""]
+        assert page.inner_text("#services span") == "\N{MULTIPLICATION SIGN}1 | 1/2"
+        assert page.locator("#sections p").all_inner_texts() == ["second", "no room"]
+        page.click("#services button")
+        assert page.locator("#sections p").all_inner_texts() == ["later"]
 
 
 def test_a_report_says_which_arms_it_cannot_play() -> None:

@@ -51,6 +51,8 @@ def replay(options: argparse.Namespace) -> int:
 
 def _play(path: Path, options: argparse.Namespace) -> int:
     """Show the recording as a page, beside simulations of the other strategies."""
+    from msgspec.structs import replace
+
     from swarmlab.control_plane.recording.frames import Gap, RecordingEnd
     from swarmlab.edges.disk.recording import frames_of
     from swarmlab.laboratory.reports.replay_scenes import ReplayArm, replay_scene
@@ -67,7 +69,7 @@ def _play(path: Path, options: argparse.Namespace) -> int:
     gaps = _describe_gaps(missed, is_whole=is_whole)
     for note in (*gaps, *faults):
         print_line(f"note: {note}", error=True)
-    return show_page(scene, options)
+    return show_page(replace(scene, notes=[f"{gap.capitalize()}." for gap in gaps]), options)
 
 
 def _describe_gaps(missed: int, *, is_whole: bool) -> list[str]:

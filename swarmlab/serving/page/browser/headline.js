@@ -42,7 +42,7 @@ export class Headline {
     setText(this.#heading, headline);
     this.#heading.classList.toggle("long", headline.length > LONG_HEADLINE || isAlarming);
     this.#heading.classList.toggle("trouble", isAlarming);
-    setText(this.#remarks, remarks.join(" · "));
+    setText(this.#remarks, [...this.#view.scene.notes, ...remarks].join(" · "));
     this.#firstStep.hidden = !isEmpty;
     this.#drawNetworks(summary);
     this.#drawServices();
@@ -81,7 +81,11 @@ export class Headline {
     const room = innerWidth > PHONE_WIDTH ? 12 : 6;
     const names = all.map(({ name }) => name);
     const first = all.length > room ? all.slice(0, room - 1) : all;
-    const shown = first.map((service) => ({ ...service, shortName: shortenAmong(service.name, names, NAME_LENGTH) }));
+    const shown = first.map((service) => ({
+      ...service,
+      shortName: shortenAmong(service.name, names, NAME_LENGTH),
+      shortCounts: this.#countTasks(service.name),
+    }));
     const others = all.length - shown.length;
     this.#services.update([shown, others], () => {
       const buttons = shown.map((service) => this.#createServiceButton(service));
@@ -91,8 +95,21 @@ export class Headline {
     });
   }
 
-  /** @param {ReturnType<typeof listServices>[number] & {shortName: string}} service */
-  #createServiceButton({ name, shortName, running, tasks, isTroubled }) {
+  /**
+   * Return "×3" for a service whose tasks all run, else "2/3". If the arms of a saved scene differ, return both.
+   * @param {string} service
+   */
+  #countTasks(service) {
+    const { scene, censuses } = this.#view;
+    const texts = (scene.isLive ? censuses.slice(0, 1) : censuses).map((census) => {
+      const { runs, slots } = census.ofService(service);
+      return `${runs < slots.size ? `${formatNumber(runs)}/` : "×"}${formatNumber(slots.size)}`;
+    });
+    return [...new Set(texts)].join(" | ");
+  }
+
+  /** @param {ReturnType<typeof listServices>[number] & {shortName: string, shortCounts: string}} service */
+  #createServiceButton({ name, shortName, shortCounts, running, tasks, isTroubled }) {
     const counts = `${formatNumber(running)} of ${countOf(tasks, "task")} running`;
     const label = `service ${name}, ${counts}${isTroubled ? ", degraded" : ""}`;
     const button = createElement(
@@ -100,7 +117,7 @@ export class Headline {
       { className: isTroubled ? "trouble" : "", ariaLabel: label, title: label },
       createElement("i", { className: "dot", style: this.#view.scene.styleOf(name) }),
       createElement("b", {}, shortName),
-      createElement("span", {}, `${running < tasks ? `${formatNumber(running)}/` : "×"}${formatNumber(tasks)}`),
+      createElement("span", {}, shortCounts),
     );
     button.onclick = () => this.#actions.openNamed("service", name, button);
     return button;

@@ -139,8 +139,7 @@ export class DetailsPanel {
       createElement("span", {}, title),
     ]);
     const { censuses } = this.#view;
-    // The details of a service have a section for each arm, and all arms have the same history.
-    const isOfAllArms = selected.kind === "service" || (selected.kind === "list" && selected.name === "history");
+    const isOfAllArms = selected.kind === "list" && selected.name === "history";
     const strategy = censuses.length > 1 && !isOfAllArms ? census.control.strategy : "";
     this.#panel.ariaLabel = `Details: ${title}${strategy && `, with ${strategy}`}`;
     const armIndex = censuses.indexOf(census);
@@ -165,7 +164,7 @@ export class DetailsPanel {
       case "node":
         return { title: view.scene.nodeName(name), sections: describeNode(view, selected, forecasts) };
       case "service":
-        return { title: name, service: name, sections: describeService(view, name, fromServer, forecasts) };
+        return { title: name, service: name, sections: describeService(view, selected, fromServer, forecasts) };
       case "list": {
         const { title, describe } = required(LISTS.get(name));
         return { title, sections: describe(view, census) };

@@ -44,13 +44,12 @@ const TAG_WORDS = {
 };
 
 /**
- * @param {Census} census
  * @param {Iterable<string>} slots
  * @returns {Links}
  */
-function taskLinks(census, slots) {
+function taskLinks(slots) {
   /** @type {Links} */
-  const links = [...slots].sort(compareNaturally).map((name) => (census.isShadow ? name : { kind: "task", name }));
+  const links = [...slots].sort(compareNaturally).map((name) => ({ kind: "task", name }));
   return truncate(links, MOST_TASK_LINKS);
 }
 
@@ -191,7 +190,7 @@ export function describeNode(view, { census, name: id }, forecasts) {
     textSection("State", `${TAG_WORDS[tag] ?? capitalize(tag)}, ${countOf(used.slots.size, "task")}`),
     ...troubles.slice(0, MOST_NETWORK_TROUBLES).flatMap(networkSections),
     commandsSection("To see its other problems", otherTroubles ? ["swarmlab doctor"] : []),
-    linksSection(tasksHeading, taskLinks(census, used.slots)),
+    linksSection(tasksHeading, taskLinks(used.slots)),
     textSection("What the strategy does", state === "back" ? census.control.rule : ""),
     commandsSection(
       coming ? `To move ${countOf(coming, "task")} here` : "To move tasks here",
@@ -222,7 +221,7 @@ function placesOfService(scene, census, service) {
   const rows = [];
   for (const node of [null, ...scene.nodes]) {
     const slots = slotsByNode.get(node?.id ?? null);
-    if (slots) rows.push([node ? [{ kind: "node", name: node.name }] : "no node", taskLinks(census, slots)]);
+    if (slots) rows.push([node ? [{ kind: "node", name: node.name }] : "no node", taskLinks(slots)]);
   }
   const { strategy } = census.control;
   const own = scene.isKubernetes ? "Tasks on each node" : `Tasks on each node, ${strategy}`;
@@ -232,18 +231,17 @@ function placesOfService(scene, census, service) {
 
 /**
  * @param {SceneView} view
- * @param {string} name
+ * @param {Selected} selected
  * @param {Section[]} serverSections
  * @param {Section[]} forecasts
  * @returns {Section[]}
  */
-export function describeService(view, name, serverSections, forecasts) {
+export function describeService(view, { census, name }, serverSections, forecasts) {
   const { scene } = view;
-  const first = required(view.censuses[0]);
-  const service = first.service(name);
+  const service = census.service(name);
   const { image = "", replicas } = service ?? {};
   const exists = service !== undefined && !service.removed;
-  const trouble = view.troubles().find((each) => each.service === name);
+  const trouble = view.troubles(census).find((each) => each.service === name);
   const failures = trouble?.failures ? `; ${countOf(trouble.failures, "failure")} so far` : "";
   const log = serverSections.filter(isLog);
   const explanations = serverSections.filter((section) => !log.includes(section));
@@ -257,11 +255,11 @@ export function describeService(view, name, serverSections, forecasts) {
   }
   return [
     textSection("State", exists ? "" : "It does not exist at this time."),
-    textSection("Trouble", trouble ? describeTrouble(first, trouble) + failures : ""),
+    textSection("Trouble", trouble ? describeTrouble(census, trouble) + failures : ""),
     textSection("Update", (exists && describeUpdate(service)?.say) || ""),
     ...(isFailing ? log : explanations),
     textSection("Image", image),
-    ...view.censuses.map((census, armIndex) => ({ ...placesOfService(scene, census, name), armIndex })),
+    ...view.censuses.map((each, armIndex) => ({ ...placesOfService(scene, each, name), armIndex })),
     ...forecasts,
     ...(isFailing ? [] : log),
     commandsSection("Commands", scene.isLive ? commands : []),

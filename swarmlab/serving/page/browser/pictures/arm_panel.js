@@ -25,6 +25,7 @@ export class ArmPanel {
   #strategyName = createElement("span");
   #verdict = createElement("span", { ariaLive: "polite" });
   #forecastText = createElement("div", { className: "plan", role: "status" });
+  #hasMenu;
   #offer;
   #picture;
   #view;
@@ -41,13 +42,14 @@ export class ArmPanel {
     this.#view = view;
     this.#actions = actions;
     this.census = census;
+    this.#hasMenu = menu !== undefined;
     this.#picture = view.scene.isMap
       ? new MapPicture(this.stage, view, census, actions, theme)
       : new CratePicture(this.stage, view, census, actions);
     this.stage.append(this.#forecastText);
     const liveRole = view.scene.isKubernetes ? "kube-scheduler and strategy " : "strategy ";
     const role = census.isShadow ? "shadow strategy " : liveRole;
-    const name = createElement("small", {}, role, createElement("code", {}, menu ?? this.#strategyName));
+    const name = createElement("small", {}, role, createElement("code", {}, menu ?? "", this.#strategyName));
     const offer = createElement("p", { className: "offer", hidden: !view.scene.isLive });
     this.#offer = new Container(offer);
     /** The elements whose height takes room from the picture. */
@@ -68,7 +70,9 @@ export class ArmPanel {
   /** @param {Summary} summary */
   drawTexts(summary) {
     const { strategy } = this.census.control;
-    setText(this.#strategyName, strategy);
+    // The menu has the arm's first strategy, which a recorded cluster may have changed.
+    const change = strategy === this.census.arm.strategy ? "" : `, now ${strategy}`;
+    setText(this.#strategyName, this.#hasMenu ? change : strategy);
     this.element.ariaLabel = `strategy ${strategy}`;
     setText(this.#verdict, summary.verdicts.get(this.census) ?? "");
     if (this.#view.scene.isLive) this.#drawOffer();

@@ -127,6 +127,7 @@ export interface PackedScene {
   start: number;
   end: number;
   run_end: number | null;
+  notes: string[];
   began: number;
   version: number;
   kubernetes: boolean;

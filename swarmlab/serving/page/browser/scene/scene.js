@@ -71,6 +71,7 @@ export class Scene {
     this.began = packed.began;
     /** The last second of a run that is played only in part. */
     this.runEnd = packed.run_end;
+    this.notes = packed.notes;
     this.charts = packed.charts;
     this.waiting = packed.waiting;
     this.networks = packed.networks;

@@ -114,13 +114,13 @@ function findOutages(scene, arm) {
 }
 
 /**
- * A task that lost its node restarts elsewhere. Only a running one is moved.
+ * A task that lost its node is replaced elsewhere, which not every restart count includes. Only a running one is moved.
  * @param {Stop[]} stops
  */
 function verbOf(stops) {
   if (stops.every((stop) => stop.isFirst)) return "started";
   if (stops.some((stop) => stop.moved)) return "moved";
-  return stops.some((stop) => stop.isFirst) ? "placed" : "restarted";
+  return stops.some((stop) => stop.isFirst) ? "placed" : "replaced";
 }
 
 /**
