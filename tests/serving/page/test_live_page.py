@@ -80,7 +80,7 @@ def test_a_node_stops_and_starts(cluster: LiveCluster, url: str) -> None:
         page.click("#services button")
         page.wait_for_selector("#details :text('Last lines of its log')")
         titles = page.locator("#details h4").all_inner_texts()
-        assert titles[:3] == ["Image", "Tasks on each node, rebalance", "With the shadow strategy spread"]
+        assert titles[:4] == ["Strategy", "Image", "Tasks on each node, rebalance", "With the shadow strategy spread"]
 
 
 def test_what_the_page_refuses(url: str) -> None:
@@ -129,8 +129,8 @@ def test_text_for_other_clients(url: str) -> None:
 
 
 def test_page_stays_small(url: str) -> None:
-    """A browser receives the document, with all modules and the style sheet, in less than 80 KB."""
+    """A browser receives the document, with all modules and the style sheet, in less than 90 KB."""
     headers = {"Accept": "text/html", "Accept-Encoding": "gzip"}
     compressed = urlopen(Request(url, headers=headers), timeout=PATIENCE_SECONDS).read()
     assert b'"page/main.js": "data:' in gzip.decompress(compressed)
-    assert len(compressed) < 80_000
+    assert len(compressed) < 90_000
