@@ -132,7 +132,7 @@ def update_is_not_disturbed(stage: Stage) -> None:
     mover.move(service, stage.node("worker1"), stage.node("worker3"))
     run_moves(mover)
     [why] = mover.failed.values()
-    stage.steps.checked((why, mover.writes) == ("its update is updating", 0), f"refused: {why}")
+    stage.steps.checked((why, mover.writes) == ("its update is in progress", 0), f"refused: {why}")
     stage.swarm.docker("service", "rm", "slow")
 
 

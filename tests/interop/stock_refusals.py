@@ -32,7 +32,7 @@ def nothing_may_move(stage: Stage) -> None:
     until(lambda: "younger" not in stage.swarmlab("rebalance", "plan"), what="the tasks are old enough to move")
     for verb in ("plan", "apply"):
         output = stage.swarmlab("rebalance", verb)
-        stage.says(output, "paused: its update is paused", "older: its update is updating", "crowded")
+        stage.says(output, "paused: its update is paused", "older: its update is in progress", "crowded")
     after = {name: (stage.read(name)["Version"], swarm.placement(name)) for name in names}
     stage.steps.checked(after == before, "nothing was written, and no task replaced")
     swarm.docker("service", "rm", *names)

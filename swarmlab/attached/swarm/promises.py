@@ -9,6 +9,7 @@ from swarmlab.api.images import is_pinned
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.repair import holds_rollback
 from swarmlab.attached.swarm.spec_edits import Json, to_owner_spec
+from swarmlab.scheduling.facts.service_health import describe_update
 from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.docker_promises import make_spec_promise
 
@@ -47,7 +48,7 @@ def find_objection(reading: ServiceReading) -> api.Reason | None:
     if _is_moving(reading):
         return None
     if reading.is_updating:
-        return api.Reason("update", "its update is {}", (reading.update_state,))
+        return api.Reason("update", "its {}", (describe_update(reading.update_state),))
     if reading.has_older_tasks:
         return api.Reason("update", "some of its tasks have an older spec: each write would restart them")
     live = reading.live

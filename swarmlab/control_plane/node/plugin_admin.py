@@ -21,6 +21,14 @@ from swarmlab.scheduling.scheduler.scheduler import warning_records
 Recorder = Callable[[str, str, Mapping[str, Any]], None]
 
 
+def read_strategy_name(view: Snapshot) -> str:
+    """Return the name of the strategy that is stored in the cluster; empty if it has that of its managers' flags."""
+    cluster = view.cluster()
+    chosen = choices_of(cluster.spec.annotations.labels).cluster.split() if cluster is not None else []
+    stored = read_policy(cluster)
+    return chosen[0] if chosen else stored.policy.strategy if stored else ""
+
+
 class PluginAdmin:
     """Handles requests about the strategies and plugins of one manager. Called between two decisions.
 
@@ -91,10 +99,7 @@ class PluginAdmin:
 
     def cluster_strategy_name(self, view: Snapshot) -> str:
         """Return the name of the cluster's strategy, by this manager's state. It need not lead."""
-        cluster = view.cluster()
-        chosen = choices_of(cluster.spec.annotations.labels).cluster.split() if cluster is not None else []
-        stored = read_policy(cluster)
-        return chosen[0] if chosen else stored.policy.strategy if stored else self._host.registry.initial.name
+        return read_strategy_name(view) or self._host.registry.initial.name
 
     @property
     def proposer_names(self) -> tuple[str, ...]:

@@ -108,6 +108,8 @@ class EmbeddedCluster(StackedContext):
         self.relay: RelayRunner | None = None
         self._last_view: Snapshot = EMPTY
         self._subscriptions: list[_ClusterSubscription] = []
+        #: {name of a node that a user has stopped: its id}. Without a leader, the store does not record that.
+        self._stopped: dict[str, api.NodeId] = {}
         #: Serves the socket; None after that has begun.
         self._server: SocketServer | None = None
         #: The metrics server, after the start.
@@ -197,7 +199,7 @@ class EmbeddedCluster(StackedContext):
         for runner in self.managers:
             watch = partial(self.watch, None)
             source = page_source(runner.manager, runner.lab_service, runner.router.logs, watch, outage=self._outage)
-            return source._replace(stopped_nodes=lambda: [node.node_id for node in self.nodes() if not node.running])
+            return source._replace(stopped_nodes=lambda: tuple(self._stopped.values()))
         return None
 
     def _outage(self) -> str:
@@ -242,6 +244,7 @@ class EmbeddedCluster(StackedContext):
             raise api.Precondition(f"node {name} does not run")
         if self.has_leader:
             await self.leader.control_plane.record_user_stop(node.node_id)
+        self._stopped[name] = node.node_id
         await node.daemon.kill()
         await node.stop()
         self._attach_subscriptions()
@@ -257,6 +260,7 @@ class EmbeddedCluster(StackedContext):
         if node.is_running and self.view.node(node.node_id) is not None:
             raise api.Precondition(f"node {name} runs already")
         await node.stop()
+        self._stopped.pop(name, None)
         await self._start_nodes([node])
         self._attach_subscriptions()
 

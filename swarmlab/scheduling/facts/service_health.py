@@ -46,6 +46,12 @@ class ServiceProblem(api.Value, frozen=True):
         return f"{self.service}: {self.detail}"
 
 
+def describe_update(state: str) -> str:
+    """Return a clause like "rollback is paused" for the state of an unfinished update, such as "rollback_paused"."""
+    subject = "rollback" if state.startswith("rollback") else "update"
+    return f"{subject} is {'paused' if state.endswith('paused') else 'in progress'}"
+
+
 def is_pod(task: api.Task) -> bool:
     """Return whether the task stands for a pod of Kubernetes. No other task has a slash in its name."""
     return "/" in task.annotations.name

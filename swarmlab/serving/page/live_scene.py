@@ -81,7 +81,7 @@ class LiveScene:
         self._is_other = False
         self._view = view
         self._name, rule = source.strategy()
-        self._recorder = SceneRecorder(view, now, self._name, rule)
+        self._recorder = SceneRecorder(view, now, self._name, rule, is_live=True)
         #: The moves that wait for approval now.
         self.waiting = WaitingMoves()
         self._network_cache = NetworkTroubleCache(view)
@@ -147,10 +147,8 @@ class LiveScene:
         recorder = self._recorder
         recorder.advance(now)
         recorder.set_strategy(*self._source.strategy(), now)
-        outage = self._source.outage()
-        recorder.set_outage(outage, now)
-        # While the managers work, they record a stopped node themselves.
-        recorder.set_silent(self._source.stopped_nodes() if outage else (), now)
+        recorder.set_outage(self._source.outage(), now)
+        recorder.set_silent(self._source.stopped_nodes(), now)
         self._forget()
         if now >= self._networks_due:
             self._networks = to_notices(self._network_cache.troubles())

@@ -86,7 +86,7 @@ def slot_label(task: api.Task, view: Snapshot) -> str:
     if has_slot_number(task):
         return f"{service}.{task.slot}"
     if not task.service_id:
-        return f"{service}.{task.id}"
+        return f"{service}.{task.id.partition('.')[0]}"  # A task that is created again has a suffix.
     if is_pod(task):  # That of a DaemonSet has no node at first.
         return f"{service}.{task.annotations.name.rpartition('-')[2].replace('.', _DOT)}"
     node = view.node(task.node_id)
@@ -114,6 +114,8 @@ class PlacementHistory:
         self._slot_names: dict[api.TaskId, str] = {}
         #: {name of the slot: its last task, which has failed}, until the next task exists.
         self._failed: dict[str, api.Task] = {}
+        #: Names of the slots whose last task has exited with code 0, until the next one has a place.
+        self._exited: set[str] = set()
         #: {name of the slot: its place}
         self.places: dict[str, SlotPlace] = {}
         #: {node: names of the slots on it}; a dictionary, since its order must not depend on hashes.
@@ -165,8 +167,15 @@ class PlacementHistory:
             return slot
         if task.id not in self._slot_names and not task.service_id:
             return ""
+        if task.id in self._slot_names and task.status.state == api.TaskState.COMPLETE:
+            self._exited.add(self._slot_names[task.id])
         slot = self._drop(task) if task.id in self._slot_names else slot_label(task, self.view)
-        if not removed and task.status.state in FAILED and task.desired_state < api.TaskState.REMOVE:
+        if (
+            task.service_id
+            and not removed
+            and task.status.state in FAILED
+            and task.desired_state < api.TaskState.REMOVE
+        ):
             newer = self._failed.get(slot)
             if slot not in self._tasks and (newer is None or newer.id == task.id or _is_older(newer, task)):
                 self._failed[slot] = task
@@ -220,6 +229,8 @@ class PlacementHistory:
             self._count[service, before.node] -= 1
             if not self._count[service, before.node]:
                 del self._count[service, before.node]
+        if place is None or place.node:
+            self._exited.discard(slot)
         if place is None:
             del self.places[slot]
             return
@@ -283,8 +294,9 @@ class PlacementHistory:
             return NOT_SCHEDULED
         stopping = (task for task in self._tasks[slot].values() if task.desired_state > api.TaskState.COMPLETE)
         if any(self.states.get(task.node_id, "lost") not in ("lost", "stopped") for task in stopping):
-            return "starts when the task before it in its slot has stopped"
-        return "waits for the restart delay of its service"
+            return "waiting until the task before it in its slot has stopped"
+        delay = "waiting for the restart delay of its service"
+        return f"exited with code 0; {delay}" if slot in self._exited else delay
 
     def _choice_reason(self, service: str, node: api.NodeId) -> str:
         """Return how many tasks of the service the node had, compared with the other nodes."""

@@ -5,8 +5,10 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.control_plane.node.plugin_admin import read_strategy_name
 from swarmlab.control_plane.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
 from swarmlab.framework.store import Committed, Snapshot, apply_entry, diff_snapshots
+from swarmlab.plugin.hosting.registry import PluginRegistry
 from swarmlab.serving.page.scene import Scene, strategy_rule
 from swarmlab.serving.page.scene_recorder import SceneRecorder
 
@@ -30,19 +32,27 @@ def recorded_scene(frames: Iterable[AnyFrame]) -> Scene:
             chunks.append(frame)
         elif start is not None:  # The snapshot is complete.
             before, view = view, snapshot_of(start, chunks)
+            registry = start.cast.host().registry
             if recorder is None or before is None:
                 first = start.at
-                registry = start.cast.host().registry
-                name = registry.initial.name
-                recorder = SceneRecorder(view, first, name, strategy_rule(name, registry.proposer_names))
+                recorder = SceneRecorder(view, first, *_describe_strategy(view, registry))
             else:
                 recorder.apply(Committed(view, diff_snapshots(before, view)), frame.at)
+                recorder.set_strategy(*_describe_strategy(view, registry), frame.at)
             start = None
         if isinstance(frame, CommitFrame):
             if view is None or recorder is None:
                 raise api.StateError("the recording does not begin with a snapshot")
             view, changes = apply_entry(view, frame.data)
             recorder.apply(Committed(view, changes), frame.at)
+            if any(isinstance(change.object, api.Cluster) for change in changes):
+                recorder.set_strategy(*_describe_strategy(view, registry), frame.at)
     if recorder is None:
         raise api.StateError("the recording has no complete snapshot")
     return replace(recorder.scene("", last), began=first / api.SECOND)
+
+
+def _describe_strategy(view: Snapshot, registry: PluginRegistry) -> tuple[str, str]:
+    """Return the name of the strategy in use and its rule. A recording has the rule only of its first strategy."""
+    name = read_strategy_name(view) or registry.initial.name
+    return name, strategy_rule(name, registry.proposer_names) if name == registry.initial.name else ""

@@ -66,6 +66,7 @@ class SceneRecorder:
         now: The start of the scene, if it is later than `start`.
         absent: Nodes that are in the store, but join later.
         agentless: Simulated managers. They have no agent, so their status in the store means nothing.
+        is_live: As for `TroubleTracker`.
     """
 
     def __init__(
@@ -78,6 +79,7 @@ class SceneRecorder:
         now: api.Instant | None = None,
         absent: Collection[api.NodeId] = (),
         agentless: Collection[api.NodeId] = (),
+        is_live: bool = False,
     ) -> None:
         self._start = start
         self._agentless = agentless
@@ -85,7 +87,7 @@ class SceneRecorder:
         #: The first second of the scene.
         self._first = first = self._seconds(now)
         self.history = PlacementHistory(view, absent)
-        self._troubles = TroubleTracker(self.history, now)
+        self._troubles = TroubleTracker(self.history, now, is_live=is_live)
         self._arrivals = NodeArrivals(view, (), RebalancerSettings(stable=STABLE, return_wait=api.Duration(0)), now)
         #: Nodes that do not answer, whatever the store has.
         self._silent: Collection[api.NodeId] = ()

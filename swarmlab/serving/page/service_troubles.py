@@ -9,7 +9,8 @@ from swarmlab.framework.store import Committed
 from swarmlab.scheduling.facts.service_health import RECENT, START, ServiceProblem, find_problems
 from swarmlab.serving.page.placement_history import FAILED, PlacementHistory, slot_label
 
-#: After a change, a service is looked at again after this time for each of its tasks, but not before `SOON`.
+#: After a change, a service is looked at again after this time for each of its tasks. One without a trouble is
+#: not looked at before `SOON`.
 PER_TASK = 2 * api.MILLISECOND
 SOON = api.SECOND
 #: So many tasks are looked at in one go, and then others have their turn for `PAUSE`.
@@ -33,7 +34,7 @@ class ServiceTrouble(api.Value, frozen=True, kw_only=True):
     severe: bool = False
     #: The slots whose tasks fail.
     slots: tuple[str, ...] = ()
-    #: How often its tasks have failed since the trouble began.
+    #: How often its tasks have failed so far.
     failures: int = 0
     #: Whether the trouble has ended because the service was removed.
     removed: bool = False
@@ -45,10 +46,12 @@ class TroubleTracker:
     Args:
         history: The places of tasks, which has each commit before this does.
         now: Present time.
+        is_live: Whether a trouble is also looked at only after `SOON`, so that it does not flicker on an open page.
     """
 
-    def __init__(self, history: PlacementHistory, now: api.Instant) -> None:
+    def __init__(self, history: PlacementHistory, now: api.Instant, *, is_live: bool) -> None:
         self._history = history
+        self._is_live = is_live
         #: {service: when to look at it}
         self._due: dict[api.ServiceId, api.Instant] = {}
         self._earliest = _NEVER
@@ -64,6 +67,7 @@ class TroubleTracker:
 
     def add(self, committed: Committed, now: api.Instant) -> None:
         """Take over a commit."""
+        changed: dict[api.ServiceId, None] = {}
         for change in committed.changes:
             match change.object:
                 case api.Task() as task if task.service_id:
@@ -72,20 +76,20 @@ class TroubleTracker:
                     if change.kind is not api.ChangeKind.REMOVED and task.status.state in FAILED:
                         self._failures[task.service_id] += before not in FAILED
                     if has_ended or task.service_id in self.present:
-                        self._look_soon(task.service_id, now)
+                        changed[task.service_id] = None
                     elif task.status.state < api.TaskState.RUNNING:
                         self._look(task.service_id, api.after(now, START))
                 case api.Service() as service:
                     # Its update may have failed, or the service is gone.
                     self._look(service.id, now)
                 case api.Node() as node if isinstance(change.old, api.Node) and change.old.status != node.status:
-                    for service_id in dict.fromkeys(task.service_id for task in committed.view.tasks_on(node.id)):
-                        self._look_soon(service_id, now)
+                    changed |= {task.service_id: None for task in committed.view.tasks_on(node.id) if task.service_id}
+        for service_id in changed:
+            self._look_soon(service_id, now)
 
     def check(self, now: api.Instant) -> Iterator[tuple[api.Instant, ServiceTrouble]]:
         """Yield what has changed until now, each with its instant and with `at` 0. Call this before each commit."""
         while (at := max(self._next, self._earliest)) <= now:
-            self._next = api.after(at, PAUSE)
             seen, lost = 0, self._lost_nodes()
             for _, service in sorted((due, service) for service, due in self._due.items() if due <= at):
                 if seen >= TASKS:
@@ -94,6 +98,7 @@ class TroubleTracker:
                 seen += len(self._history.view.tasks_of(service))
                 if trouble := self._update(service, at, lost):
                     yield at, trouble
+            self._next = api.after(at, api.Duration(PAUSE * min(seen, TASKS) // TASKS))
             self._earliest = min(self._due.values(), default=_NEVER)
 
     def _update(self, service_id: api.ServiceId, now: api.Instant, lost: set[api.NodeId]) -> ServiceTrouble | None:
@@ -107,15 +112,15 @@ class TroubleTracker:
         if problems:
             trouble = self.present[service_id] = self._trouble(service_id, problems)
             return trouble if trouble != before else None
-        if before is not None or service is None:
-            self.present.pop(service_id, None)
+        self.present.pop(service_id, None)
+        if service is None:
             self._failures.pop(service_id, None)
         return before and ServiceTrouble(at=0.0, service=before.service, removed=service is None)
 
     def _look_soon(self, service: api.ServiceId, now: api.Instant, earliest: int = 0) -> None:
-        if self._due.get(service, now + SOON + 1) > now + SOON:  # Otherwise the tasks need not be counted.
-            pause = max(SOON, PER_TASK * len(self._history.view.tasks_of(service)))
-            self._look(service, api.Instant(max(now + pause, earliest)))
+        least = api.MILLISECOND if service in self.present and not self._is_live else SOON
+        pause = max(least, PER_TASK * len(self._history.view.tasks_of(service)))
+        self._look(service, api.Instant(max(now + pause, earliest)))
 
     def _lost_nodes(self) -> set[api.NodeId]:
         return {node for node, state in self._history.states.items() if state in ("lost", "stopped")}

@@ -21,7 +21,7 @@ def _record(cluster: VirtualCluster, began: api.Instant) -> tuple[SceneRecorder,
     """Record a cluster that has just begun, in a scene that `began` earlier. Return the recorder and its panel."""
     registry, now = cluster.host.registry, cluster.events.now
     rule = strategy_rule(registry.initial.name, registry.proposer_names)
-    recorder = SceneRecorder(cluster.view, began, registry.initial.name, rule, now=max(now, began))
+    recorder = SceneRecorder(cluster.view, began, registry.initial.name, rule, now=max(now, began), is_live=True)
     cluster.subscribe(lambda committed: recorder.apply(committed, cluster.events.now))
     [panel] = recorder.scene("", now).panels
     return recorder, replace(panel, since=max(0.0, api.between(began, now) / api.SECOND))

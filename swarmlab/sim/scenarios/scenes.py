@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import SampleTimer, load_simulation_host
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
+from swarmlab.framework.store import Committed
 from swarmlab.plugin import Host
 from swarmlab.serving.page import NO_LEADER, Scene, SceneRecorder, encode_scene, join_scenes, strategy_rule
 from swarmlab.sim.cluster import SimCluster
@@ -58,7 +59,6 @@ class ScenarioRecording:
         """Return the scene, once the scenario has ended. Raises `StateError` if it ended before its services ran."""
         if self._recorder is None:
             raise api.StateError("the scenario ends before its services run")
-        self._recorder.news()  # That leaves out the waits of tasks that got a node at once.
         scene = self._recorder.scene("", self._cluster.events.now)
         return replace(scene, end=min(scene.end, self._recorder.last + REST / api.SECOND))
 
@@ -71,14 +71,25 @@ class ScenarioRecording:
 
         def look(now: api.Instant) -> None:
             silent = [worker.node_id for worker in cluster.workers if worker.agent is None]
-            silent += (api.NodeId(one.name) for one in cluster.managers.all if not one.up and one.name in agentless)
+            down = (cluster.view.node(api.NodeId(one.name)) for one in cluster.managers.all if not one.up)
+            silent += (node.id for node in down if node is not None and _is_manager(node))
             recorder.advance(now)
             recorder.set_silent(silent, now)
             recorder.set_outage(NO_LEADER if cluster.managers.leader is None else "", now)
 
+        def apply(committed: Committed) -> None:
+            # Only a manager without an agent begins in that role. A worker is promoted later.
+            created = (change.object for change in committed.changes if change.kind is api.ChangeKind.CREATED)
+            agentless.update(node.id for node in created if isinstance(node, api.Node) and _is_manager(node))
+            recorder.apply(committed, events.now)
+
         self._recorder = recorder
-        cluster.subscribe(lambda committed: recorder.apply(committed, events.now))
+        cluster.subscribe(apply)
         SampleTimer(cluster, PERIOD, look)
+
+
+def _is_manager(node: api.Node) -> bool:
+    return node.spec.desired_role == api.NodeRole.MANAGER
 
 
 if __name__ == "__main__":

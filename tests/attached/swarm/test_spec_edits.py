@@ -232,9 +232,9 @@ def test_orders_that_docker_cannot_keep(container: Json, refused: list[str]) -> 
     [
         (_set("Spec", "Mode", to={"Global": {}}), "only tasks of replicated services are moved"),
         (_set("Spec", "TaskTemplate", "Placement", to=None), "its spec has no Placement, and Docker's managers crash"),
-        (_set("UpdateStatus", "State", to="updating"), "its update is updating"),
+        (_set("UpdateStatus", "State", to="updating"), "its update is in progress"),
         (_set("UpdateStatus", "State", to="paused"), "its update is paused"),
-        (_set("UpdateStatus", "State", to="rollback_paused"), "its update is rollback_paused"),
+        (_set("UpdateStatus", "State", to="rollback_paused"), "its rollback is paused"),
         (_set("Spec", "TaskTemplate", "ContainerSpec", "Image", to="v3"), "some of its tasks have an older spec"),
         (_set("Spec", "Mode", "Replicated", "Replicas", to=7), "6 of its 7 replicas run"),
     ],

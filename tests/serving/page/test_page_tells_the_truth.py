@@ -165,7 +165,7 @@ def test_a_new_leader_shows_the_same(tmp_path: Path) -> None:
         page.wait_for_selector("[data-node=w2] :text-is('drained')")
         page.reload()
         page.wait_for_selector("[data-node=w2] :text-is('drained')")
-        assert page.evaluate(MARKS)[-2:] == ["w1 drained", "w2 drained"]
+        assert [mark for mark in page.evaluate(MARKS) if mark.endswith("drained")] == ["w1 drained", "w2 drained"]
 
 
 def _without_count(text: str) -> str:

@@ -118,7 +118,13 @@ def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
         for at, name, count in ((2.0, "loop", 7), (5.0, "once", 1))
     ]
     changes = [SlotChange(at=5.0, slot="once.1", why="no room")]
-    panel = StrategyPanel(strategy="spread", start={"n1": ("loop.1", "web.1")}, changes=changes, troubles=troubles)
+    panel = StrategyPanel(
+        strategy="spread",
+        start={"n1": ("loop.1", "web.1")},
+        states={"failed": ("loop.1",)},
+        changes=changes,
+        troubles=troubles,
+    )
     nodes = [PageNode(id=f"n{i}", name=f"w{i}") for i in (1, 2)]
     services = [PageService(name=name) for name in ("web", "once", "loop")]
     (tmp_path / "page.html").write_text(page_html(Scene(panels=[replace(panel, nodes=nodes, services=services)])))

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from itertools import groupby
 from typing import TYPE_CHECKING, cast
 
 import msgspec
@@ -15,7 +16,7 @@ from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
 from swarmlab.scheduling.facts.node_availability import is_asleep
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
-from swarmlab.serving.page.scene import SlotChange, cut_after
+from swarmlab.serving.page.scene import SlotChange, StrategyPanel, cut_after
 
 if TYPE_CHECKING:
     from swarmlab.sim import SimCluster
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
 #: A page plays a run until it has so many changes.
 MOST_CHANGES = 25_000
 MOST_NODES = 1_000
-#: Within one second, a recording may grow to this multiple of the limit.
-_MOST_AT_ONCE = 4
+#: The recording of a workload ends at this multiple of the limit. Many of its changes last no time, and are left out.
+_UNSEEN = 3
 #: With more changes, tasks on nodes have no reasons.
 _MOST_REASONS = 3_000
 #: Samples of the metrics that count tasks.
@@ -139,7 +140,6 @@ class _WorkloadRecording:
         self._recorder = SceneRecorder(cluster.view, cluster.events.start, name, rule, absent=absent)
         #: The first instant that is not recorded; None while all are.
         self._cut: api.Instant | None = None
-        self._last = cluster.events.start
         #: Why there is no scene.
         self._refusal: api.TooLarge | None = None
         if (nodes := cluster.view.count(api.Node)) > MOST_NODES:
@@ -153,49 +153,50 @@ class _WorkloadRecording:
     def _on_commit(self, committed: Committed) -> None:
         if self._cut is not None or self._refusal is not None:
             return
-        recorder, now = self._recorder, self._events.now
-        if now - self._last >= api.SECOND:
-            self._last = now
-            recorder.news()  # That leaves out the waits of tasks that got a node at once.
-            if recorder.length > MOST_CHANGES:
-                self._cut = now
-                return
-        recorder.apply(committed, now)
-        if recorder.length > _MOST_AT_ONCE * MOST_CHANGES:
-            self._cut = now
+        self._recorder.apply(committed, self._events.now)
+        if self._recorder.length > _UNSEEN * MOST_CHANGES:
+            self._cut = self._events.now
 
     def scene(self, end: api.Duration) -> Scene:
         """Return the scene until `end`, once the run has ended. Raises TooLarge."""
         if self._refusal is not None:
             raise self._refusal
         start, recorder = self._events.start, self._recorder
-        recorder.news()
         run_end = api.after(start, end)
         is_cut = self._cut is not None and self._cut <= run_end
         last = api.Instant(self._cut - api.MILLISECOND) if self._cut is not None and is_cut else run_end
         scene = recorder.scene("", last)
         panel = cut_after(scene.panels[0], scene.end)
         slots = _short_names(panel.changes)
-        has_reasons = len(panel.changes) <= _MOST_REASONS
+        merged = _merge_instants(panel)
+        has_reasons = len(merged) <= _MOST_REASONS
         changes = [
             replace(change, slot=slots[change.slot], why=change.why if has_reasons or not change.to else "")
-            for change in _merge_instants(panel.changes)
+            for change in merged
         ]
         panel = replace(panel, changes=changes, until=end / api.SECOND)
         return replace(scene, panels=(panel,), run_end=end / api.SECOND if is_cut else None)
 
 
-def _merge_instants(changes: Sequence[SlotChange]) -> list[SlotChange]:
-    """Return the changes without the states that a task has for no time, such as starting without a delay."""
+def _merge_instants(panel: StrategyPanel) -> list[SlotChange]:
+    """Return at most one change of a slot for each instant. A task is often pending or starting for no time."""
     merged: list[SlotChange] = []
-    indexes: dict[str, int] = {}
-    for change in changes:
-        index = indexes.get(change.slot)
-        if change.stays and change.to and index is not None and merged[index].at == change.at:
-            merged[index] = replace(merged[index], state=change.state, cpus=change.cpus, memory=change.memory)
-        else:
-            indexes[change.slot] = len(merged)
-            merged.append(change)
+    places: dict[str, api.NodeId | None] = {slot: node for node, slots in panel.start.items() for slot in slots}
+    for _, group in groupby(panel.changes, lambda change: change.at):
+        together = list(group)
+        arrivals = {change.slot: change for change in together if not change.stays}
+        # Tasks that leave make room for those that come.
+        for last in sorted({change.slot: change for change in together}.values(), key=lambda last: bool(last.to)):
+            if last.gone:
+                merged += [last] if last.slot in places else []
+                places.pop(last.slot, None)
+                continue
+            arrival = arrivals.get(last.slot)
+            if arrival is None or (last.to is None and places.get(last.slot, "") is None):
+                merged.append(replace(last, stays=True))
+            else:
+                merged.append(replace(last, stays=False, moved=arrival.moved, why=last.why or arrival.why))
+            places[last.slot] = last.to
     return merged
 
 

@@ -69,8 +69,6 @@ const toCondition = ({ state = "", why = "", cpus = 0, memory = 0 }, position) =
 export class Arm {
   /** @type {Map<string, Stop[]>} By slot. */
   tracks = new Map();
-  /** @type {Map<string, {position: number, keepsFailing: boolean}[]>} By slot, for those that have failed. */
-  failures = new Map();
   /** @type {Map<string, NodeFact[]>} By id. */
   nodes = new Map();
   /** @type {Map<string, ServiceFact[]>} By name. */
@@ -245,15 +243,11 @@ export class Arm {
     const trouble = { position, at, service, say, wanted, severe, slots, failures, firstPosition };
     troubles.push(trouble);
     this.#addFactPosition(position);
-    if (Boolean(previous?.say) !== Boolean(say)) this.events.push({ position, at, ...describeTurn(trouble, removed) });
-    const failedBefore = previous?.slots ?? [];
-    for (const slot of new Set([...failedBefore, ...slots])) {
-      const keepsFailing = slots.includes(slot);
-      if (keepsFailing === failedBefore.includes(slot)) continue;
-      getOrCreate(this.failures, slot, () => []).push({ position, keepsFailing });
-      this.#changedSlots.push(slot);
-      this.#insertChange({ position, slot });
-    }
+    // A finished rollback is an event already.
+    const update = this.services.get(service)?.findLast((fact) => fact.position <= position)?.update;
+    const isRollback = Boolean(say) && !severe && update === "rollback_completed";
+    if (Boolean(previous?.say) !== Boolean(say) && !isRollback)
+      this.events.push({ position, at, ...describeTurn(trouble, removed) });
   }
 
   /** @param {number} position */

@@ -225,8 +225,7 @@ export class Census {
       return;
     }
     const { state, why, cpus, memory } = this.#findCurrent(stop.conditions) ?? stop;
-    const kindOnNode = this.#findCurrent(this.arm.failures.get(slot))?.keepsFailing ? "failed" : state || "runs";
-    const kind = stop.node ? kindOnNode : "waits";
+    const kind = stop.node ? state || "runs" : "waits";
     const service = this.#scene.service(serviceOf(slot));
     /** @type {Task} */
     const task = { slot, stop, service, why: stop.node ? stop.why : why, cpus, memory, kind, matches: false };

@@ -130,11 +130,15 @@ function isHeadline(view, { arm }, { at, position, state }, troubles) {
  * @param {Census} census
  * @param {PastEvent} event
  */
-function describeDepartures(view, census, { position, nodes }) {
+function describeDepartures(view, census, { nodes }) {
   const [it, its, there] = nodes.length > 1 ? ["They", "Their", "them"] : ["It", "Its", "it"];
-  /** @type {Map<string, Stop>} The tasks that have left since the event, by slot. */
+  /** @type {Map<string, Stop>} The tasks that have left since then, by slot. */
   const left = new Map();
   for (const node of nodes) {
+    // A node that is lost and then removed has lost its tasks at the first of these events.
+    const facts = required(census.arm.nodes.get(node)).filter(view.isPast);
+    const lastInUse = facts.findLastIndex(({ state }) => !isAway(state) && state !== "drained");
+    const { position } = required(facts[lastInUse + 1]);
     const stops = census.arm.departures.get(node) ?? [];
     const first = bisect(stops, (stop) => stop.position < position) + 1;
     for (const stop of stops.slice(first, bisect(stops, view.isPast) + 1)) left.set(stop.slot, stop);
@@ -154,7 +158,7 @@ function describeDepartures(view, census, { position, nodes }) {
     return `${share} ${countOf(total, "task")} ${count === 1 ? one : many}.`;
   };
   if (staying.size) return say(staying.size, `is still on ${there}`, `are still on ${there}`);
-  if (waiting) return say(waiting, "waits for a node", "wait for a node");
+  if (waiting) return say(waiting, "waits", "wait");
   return others.length ? say(others.length, "restarts on another node", "restart on other nodes") : "";
 }
 
@@ -213,7 +217,7 @@ function describeEventOutcome(view, census, event) {
  * @param {Census} census
  */
 function describeActivity({ total: { waits, failed, starting, stopping } }) {
-  if (waits) return `${countOf(waits, "task waits", "tasks wait")} for a node.`;
+  if (waits) return `${countOf(waits, "task waits", "tasks wait")}.`;
   if (failed) return `${countOf(failed, "task has", "tasks have")} failed.`;
   if (starting) return `${countOf(starting, "task starts", "tasks start")}.`;
   return stopping ? `${countOf(stopping, "task stops", "tasks stop")}.` : "";
