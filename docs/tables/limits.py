@@ -96,7 +96,7 @@ def _experiments() -> list[_Row]:
         ("`sim soak --seeds`", f"{sim_arguments.MOST_SOAK_SEEDS:,}", ""),
         ("nodes or services of `bench`", f"{bench_arguments.MOST_NODES:,}", ""),
         ("tasks of `bench`", f"{bench_arguments.MOST_TASKS:,}", ""),
-        ("animation of a run", animation, "shorten it with `slice`"),
+        ("playback of a run", animation, "later changes are not played; choose a period with `slice`"),
     ]
 
 
