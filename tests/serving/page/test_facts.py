@@ -1,0 +1,112 @@
+"""Facts hold from their time on, for each arm, and each sentence follows from those at the clock."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from browser import PAGE_OBJECT, open_page, start_browser
+from msgspec.structs import replace
+
+from swarmlab.laboratory.experiment.meters import scene_observer
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.serving.page import Scene, StrategyPanel, join_scenes, page_html
+from swarmlab.serving.page.scene import ControlStatus, PageNode, PageService, SlotChange, forget_before
+from swarmlab.sim.scenarios.scenes import record_scene
+
+W1, W2 = (PageNode(id=name, name=name, cpus=4 * 10**9) for name in ("w1", "w2"))
+PANEL = StrategyPanel(strategy="spread", nodes=[W1, W2], services=[PageService(name="db")], start={"w1": ["db.1"]})
+GO_TO = f"async at => {{ const page = {PAGE_OBJECT}; page.goTo(page.view.scene.time.toPosition(at)) }}"
+
+
+@pytest.fixture(scope="module")
+def page() -> Iterator[Any]:
+    with start_browser() as browser, open_page(browser) as opened:
+        yield opened
+
+
+def show(page: Any, directory: Path, scene: Scene) -> None:
+    (directory / "page.html").write_text(page_html(scene))
+    page.goto(f"file://{directory}/page.html")
+
+
+def read(page: Any, at: float, selector: str = "h1, h2 > span") -> list[str]:
+    page.evaluate(GO_TO, at)
+    return page.locator(selector).all_text_contents()
+
+
+def test_a_verdict_lasts_as_long_as_its_facts(page: Any, tmp_path: Path) -> None:
+    """The task of a drained node stays, then waits for one reason and another, and is removed."""
+    changes = [
+        SlotChange(at=20, slot="db.1", why="first"),
+        SlotChange(at=30, slot="db.1", why="second", stays=True),
+        SlotChange(at=40, slot="db.1", gone=True),
+    ]
+    nodes = [W1, W2, replace(W1, at=10, state="drained"), replace(W1, at=50, state="gone")]
+    show(page, tmp_path, Scene(panels=[replace(PANEL, nodes=nodes, changes=changes)], end=60))
+    assert [read(page, at, "h2 > span, .note span") for at in (9, 19, 29, 39, 49, 59)] == [
+        ["All is quiet.", ""],
+        ["Its 1 task is still on it.", ""],
+        ["Its 1 task waits.", "1 task of db is pending: first"],
+        ["Its 1 task waits.", "1 task of db is pending: second"],
+        ["", ""],
+        ["", ""],
+    ]
+
+
+def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_path: Path) -> None:
+    larger = SlotChange(at=10, slot="db.1", to="w1", stays=True, cpus=3 * 10**9)
+    controls = [ControlStatus(at=20, strategy="binpack"), ControlStatus(at=30, outage="No manager leads")]
+    left = replace(PANEL, reservations={"db.1": (10**9, 0)}, changes=[larger], controls=controls)
+    right = replace(PANEL, strategy="other", nodes=[W1, replace(W2, at=20)])
+    show(page, tmp_path, Scene(panels=[left, right], end=40))
+    shown = "h2 code, .node:not([hidden]) small > :first-child"
+    assert read(page, 9, shown) == ["spread", "CPU 25 %", "CPU 0 %", "other", "CPU 0 %"]
+    assert read(page, 21, shown) == ["binpack", "CPU 75 %", "CPU 0 %", "other", "CPU 0 %", "CPU 0 %"]
+    assert read(page, 31) == [
+        "spread and other, side by side.",
+        "No manager leads. This is the last known state.",
+        "Node w2 has joined. It stays empty.",
+    ]
+
+
+def test_a_long_run_is_played_up_to_a_time(page: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each task comes at its own second. The arm that is cut first ends the playback."""
+    rows = "".join(f"{10 * number},1000,0.1,1MiB\n" for number in range(10))
+    (tmp_path / "tasks.csv").write_text(f"arrival,lifetime,cpus,memory\n{rows}")
+    run = Run(workload=str(tmp_path / "tasks.csv"), cluster="2x4cpu/16GiB", strategy="spread", scene=True)
+    whole = msgspec.json.decode(simulate(run).scene.json, type=Scene)
+    monkeypatch.setattr(scene_observer, "MOST_CHANGES", 7)
+    cut = msgspec.json.decode(simulate(run).scene.json, type=Scene)
+    assert (whole.run_end, cut.run_end) == (None, whole.end)
+    scene = join_scenes([whole, cut])
+    assert scene.panels[0].changes == scene.panels[1].changes == tuple(cut.panels[0].changes)
+    show(page, tmp_path, scene)
+    assert read(page, 25, "h1") == ["3 tasks running on 2 nodes."]
+    assert page.inner_text("#also").startswith("The playback stops at ")
+
+
+def test_a_service_that_cannot_be_placed_is_a_trouble_after_a_minute(tmp_path: Path) -> None:
+    (tmp_path / "huge.yml").write_text(
+        "nodes: [{name: w, count: 1}]\nstrategies: [spread]\nuntil: 5m\n"
+        "services: {huge: {replicas: 1, constraints: [node.labels.gpu==yes]}}"
+    )
+    scene = record_scene(tmp_path / "huge.yml")
+    [trouble] = scene.panels[0].troubles
+    assert (int(trouble.at), trouble.severe, trouble.wanted, scene.end) == (62, True, 1, trouble.at + 20)
+
+
+def test_forgetting_keeps_the_facts_that_hold_and_drops_what_is_gone() -> None:
+    labeled, update = replace(W1, at=5, labels={"gpu": "yes"}), SlotChange(at=5, slot="db.1", to="w1", cpus=7)
+    panel = replace(
+        PANEL,
+        nodes=[W1, W2, labeled, replace(W2, at=6, state="gone")],
+        services=[*PANEL.services, PageService(name="old"), PageService(at=6, name="old", removed=True)],
+        controls=[ControlStatus(at=1, outage="none"), ControlStatus(at=2, strategy="binpack")],
+        changes=[update],
+    )
+    later = forget_before(panel, 10)
+    assert (later.nodes, later.services, later.controls) == ((labeled,), (*PANEL.services,), (panel.controls[1],))
+    assert later.reservations == {"db.1": (7, 0)}
