@@ -17,6 +17,7 @@ import { isAway } from "page/scene/scene_view.js";
 
 /** A wider cell has the name of its node. */
 const NAMED_WIDTH = 44;
+const LABEL_HEIGHT = 16;
 
 /** @type {(a: CellLook, b: CellLook) => boolean} */
 const looksEqual = (a, b) =>
@@ -74,6 +75,8 @@ export class CellPainter {
    */
   constructor(pen, layout, view, census, theme) {
     this.#pen = pen;
+    pen.font = "11px monospace";
+    pen.textAlign = "right";
     this.#layout = layout;
     this.#view = view;
     this.#census = census;
@@ -164,14 +167,12 @@ export class CellPainter {
     }
     if (width > NAMED_WIDTH && nodes.length === 1) {
       pen.fillStyle = theme.colour("ink");
-      pen.font = "11px monospace";
-      pen.textAlign = "right";
       // An outline keeps the name legible on a full cell.
       pen.strokeStyle = theme.colour("crate");
       pen.lineWidth = 3;
       pen.lineJoin = "round";
       const label = this.#labelOf(first.name);
-      pen.strokeText(label, x + width - 2, y + 12);
+      if (level > height - LABEL_HEIGHT || arrived || matching || failed) pen.strokeText(label, x + width - 2, y + 12);
       pen.fillText(label, x + width - 2, y + 12);
     }
   }
