@@ -23,7 +23,7 @@ class ReplayArm(NamedTuple):
     def name(self) -> str:
         """The heading of its panel."""
         policy = "+".join(filter(None, (self.strategy, self.queue)))
-        return " ".join([policy, *map("=".join, self.parameters.items())]) + " (simulated)"
+        return " ".join([policy, *map("=".join, self.parameters.items())]) + ", simulated"
 
 
 def replay_scene(frames: Callable[[], Iterable[AnyFrame]], arms: Iterable[ReplayArm]) -> tuple[Scene, list[str]]:

@@ -28,7 +28,7 @@ def test_the_page_ends_with_the_placements_of_the_table(tmp_path: Path) -> None:
     assert (result.code, result.err) == (0, "")
     with open_browser() as page:
         page.goto(f"file://{tmp_path}/page.html")
-        for name, column in ((table["recorded"]["strategy"], "recorded"), ("binpack (simulated)", "other")):
+        for name, column in ((table["recorded"]["strategy"], "recorded"), ("binpack, simulated", "other")):
             squares = page.locator(f'[aria-label="strategy {name}"] .task:visible')
             tasks = squares.evaluate_all("all => all.map(one => one.dataset.task)")
             shown = Counter((task.rpartition(".")[0], node_of(page, name, task)) for task in tasks)
@@ -48,7 +48,7 @@ def test_the_page_ends_with_the_placements_of_the_table(tmp_path: Path) -> None:
 )
 def test_each_policy_has_an_arm(flags: list[str], simulated: list[str], tmp_path: Path) -> None:
     assert run_command(["replay", str(RECORDING), *flags, f"--html={tmp_path}/page"]).code == 0
-    assert list_arms(tmp_path / "page")[1:] == [f"{name} (simulated)" for name in simulated]
+    assert list_arms(tmp_path / "page")[1:] == [f"{name}, simulated" for name in simulated]
 
 
 @pytest.mark.parametrize("flag", ["--strategy", "--shadow", "--queue"])
