@@ -1,6 +1,7 @@
 """After each kind of change, the columns of earlier plans give the same facts as new ones."""
 
 import random
+from functools import cache
 from types import SimpleNamespace
 
 import pytest
@@ -262,9 +263,14 @@ def even_tasks(cluster):
             yield task.move_to(targets[0])
 
 
+@cache
+def load_host(strategy):
+    return Host.load(strategy, ["affinity"], strict=True)
+
+
 def create_host(strategy, closed):
     """Return a host with a custom rebalancer, and a filter that refuses one node."""
-    shipped = Host.load(strategy, ["affinity"], strict=True)
+    shipped = load_host(strategy)
     mine = SimpleNamespace(
         swarmlab_rebalance=hookimpl(even_tasks), swarmlab_filter=hookimpl(lambda node: node.name != closed)
     )
