@@ -260,10 +260,13 @@ class PlacementHistory:
             return _Serving(failed, failed.node_id, "failed")
         # The next task starts in a moment.
         if before is not None and self.states.get(before.node) == "ready" and not any(t.status.err for t in wanted):
-            if before.state in ("failed", "stopping"):
+            if before.state == "failed":
                 return _Serving(None, before.node, before.state)
             if len(tasks) > len(wanted):
                 return _Serving(None, before.node, "stopping")
+            successor = wanted[-1]
+            if before.state in ("stopping", "starting") and successor.status.state >= api.TaskState.ASSIGNED:
+                return _Serving(successor, successor.node_id, "starting")
         return _Serving(None, api.NodeId(""), "")
 
     def _place(self, slot: str, before: SlotPlace | None, serving: "_Serving") -> SlotPlace:

@@ -46,7 +46,13 @@ export function describeWaitingTasks(census) {
     reasons.set(why, (reasons.get(why) ?? 0) + 1);
     services.add(service.name);
   }
-  const [reason, count] = [...reasons].reduce((best, other) => (other[1] > best[1] ? other : best));
+  /** @type {Map<string, {reason: string, count: number}>} The scheduler writes the parts of a reason in any order. */
+  const groups = new Map();
+  for (const [reason, count] of reasons) {
+    const parts = reason.split(/; |[()]/).sort();
+    getOrCreate(groups, parts.join(), () => ({ reason, count: 0 })).count += count;
+  }
+  const { reason, count } = [...groups.values()].reduce((best, other) => (other.count > best.count ? other : best));
   const [service = ""] = services;
   const whose = services.size === 1 ? ` of ${shorten(service, 30)}` : "";
   const share = count < slots.size ? ` (${formatNumber(count)} of them)` : "";

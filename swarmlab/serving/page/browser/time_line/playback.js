@@ -8,6 +8,8 @@ import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
 
 /** A view that follows a live cluster is at most this many seconds of playback behind. */
 const MOST_LAG_SECONDS = 4;
+/** A recorded scene with many events plays faster, so that it takes at most this long. */
+const LONGEST_SECONDS = 300;
 /** The step of the slider. A position that near to the end counts as the end. */
 const POSITION_STEP = 0.01;
 
@@ -130,7 +132,9 @@ export class Playback {
   /** @param {number} time */
   #onFrame(time) {
     const view = this.#view;
-    view.position = Math.min(view.scene.length, view.position + Math.max(0, time - this.#lastFrameTime) / 1000);
+    const speed = view.scene.isLive ? 1 : Math.max(1, view.scene.length / LONGEST_SECONDS);
+    const seconds = Math.max(0, time - this.#lastFrameTime) / 1000;
+    view.position = Math.min(view.scene.length, view.position + speed * seconds);
     this.#lastFrameTime = time;
     if (view.position < view.scene.length) {
       this.#frameRequest = requestAnimationFrame((next) => this.#onFrame(next));
