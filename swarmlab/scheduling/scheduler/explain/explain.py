@@ -14,7 +14,7 @@ from swarmlab.plugin import Group, Ints, Proof, Refusals
 from swarmlab.scheduling.facts.data_nodes import list_remedies
 from swarmlab.scheduling.facts.job_labels import HELD_NODE, STOPPED
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause, waits_for_data
-from swarmlab.scheduling.facts.service_health import is_pod
+from swarmlab.scheduling.facts.service_health import describe_update, is_pod
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_excluded, newest_task, tasks_at
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
 from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
@@ -156,7 +156,7 @@ def explain_service(
         strategy, formula = f"none of this process; {' or '.join(sorted(schedulers))} chooses the nodes", ""
     status = service.update_status
     if status is not None and status.state.name not in ("UNKNOWN", "COMPLETED", "ROLLBACK_COMPLETED"):
-        parts.append(f"its update is {status.state.name.lower().replace('_', ' ')}: {status.message}")
+        parts.append(f"its {describe_update(status.state.name.lower())}: {status.message}")
     return api.ServiceExplanation(
         service_id=service_id,
         service_name=service.spec.annotations.name,
