@@ -189,14 +189,14 @@ def test_they_also_wait_if_the_rebalancer_has_gone_with_the_node():
     assert count_tasks(cluster)[1] >= 3
 
 
-def test_a_deployment_by_docker_interrupts_nothing_until_a_node_changes():
+def test_a_deployment_by_docker_interrupts_nothing_until_a_node_changes(monkeypatch):
     cluster = start(singles=1, allow="one-replica")
     [service] = cluster.view.services()
 
     def check():
         context = cluster.manager._rebalancer.term.vetting_context(Trigger("drift"), cluster.events.now)
         rules = SlotRules(context)
-        rules._promises = {service.id: MovePromise(edits_placement=True)}
+        monkeypatch.setattr(rules, "promise_of", lambda _: MovePromise(edits_placement=True))
         [task] = cluster.view.tasks_of(service.id)
         return rules.check_task(to_task_view(task, context.now), to_service_view(service))
 
