@@ -56,6 +56,13 @@ def test_a_verdict_lasts_as_long_as_its_facts(page: Any, tmp_path: Path) -> None
     ]
 
 
+def test_the_pending_note_keeps_the_end_in_which_long_names_differ(page: Any, tmp_path: Path) -> None:
+    services = [PageService(name=f"payments-gateway-production-europe-{end}") for end in ("east", "west")]
+    changes = [SlotChange(at=10, slot=f"{services[1].name}.1", why="full")]
+    show(page, tmp_path, Scene(panels=[replace(PANEL, services=services, changes=changes)], end=20))
+    assert read(page, 19, ".note span") == ["1 task of payments-gateway-producti…west is pending: full"]
+
+
 def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_path: Path) -> None:
     larger = SlotChange(at=10, slot="db.1", to="w1", stays=True, cpus=3 * 10**9)
     controls = [ControlStatus(at=20, strategy="binpack"), ControlStatus(at=30, outage="No manager leads")]

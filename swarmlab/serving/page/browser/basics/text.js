@@ -19,12 +19,6 @@ export const countOf = (count, one, many = `${one}s`) => `${formatNumber(count)}
 export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 
 /**
- * @param {string} text
- * @param {number} length
- */
-export const shorten = (text, length) => (text.length > length ? `${text.slice(0, length - 1)}…` : text);
-
-/**
  * Return the local time of day, after its date unless that is today.
  * @param {Date} instant
  */

@@ -2,8 +2,9 @@
 // scenes alike. Where no true sentence fits, there is none.
 
 import { bisect, getOrCreate, required } from "page/basics/lookup.js";
+import { shortenAmong } from "page/basics/names.js";
 import { sum } from "page/basics/numbers.js";
-import { countOf, formatNumber, shorten } from "page/basics/text.js";
+import { countOf, formatNumber } from "page/basics/text.js";
 import { describeUpdate } from "page/scene/events.js";
 import { gravityOf, isAway } from "page/scene/scene_view.js";
 
@@ -29,6 +30,8 @@ import { gravityOf, isAway } from "page/scene/scene_view.js";
 const HEADLINE_SECONDS = 10;
 /** A node that has got no task for this long stays empty. */
 const EMPTY_SECONDS = 10;
+/** The letters of a service's name in the note about pending tasks. */
+const NAME_LENGTH = 30;
 
 /**
  * Return how many tasks wait, and why most of them do; "" if none does.
@@ -54,7 +57,7 @@ export function describeWaitingTasks(census) {
   }
   const { reason, count } = [...groups.values()].reduce((best, other) => (other.count > best.count ? other : best));
   const [service = ""] = services;
-  const whose = services.size === 1 ? ` of ${shorten(service, 30)}` : "";
+  const whose = services.size === 1 ? ` of ${shortenAmong(service, [...census.arm.services.keys()], NAME_LENGTH)}` : "";
   const share = count < slots.size ? ` (${formatNumber(count)} of them)` : "";
   return `${countOf(slots.size, "task")}${whose} ${slots.size === 1 ? "is" : "are"} pending: ${reason}${share}`;
 }
