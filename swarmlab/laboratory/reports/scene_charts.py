@@ -44,7 +44,7 @@ def scene_charts(
 
 def _chart(metric: str, runs: Sequence[Series], *, is_own: bool) -> SceneChart:
     info = metric_info(metric, "" if is_own else None)
-    lines = tuple(_steps((at, info.factor * value) for at, value in series[metric]) for series in runs)
+    lines = tuple(_round((at, info.factor * value) for at, value in series[metric]) for series in runs)
     title = metric if is_own else info.text.replace("_", " ")
     if all(len(series[metric]) == 1 for series in runs):
         title += ", of the whole run"
@@ -53,11 +53,6 @@ def _chart(metric: str, runs: Sequence[Series], *, is_own: bool) -> SceneChart:
     return SceneChart(metric=metric, title=title, unit=info.unit, better=info.better, lines=lines)
 
 
-def _steps(points: Iterable[tuple[float, float]]) -> tuple[tuple[float, float], ...]:
-    """Return the points at which the value changes, rounded."""
-    found: list[tuple[float, float]] = []
-    for at, exact in points:
-        value = float(f"{exact:.4g}")
-        if not found or found[-1][1] != value:
-            found.append((round(at, 3), value))
-    return tuple(found)
+def _round(points: Iterable[tuple[float, float]]) -> tuple[tuple[float, float], ...]:
+    """Return all samples, rounded. One that repeats a value tells the page that this still holds."""
+    return tuple((round(at, 3), float(f"{value:.4g}")) for at, value in points)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from swarmlab.laboratory.experiment.meters import scene_observer
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports.scene_charts import scene_charts
 from swarmlab.serving.page import Scene, StrategyPanel, join_scenes, page_html
 from swarmlab.serving.page.scene import ControlStatus, PageNode, PageService, SlotChange, forget_before
 from swarmlab.sim.scenarios.scenes import record_scene
@@ -76,6 +77,21 @@ def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_pa
         "spread and other, side by side.",
         "No manager leads. This is the last known state.",
         "Node w2 has joined. It stays empty.",
+    ]
+
+
+def test_a_sample_has_its_time_once_the_cluster_has_changed(page: Any, tmp_path: Path) -> None:
+    """A task comes at 20 s, and a node is drained at 50 s. The other arm has no change."""
+    changes, nodes = [SlotChange(at=20, slot="db.2", to="w2")], [W1, W2, replace(W2, at=50, state="drained")]
+    panels = [replace(PANEL, changes=changes, nodes=nodes), replace(PANEL, strategy="other")]
+    used = [[(10, 1), (30, 2), (40, 2)], [(10, 1), (30, 1), (40, 1)]]
+    charts = scene_charts(
+        [{"nodes_used": line, "compaction": [(0, 0.5)]} for line in used], ["nodes_used", "compaction"]
+    )
+    show(page, tmp_path, Scene(panels=panels, charts=charts, end=60))
+    assert [read(page, at, ".key b") for at in (5, 15, 25, 35, 55)] == [
+        [*samples, "50 %", "50 %"]
+        for samples in (["", ""], ["1", "1"], ["1 at 0:10", "1"], ["2", "1"], ["2 at 0:40", "1"])
     ]
 
 

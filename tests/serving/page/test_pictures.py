@@ -106,9 +106,9 @@ def test_metrics_follow_the_line_of_time(browser: Any, comparison: Scene, tmp_pa
         assert faults_at_each_width(page) == []
         for key in ("End", "PageDown"):
             page.press("#seek", key)
-        assert page.locator(".key").all_inner_texts() == ["spread 60 %", "rebalance 60 %", "spread 0", "rebalance 0"]
+        assert page.locator(".key b").all_inner_texts() == ["60 %", "60 %", "0 at 1:00", "0 at 1:00"]
         page.press("#seek", "Home")
-        assert page.locator(".key").all_inner_texts()[:2] == ["spread 20 %", "rebalance 20 %"]
+        assert page.locator(".key b").all_inner_texts() == ["", "", "", ""], "no sample has been taken yet"
 
 
 def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:

@@ -91,6 +91,16 @@ export class Census {
   }
 
   /**
+   * Return whether a task or another fact has changed after an earlier position.
+   * @param {number} position
+   */
+  hasChangedSince(position) {
+    const { changes, factPositions } = this.arm;
+    const lastChange = this.#findCurrent(changes)?.position ?? 0;
+    return Math.max(lastChange, factPositions[this.factsKey] ?? 0) > position;
+  }
+
+  /**
    * Return a node. Its state is "absent" before it has joined, and if only another arm has it.
    * @param {string} id
    * @returns {NodeFact}

@@ -20,6 +20,7 @@ const formatValue = (value, unit) =>
 export class MetricChart {
   #unit;
   #series;
+  #isOfWholeRun;
 
   /**
    * @param {Scene} scene
@@ -28,9 +29,11 @@ export class MetricChart {
    */
   constructor(scene, axis, { metric, title, unit = "", better, lines = [] }) {
     this.#unit = unit;
+    this.#isOfWholeRun = lines.every((line) => line.length === 1);
     this.#series = lines.map((line) => ({
-      points: line.map(([at, value]) => ({ position: scene.time.toPosition(at), value })),
-      reading: createElement("b"),
+      points: line.map(([at, value]) => ({ at, position: scene.time.toPosition(at), value })),
+      reading: createElement("span"),
+      sampleTime: createElement("small"),
     }));
     const values = lines.flat().map(([, value]) => value);
     const low = Math.min(0, ...values);
@@ -39,7 +42,8 @@ export class MetricChart {
       // A value holds until the next one.
       const steps = points.map(({ position, value }, step) => {
         const y = (PLOT_TOP + (PLOT_HEIGHT * (high - value)) / (high - low)).toFixed(1);
-        return step ? `H${axis.toX(position).toFixed(1)}V${y}` : `M0 ${y}`;
+        const x = axis.toX(position).toFixed(1);
+        return step ? `H${x}V${y}` : `M${x} ${y}`;
       });
       const outline = steps.length ? `${steps.join("")}H${axis.width}` : "";
       return createSvgElement("path", { class: `line line${index % LINE_STYLES}`, d: outline });
@@ -49,7 +53,9 @@ export class MetricChart {
     plot.append(...paths.reverse());
     const keys = scene.arms.map(({ strategy }, index) => {
       const sample = createElement("i", { className: `line${index % LINE_STYLES}` });
-      return createElement("span", { className: "key" }, sample, `${strategy} `, this.#series[index]?.reading ?? "");
+      const { reading = "", sampleTime = "" } = this.#series[index] ?? {};
+      const value = createElement("b", {}, reading, sampleTime);
+      return createElement("span", { className: "key" }, sample, `${strategy} `, value);
     });
     const name = [createElement("b", {}, capitalize(title)), " ", createElement("code", {}, metric)];
     const heading = createElement("span", {}, ...name, better ? `, ${better} is better` : "");
@@ -64,13 +70,15 @@ export class MetricChart {
   }
 
   /**
-   * Write the values at the position of the view into the legend.
+   * Write the last samples into the legend. One that is older than the picture gets its time.
    * @param {SceneView} view
    */
   draw(view) {
-    for (const { points, reading } of this.#series) {
-      const point = points.findLast(view.isPast) ?? points[0];
+    for (const [index, { points, reading, sampleTime }] of this.#series.entries()) {
+      const point = points.findLast(view.isPast);
+      const isOld = point && !this.#isOfWholeRun && view.censuses[index]?.hasChangedSince(point.position);
       setText(reading, point ? formatValue(point.value, this.#unit) : "");
+      setText(sampleTime, isOld ? ` at ${view.scene.toClock(point.at)}` : "");
     }
   }
 }
