@@ -36,9 +36,8 @@ AWAY = ("lost", "stopped", "gone")
 NO_LEADER = "No manager leads: nothing can be changed, and lost tasks are not replaced"
 
 
-def page_nodes(view: Snapshot, nodes: Iterable[api.Node]) -> dict[api.NodeId, PageNode]:
-    """Return {id: node} of some nodes. Their group is the label that the first service spreads its tasks over."""
-    key = next(filter(None, map(_spread_label, view.services())), "")
+def page_nodes(view: Snapshot, nodes: Iterable[api.Node], key: str) -> dict[api.NodeId, PageNode]:
+    """Return {id: node} of some nodes. Their group is the value of the label `key`."""
     # The nodes of Kubernetes also have a label for each of their images.
     hidden = ("swarmlab.", IMAGE) if is_kubernetes(view.cluster()) else ("swarmlab.",)
     found = {}
@@ -101,7 +100,9 @@ class SceneRecorder:
         places.sort(key=lambda place: natural_sort_key(place.slot))
         troubles = [replace(trouble, at=first) for trouble in self._troubles.present.values()]
         self._set_panel(with_start(StrategyPanel(strategy=strategy, rule=rule, troubles=troubles), places, first))
-        self._put_nodes(page_nodes(view, view.nodes()).values(), now)
+        #: The node label that the first service with a preference spreads its tasks over.
+        self._group_label = next(filter(None, map(_spread_label, view.services())), "")
+        self._put_nodes(page_nodes(view, view.nodes(), self._group_label).values(), now)
         for service in sorted(view.services(), key=lambda one: (one.meta.created_at or 0, one.meta.version.index)):
             self._put_service(_page_service(service), now)
         for task in view.tasks():
@@ -139,10 +140,13 @@ class SceneRecorder:
                 case api.Service() as service:
                     removed = change.kind is api.ChangeKind.REMOVED
                     self._put_service(replace(_page_service(service), removed=removed), now)
+                    if not self._group_label and (label := _spread_label(service)):
+                        self._group_label = label
+                        changed_nodes += committed.view.nodes()
                 case api.Task() as task:
                     self._put_owner(task, now)
         if changed_nodes:
-            self._put_nodes(page_nodes(committed.view, changed_nodes).values(), now)
+            self._put_nodes(page_nodes(committed.view, changed_nodes, self._group_label).values(), now)
         at = self._seconds(now)
         self.changes += (_to_change(at, placed) for placed in changes if isinstance(placed, PlacementChange))
 

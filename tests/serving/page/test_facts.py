@@ -80,6 +80,24 @@ def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_pa
     ]
 
 
+def test_nodes_get_their_group_with_the_first_service_that_spreads(page: Any, tmp_path: Path) -> None:
+    """A node that joins later is no member of its zone at an earlier event."""
+    (tmp_path / "zones.yml").write_text(
+        "nodes: [{name: a, count: 3, labels: {zone: east}}, {name: b, count: 2, labels: {zone: west}}]\n"
+        "services: {web: {replicas: 5, spread-over: [node.labels.zone]}}\nstrategies: [spread]\nuntil: 1m\n"
+        "events: [{at: 20s, drain: a1}, {at: 20s, drain: a2}, {at: 40s, drain: b1}, {at: 40s, drain: b2}]"
+    )
+    scene = record_scene(tmp_path / "zones.yml")
+    [panel] = scene.panels
+    assert list({node.name: node.group for node in panel.nodes}.values()).count("east") == 3
+    late = PageNode(at=50, id="b3", name="b3", group="west")
+    show(page, tmp_path, replace(scene, panels=[replace(panel, nodes=[*panel.nodes, late])]))
+    assert read(page, 30, "h1") + read(page, 45, "h1") == [
+        "Nodes a1 and a2 are drained.",
+        "All nodes of west are drained.",
+    ]
+
+
 def test_a_sample_has_its_time_once_the_cluster_has_changed(page: Any, tmp_path: Path) -> None:
     """A task comes at 20 s, and a node is drained at 50 s. The other arm has no change."""
     changes, nodes = [SlotChange(at=20, slot="db.2", to="w2")], [W1, W2, replace(W2, at=50, state="drained")]

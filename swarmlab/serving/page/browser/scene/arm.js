@@ -132,6 +132,18 @@ export class Arm {
     return this.#changedSlots.splice(0);
   }
 
+  /**
+   * Return the ids of the nodes in a group at a position.
+   * @param {string} group
+   * @param {number} position
+   */
+  listMembers(group, position) {
+    return [...this.nodes.values()].flatMap((facts) => {
+      const fact = facts[bisect(facts, (each) => each.position <= position)];
+      return fact?.group === group && !["absent", "gone"].includes(fact.state) ? fact.id : [];
+    });
+  }
+
   /** @param {NodeFact} fact */
   addNode(fact) {
     const { id, at, position, state } = fact;

@@ -148,7 +148,7 @@ export class Scene {
     /** @type {Map<string, {event: SceneEvent, owners: Set<Arm>}>} */
     const found = new Map();
     for (const arm of arms) {
-      const ofNodes = arm.nodeEvents.map((event) => ({ ...event, ...this.describeEvent(event) }));
+      const ofNodes = arm.nodeEvents.map((event) => ({ ...event, ...this.describeEvent(arm, event) }));
       for (const event of [...ofNodes, ...arm.events].filter(({ mark }) => mark)) {
         const key = `${this.time.momentAt(event.at).at} ${event.mark}`;
         getOrCreate(found, key, () => ({ event, owners: new Set() })).owners.add(arm);
@@ -163,13 +163,18 @@ export class Scene {
 
   /**
    * Return the sentence about an event of nodes, and its short form.
+   * @param {Arm} arm
    * @param {NodeEvent} event
    * @param {string[]} ids Those of its nodes that it has reached.
    */
-  describeEvent({ kind, facts }, ids = facts.map((fact) => fact.id)) {
+  describeEvent(arm, { kind, facts }, ids = facts.map((fact) => fact.id)) {
     const { group } = required(facts[0]);
-    const members = group && ids.length > 1 ? this.nodes.filter((node) => node.group === group) : [];
-    const isWhole = members.length === ids.length && members.every((node) => ids.includes(node.id));
+    const reached = facts.slice(0, ids.length);
+    const isWhole =
+      Boolean(group) &&
+      ids.length > 1 &&
+      reached.every((fact) => fact.group === group) &&
+      arm.listMembers(group, required(reached.at(-1)).position).every((id) => ids.includes(id));
     const names = ids.map((id) => this.nodeName(id)).sort(compareNaturally);
     return describeNodeEvent(kind, names, isWhole ? group : "");
   }

@@ -247,7 +247,7 @@ function describeSituation(view, census, counts) {
   const [update] = listUpdates(census);
   const event = census.lastNodeEvent(true);
   if (event && isHeadline(view, census, event, severe) && !(update && update.position > event.position)) {
-    const { say } = view.scene.describeEvent(event, event.nodes);
+    const { say } = view.scene.describeEvent(census.arm, event, event.nodes);
     return { topic: say, outcome: describeEventOutcome(view, census, event) };
   }
   const activity = describeActivity(census);
