@@ -164,12 +164,14 @@ class SingleManager:
         """
         self._machine.stop()
         self._cluster.disconnect_workers()
+        self._cluster.on_process_change()
 
     def start_all(self) -> None:
         """Start the manager with the committed state. Raises `Precondition` if it is running."""
         if self._machine.up:
             raise api.Precondition("the manager is already running")
         self._start(self._machine.manager.view)
+        self._cluster.on_process_change()
         self.begin()
 
     def begin(self) -> None:
@@ -204,6 +206,8 @@ class SimCluster:
         self._placement: tuple[SchedulerColumns, Snapshot] | None = None
         self.last_commit = self.events.now
         self.models = FaultModels(config.network, config.tasks, config.commits)
+        #: Called when an agent or the only manager has started or stopped, which no commit shows at once.
+        self.on_process_change: Callable[[], None] = lambda: None
         self._powered_off: set[api.NodeId] = set()
         self._by_name: dict[str, SimWorker] = {}
         self._by_id: dict[str, SimWorker] = {}
@@ -354,6 +358,7 @@ class SimCluster:
             ),
         )
         worker.agent = agent
+        self.on_process_change()
         self.network.open(worker.node_id)
         worker.executor.connect(agent.post)
         worker.executor.adopt(tuple(sorted(worker.disk)))
@@ -366,6 +371,7 @@ class SimCluster:
         """
         worker = self.worker(name)
         worker.agent = None
+        self.on_process_change()
         worker.timers.close()
         if tasks_too:
             self._powered_off.add(worker.node_id)

@@ -170,10 +170,10 @@ class SceneRecorder:
     def advance(self, now: api.Instant) -> None:
         """Record what follows from the time alone: a node is stable, a task has not started."""
         self.troubles += (replace(trouble, at=self._seconds(at)) for at, trouble in self._troubles.check(now))
-        flapping = self._arrivals.flapping
-        self._arrivals.release_stable_nodes(now)
-        if len(self._arrivals.flapping) < len(flapping):
-            self._put_nodes([self._nodes[node] for node in flapping if node in self._nodes], now)
+        while (due := self._arrivals.next_release_time) is not None and due <= now:
+            flapping = self._arrivals.flapping
+            self._arrivals.release_stable_nodes(due)
+            self._put_nodes([self._nodes[node] for node in flapping if node in self._nodes], due)
 
     def news(self) -> StrategyPanel | None:
         """Return what is new in the panel since the last call or the start; None if nothing is."""

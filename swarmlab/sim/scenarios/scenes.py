@@ -20,7 +20,7 @@ STORY = Path(__file__).with_name("rejoin.yml")
 STORY_STRATEGIES = ("spread", "rebalance")
 STORY_SEED = 1
 
-#: Time between two looks at what no commit reports: the leader, and machines that have stopped.
+#: Time between two looks at several managers. No commit reports that they have stopped, or lost their leader.
 PERIOD = api.Duration(api.SECOND // 4)
 #: A scene ends this long after its last change.
 REST = 20 * api.SECOND
@@ -74,7 +74,7 @@ class ScenarioRecording:
             down = (cluster.view.node(api.NodeId(one.name)) for one in cluster.managers.all if not one.up)
             silent += (node.id for node in down if node is not None and _is_manager(node))
             recorder.advance(now)
-            recorder.set_silent(silent, now)
+            recorder.set_silent(dict.fromkeys(silent), now)
             recorder.set_outage(NO_LEADER if cluster.managers.leader is None else "", now)
 
         def apply(committed: Committed) -> None:
@@ -85,7 +85,10 @@ class ScenarioRecording:
 
         self._recorder = recorder
         cluster.subscribe(apply)
-        SampleTimer(cluster, PERIOD, look)
+        cluster.on_process_change = lambda: look(events.now)
+        look(events.now)
+        if cluster.config.managers > 1:
+            SampleTimer(cluster, PERIOD, look)
 
 
 def _is_manager(node: api.Node) -> bool:

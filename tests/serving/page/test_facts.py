@@ -13,7 +13,7 @@ from swarmlab.laboratory.experiment.meters import scene_observer
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.scene_charts import scene_charts
-from swarmlab.serving.page import Scene, StrategyPanel, join_scenes, page_html
+from swarmlab.serving.page import Scene, SceneRecorder, StrategyPanel, join_scenes, page_html
 from swarmlab.serving.page.scene import ControlStatus, PageNode, PageService, SlotChange, forget_before
 from swarmlab.sim.scenarios.scenes import record_scene
 
@@ -137,6 +137,24 @@ def test_a_service_that_cannot_be_placed_is_a_trouble_after_a_minute(tmp_path: P
     scene = record_scene(tmp_path / "huge.yml")
     [trouble] = scene.panels[0].troubles
     assert (int(trouble.at), trouble.severe, trouble.wanted, scene.end) == (62, True, 1, trouble.at + 20)
+
+
+def test_the_cost_of_a_scenario_follows_its_events_and_not_its_length(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each fact has its own instant, also those that no commit reports."""
+    (tmp_path / "long.yml").write_text(
+        "nodes: [{name: w, count: 2}]\nstrategies: [spread]\nuntil: 1h\nservices: {web: {replicas: 1}}\n"
+        "events: [{at: 30.1s, flap: w2, times: 3, every: 60s}, {at: 20m, restart-manager: 2.1s}]"
+    )
+    looks, set_silent = [], SceneRecorder.set_silent
+    monkeypatch.setattr(SceneRecorder, "set_silent", lambda *call: looks.append(set_silent(*call)))
+    [panel] = record_scene(tmp_path / "long.yml").panels
+    assert len(looks) < 20
+    assert next(node.at for node in panel.nodes if node.state == "silent") == 30.1
+    flapping, stable = panel.nodes[-2:]
+    assert (flapping.state, stable.state, stable.at) == ("flapping", "ready", pytest.approx(flapping.at + 60))
+    assert [(control.at, bool(control.outage)) for control in panel.controls] == [(1200, True), (1202.1, False)]
 
 
 def test_forgetting_keeps_the_facts_that_hold_and_drops_what_is_gone() -> None:
