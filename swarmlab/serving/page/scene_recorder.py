@@ -24,7 +24,7 @@ from swarmlab.serving.page.scene import (
     forget_before,
     with_start,
 )
-from swarmlab.serving.page.service_troubles import TroubleTracker
+from swarmlab.serving.page.service_troubles import ServiceTrouble, TroubleTracker
 
 #: The creation and the placement of a task within this time are one change.
 TOGETHER = api.SECOND
@@ -117,13 +117,15 @@ class SceneRecorder:
     @property
     def last(self) -> float:
         """The second of the last fact."""
-        timelines = self.nodes, self.services, self.controls, self.changes, self.troubles
-        return max((facts[-1].at for facts in timelines if facts), default=self._first)
+        return max((facts[-1].at for facts in self._timelines if facts), default=self._first)
+
+    @property
+    def _timelines(self) -> Sequence[Sequence[PageNode | PageService | ControlStatus | SlotChange | ServiceTrouble]]:
+        return self.nodes, self.services, self.controls, self.changes, self.troubles
 
     def find_middle(self) -> float:
         """Return the second that divides the facts after the start into halves."""
-        timelines = self.nodes, self.services, self.controls, self.changes, self.troubles
-        times = sorted(fact.at for facts in timelines for fact in facts if fact.at > self._first)
+        times = sorted(fact.at for facts in self._timelines for fact in facts if fact.at > self._first)
         return times[len(times) // 2] if times else self._first
 
     def apply(self, committed: Committed, now: api.Instant) -> None:
@@ -223,7 +225,7 @@ class SceneRecorder:
 
     def _begin(self) -> None:
         self._known = self._count_facts()
-        self._initial = sum(self._known)
+        self._initial = sum(fact.at <= self._first for facts in self._timelines for fact in facts)
 
     def _count_facts(self) -> tuple[int, int, int, int, int]:
         return len(self.nodes), len(self.services), len(self.controls), len(self.changes), len(self.troubles)

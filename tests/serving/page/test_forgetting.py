@@ -40,6 +40,24 @@ def test_the_end_stays_the_same(name: str) -> None:
         assert all(change.at > first or change.to is None for change in later.changes)
 
 
+def test_the_half_that_is_kept_counts_for_the_length(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(live_scene, "MOST_CHANGES", 60)
+    decisions, now = SteadyDecisions(5, 20, 2, 0), _now()
+    source, lengths = _source(decisions.scheduler.store), []
+    scene = LiveScene(source, source.view(), now)
+    source.watch(lambda committed: scene.add(committed, now))
+    for number in range(60):
+        now = api.after(now, api.SECOND)
+        decisions.scheduler.fill(light_service(f"n{number}", decisions.rng))
+        list(scene.record())
+        scene.news(now)
+        whole = scene.scene(now)
+        [panel] = whole.panels
+        lengths.append(sum(fact.at > whole.start for fact in (*panel.changes, *panel.services, *panel.troubles)))
+    assert whole.start > 0
+    assert 50 < max(lengths) <= 60
+
+
 async def test_a_live_scene_stays_short(monkeypatch: pytest.MonkeyPatch) -> None:
     """After hundreds of changes, it has the last ones, and the present places."""
     monkeypatch.setattr(live_scene, "MOST_CHANGES", 60)
