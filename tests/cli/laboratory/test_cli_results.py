@@ -65,26 +65,53 @@ def test_runs_are_played(runs: Path, tmp_path: Path, capsys: pytest.CaptureFixtu
     assert "wanted: the same workload, cluster, seed and horizon" in capsys.readouterr().err
 
 
-def test_a_run_with_relative_paths_is_played_from_any_directory(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Its inputs are still protected there. Results that have moved alone are played where their inputs are."""
-    (project := tmp_path / "project").mkdir()
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a directory with inputs, and with the results `runs/one` of a run that names them by relative paths."""
+    (project := tmp_path / "secret-project").mkdir()
     monkeypatch.chdir(project)
     shutil.copy(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml", "story.yml")
     Path("mine.py").write_text(
         "from swarmlab.plugin import *\nclass Mine(Strategy):\n"
         "    name = 'mine'\n    def score(self, task, node):\n        return 0\n"
     )
-    assert main(["sim", "run", "--workload", "story.yml", "--strategy", "./mine.py", "--output", "../out"]) == Exit.OK
+    assert main(["sim", "run", "--workload", "story.yml", "--strategy", "./mine.py", "--output", "runs/one"]) == Exit.OK
     monkeypatch.chdir(tmp_path)
-    assert main(["sim", "show", "out", "--html", "page.html"]) == Exit.OK
-    assert (tmp_path / "page.html").exists()
-    assert main(["sim", "show", "out", "--html", "project/story.yml"]) == Exit.STATE
+    return project
+
+
+def test_inputs_are_found_above_the_results(project: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """They are still protected there. Another file of the same name in the current directory is not taken."""
+    Path("story.yml").write_text("another file")
+    assert main(["sim", "show", "secret-project/runs/one", "--html", "page.html"]) == Exit.OK
+    assert Path("page.html").exists()
+    assert main(["sim", "show", "secret-project/runs/one", "--html", str(project / "story.yml")]) == Exit.STATE
     assert "is an input and would be overwritten" in capsys.readouterr().err
-    shutil.move("out", project)
+
+
+@pytest.mark.parametrize("comment", ["", "# A remark changes no decision.\n"])
+def test_inputs_are_found_in_the_current_directory(project: Path, comment: str) -> None:
+    """Although those beside the results have changed."""
+    story = (project / "story.yml").read_text()
+    shutil.copy(project / "mine.py", ".")
+    Path("story.yml").write_text(comment + story)
+    (project / "story.yml").write_text("another file")
+    assert main(["sim", "show", "secret-project/runs/one", "--html", "page.html"]) == Exit.OK
+
+
+def test_results_do_not_name_the_directory_of_their_run(
+    project: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """If their inputs are not found, the error names the file and the way out."""
     monkeypatch.chdir(project)
-    assert main(["sim", "show", "out", "--html", "page.html"]) == Exit.OK
+    assert main(["sim", "run", "--workload", "story.yml", "--strategy", "spread", "--output", "../out"]) == Exit.OK
+    assert not [file for file in Path("../out").iterdir() if b"secret-project" in file.read_bytes()]
+    assert main(["sim", "show", "../out", "--html", "../page.html"]) == Exit.OK
+    monkeypatch.chdir("..")
+    for page in ("page.html", "new.html"):
+        assert main(["sim", "show", "out", "--html", page]) == Exit.STATE
+        error = " ".join(capsys.readouterr().err.split())
+        assert "story.yml is missing or has changed, wanted: `sim show` in a directory with the inputs" in error
 
 
 def test_tables_need_no_matplotlib(

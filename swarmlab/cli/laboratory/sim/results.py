@@ -3,7 +3,6 @@
 import argparse
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import chdir
 from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -60,19 +59,19 @@ def show(options: argparse.Namespace) -> int:
 
 def _list_inputs(runs: Mapping[str, "RunResult"]) -> Iterator[str | Path]:
     """Yield the files of the results in these folders, and those that a repetition of their runs reads."""
-    from swarmlab.laboratory.experiment.execution.results import RUN_FILES, find_working_directory
+    from swarmlab.laboratory.experiment.execution.results import RUN_FILES, enter_input_directory
 
     for folder, result in runs.items():
         yield from (Path(folder, name) for name in RUN_FILES)
-        with chdir(origin := find_working_directory(Path(folder))):
-            inputs = list_run_inputs(result.run)
-        yield from (origin / file for file in inputs)
+        with enter_input_directory(Path(folder)):
+            inputs = [Path(file).absolute() for file in list_run_inputs(result.run)]
+        yield from inputs
 
 
 def _play(by_folder: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
     from msgspec.structs import replace
 
-    from swarmlab.laboratory.experiment.execution.results import find_working_directory
+    from swarmlab.laboratory.experiment.execution.results import enter_input_directory
     from swarmlab.laboratory.reports.run_scenes import record_runs, repeat_scene
 
     runs = _by_title(by_folder)
@@ -89,7 +88,7 @@ def _play(by_folder: Mapping[str, "RunResult"], options: argparse.Namespace) -> 
     sys.stdout.flush()
     repeated = {}
     for folder, (name, run) in zip(by_folder, runs.items(), strict=True):
-        with chdir(find_working_directory(Path(folder))):
+        with enter_input_directory(Path(folder)):
             repeated[name] = replace(run, scene=repeat_scene(name, run))
     return show_page(record_runs(repeated), options)
 

@@ -19,7 +19,9 @@ import os
 import platform
 import re
 import shutil
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import chdir, contextmanager
+from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from itertools import chain
 from pathlib import Path
@@ -74,8 +76,6 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     run: Run
     #: {input file: SHA-256}
     inputs: dict[str, str]
-    #: Where the relative paths of `run` and `inputs` begin, relative to the results; empty in earlier versions.
-    working_directory: str = ""
     log_sha256: str
     done: float = 1.0
     ends: Mapping[str, api.Duration] = {}
@@ -131,9 +131,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
     make_results_directory(directory)
     try:
         versions = {"python": platform.python_version(), **dict(list_versions())}
-        origin = os.path.relpath(Path.cwd(), directory.resolve())
-        inputs = _inputs(outcome.run)
-        manifest = Manifest(versions=versions, inputs=inputs, working_directory=origin, **_to_shared_fields(outcome))
+        manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
         manifest_fields = map_texts(hide_logins, map_texts(decode_names, manifest_fields))
@@ -192,16 +190,44 @@ def load(directory: PathArgument) -> RunResult:
         raise api.InvalidSpec(f"{directory}: cannot read the results: {error}") from error
 
 
-def find_working_directory(directory: Path) -> Path:
-    """Return the directory in which the run of results that `load` has read can be repeated.
+@contextmanager
+def enter_input_directory(directory: Path) -> Iterator[None]:
+    """Change to the directory in which the run of results that `load` has read can be repeated.
 
-    That is the one in which it ran. If its input files are not there, as after a move of the results, it is the
-    current one.
+    Results are published, so they do not name it. It is the first of the current directory, the results and their
+    parents that has all inputs unchanged; otherwise the current one. A parent's other code is thus never run.
+
+    Raises:
+        StateError: The block fails, and an input is missing or has changed.
     """
-    manifest = msgspec.json.decode((directory / MANIFEST).read_bytes(), type=Manifest)
-    origin = directory / manifest.working_directory
-    has_inputs = all(os.access(origin / path, os.R_OK) for path in (".", *manifest.inputs))
-    return origin.resolve() if manifest.working_directory and has_inputs else Path.cwd()
+    inputs = msgspec.json.decode((directory / MANIFEST).read_bytes(), type=Manifest).inputs
+    results = directory.resolve()
+    # An absolute path is the same file from each directory.
+    hash_once = cache(_hash_file)
+
+    def list_differing(base: Path) -> list[str]:
+        return [path for path, sha256 in inputs.items() if hash_once(base / path) != sha256]
+
+    current = Path.cwd()
+    best = next((base for base in (current, results, *results.parents) if not list_differing(base)), current)
+    try:
+        with chdir(best):
+            yield
+    except api.SwarmlabError as error:
+        if differing := list_differing(best):
+            raise api.StateError(
+                f"{error}\n{directory}: {differing[0]} is missing or has changed, "
+                "wanted: `sim show` in a directory with the inputs of the run"
+            ) from error
+        raise
+
+
+def _hash_file(path: Path) -> str:
+    """Return the SHA-256 of a regular file; "" if there is no readable one."""
+    if not (os.access(path, os.R_OK) and path.is_file()):
+        return ""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
 
 
 def _with_wait(job: JobResult) -> JobResult:
@@ -239,9 +265,7 @@ def _inputs(run: Run) -> dict[str, str]:
         # FORMAT:PATH, PATH:CLASS, or a path.
         for text in (word, word.partition(":")[2], word.rpartition(":")[0]):
             if files := _list_files(text) or _list_files(text.partition("?")[0]):
-                for file in files:
-                    with file.open("rb") as opened:
-                        found[str(file)] = hashlib.file_digest(opened, "sha256").hexdigest()
+                found |= {str(file): _hash_file(file) for file in files}
                 break
     # A name such as "spread" is not a file, even if a directory has the same name.
     for spec in filter(is_file, (*run.strategies, run.queue, *run.plugins)):
