@@ -382,7 +382,7 @@ def add_platform(parser: Parser) -> None:
 
 def add_skip_estimates(parser: Parser) -> None:
     """Add the flag that leaves out the slowest metrics."""
-    parser.switch("--skip-estimates", "skip the slow metrics compaction and inflation, unless an A/B test judges one")
+    parser.switch("--skip-estimates", "omit the slow metrics compaction and inflation from JSON, YAML and CSV, too")
 
 
 def needs_estimates(options: argparse.Namespace, *, writes_data: bool = False) -> bool:

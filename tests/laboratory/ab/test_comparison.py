@@ -143,6 +143,11 @@ def test_zone_exposure_needs_services_and_zones(metric: str, error: str) -> None
         _compare(BASE, BASE, metric, gates=(parse_gate("exposed_zone <= +0.02"),))
 
 
+def test_a_missing_estimate_names_what_it_needs() -> None:
+    with pytest.raises(InvalidSpec, match=r"'compaction', wanted: .* tasks that reserve"):
+        _compare(BASE, BASE, "moves", measures=parse_measures(["compaction"]))
+
+
 def test_few_seeds_use_students_t() -> None:
     """Three differences of 1.0, 1.1 and 1.05: t(0.975, 2) is 4.3027."""
     [found] = intervals(np.array([[1.0], [1.1], [1.05]]), [3], 3, 0.05)

@@ -264,6 +264,11 @@ def find_metric(name: str, metrics: Iterable[str]) -> str:
         raise api.InvalidSpec(
             f"metric {name!r}: the nodes have fewer than two zones, wanted: different values of the node label `zone`"
         )
+    if name in ESTIMATES:
+        raise api.InvalidSpec(
+            f"no run has a metric {name!r}, wanted: finished runs of tasks that reserve resources (for inflation, no "
+            "elastic ones); add reservations, or choose another metric"
+        )
     hint = api.did_you_mean(get_close_matches(name, known, n=3)) or "."
     raise api.InvalidSpec(f"no run has a metric {name!r}{hint} There are: {', '.join(known)}")
 
