@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
 
-from swarmlab.plugin import Host
+from swarmlab.plugin import Host, Trigger
+from swarmlab.scheduling.rebalancer import planner as planner_module
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules
 from swarmlab.scheduling.rebalancer.short_nodes import ShortNodes
@@ -45,3 +46,22 @@ def test_a_node_with_tasks_is_short_if_it_lacks_two(replicas, states):
 def test_a_trial_without_a_move_replaces_only_the_reason_of_single_replicas(replicas, reason):
     [note] = write_notes([replicas] * 2, later=0, short=ShortNodes(unhelped=(0, 1)))
     assert reason in note
+
+
+def test_a_plan_without_the_notes_about_nodes_has_the_same_moves_and_makes_no_trial(monkeypatch):
+    host, cluster = Host.load("rebalance"), LongCluster(Host.load("spread"))
+    cluster.join(cpus=8, memory="8GiB")
+    for number in range(9):
+        cluster.deploy(f"single{number}")
+    cluster.deploy("web", replicas=2)
+    cluster.wait(600)
+    cluster.join(cpus=8, memory="8GiB")
+    cluster.wait(1)
+    context = cluster.manager._rebalancer.term.vetting_context(Trigger("manual"), cluster.events.now)
+    full = planner_module.plan_moves(context, host, host.registry.find_proposers())
+    monkeypatch.delattr(planner_module, "explain_short_nodes")
+    brief = planner_module.plan_moves(context, host, host.registry.find_proposers(), explains_nodes=False)
+    [note] = set(full.notes) - set(brief.notes)
+    assert note.startswith("w2 stays underloaded with 1 task")
+    assert brief._replace(notes=full.notes) == full
+    assert len(brief.moves) == 1

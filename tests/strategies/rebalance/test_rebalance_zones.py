@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 from swarmlab_strategies.rebalance import Rebalance
+from swarmlab_strategies.rebalance.leveling import ServicePlan
 
 from swarmlab.laboratory import run_scenario
 from swarmlab.plugin import Host, Placement, TaskState, Trigger
@@ -86,6 +87,26 @@ def test_a_task_that_violates_a_constraint_moves_to_the_zone_with_the_emptiest_n
         tasks.append(a_task(f"web.{slot}", web, node=at, slot=slot, state=TaskState.RUNNING))
     view = SchedulerHarness(zoned(["a0", "a1", "a2", "c0", "d0"]), web, other, tasks).seen()
     assert [move.to for move in Rebalance().rebalance(view, Trigger("repair")).moves] == ["a2"]
+
+
+@pytest.mark.parametrize(
+    ("places", "constraints"),
+    [(NAMES, []), (["a0", "b1", "c0"], []), (["a0", "a1", "b0", "b1"], ["node.labels.zone!=c"])],
+)
+def test_only_the_uneven_service_is_solved(monkeypatch, places, constraints):
+    level = a_service("level", len(places), preferences=[ZONE], constraints=constraints)
+    uneven = a_service("uneven", 3, preferences=[ZONE])
+    tasks = [
+        a_task(f"{service.id}.{slot}", service, node=at, slot=slot, state=TaskState.RUNNING)
+        for service, nodes in [(level, places), (uneven, ["a0", "a1", "b0"])]
+        for slot, at in enumerate(nodes, 1)
+    ]
+    view = SchedulerHarness(zoned(NAMES), level, uneven, tasks).seen()
+    solve, solved = ServicePlan._solve, set()
+    monkeypatch.setattr(ServicePlan, "_solve", lambda plan, given: solved.add(plan.service.id) or solve(plan, given))
+    [move] = Rebalance(overall=0).rebalance(view, Trigger("manual")).moves
+    assert (move.task in ("uneven.1", "uneven.2"), move.to) == (True, "c0")
+    assert solved == {"uneven"}
 
 
 @pytest.mark.parametrize("event", ["failover", "update"])
