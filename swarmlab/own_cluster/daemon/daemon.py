@@ -45,7 +45,7 @@ from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.http import MetricsServer, MetricsSource, process_metrics
 from swarmlab.serving.monitoring import metrics_server
-from swarmlab.serving.page import NO_LEADER, PageSource
+from swarmlab.serving.page import PageSource
 from swarmlab.serving.page_source import page_source
 
 #: Back-off after a failed start of the stored member: first and longest delay; each is twice the last.
@@ -358,7 +358,10 @@ class Daemon(StackedContext):
             return None
 
         def outage() -> str:
-            return NO_LEADER if runner.replica.leader is None else ""
+            # The other managers may have a leader meanwhile.
+            if self.manager is None:
+                return "This node is not a manager"
+            return "This manager reaches no leader" if self.manager.replica.leader is None else ""
 
         return page_source(runner.manager, runner.lab_service, runner.router.logs, outage=outage)
 

@@ -1,15 +1,17 @@
 """Daemons with metrics servers on separate ports, whose addresses the managers list."""
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
+from msgspec.structs import replace
 from swarm_harness import SwarmHarness
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.api import InvalidSpec, NodeRole, SwarmInitRequest, SwarmJoinRequest
+from swarmlab.api import InvalidSpec, NodeRole, OutOfSequence, SwarmInitRequest, SwarmJoinRequest
 from swarmlab.own_cluster.daemon import Daemon
 from swarmlab.serving.config import MetricsConfig
 from swarmlab.serving.http import MetricsSource
@@ -64,3 +66,29 @@ async def test_managers_list_the_nodes_that_show_metrics(tmp_path: Path) -> None
 def test_half_a_certificate_is_refused(tmp_path: Path) -> None:
     with pytest.raises(InvalidSpec, match="needs a certificate and its key, but one of them is missing"):
         metrics_server(MetricsConfig(certificate=tmp_path / "c.pem"), MetricsSource(dict, dict), lambda _: ())
+
+
+async def test_the_page_of_a_daemon_claims_no_outage_of_the_cluster(tmp_path: Path) -> None:
+    """A daemon has only its own manager's state. Here, m1 leads until it is killed."""
+    async with SwarmHarness(tmp_path) as swarm:
+        await swarm.init("m1")
+        m2 = await swarm.join("m2", NodeRole.MANAGER)
+
+        async def set_role(role: NodeRole) -> None:
+            async with swarm.client("m1") as client:
+                while (node := await client.get_node(m2.status().node_id)).spec.desired_role is not role:
+                    spec = replace(node.spec, desired_role=role)
+                    # The managers also update a node whose role changes.
+                    with suppress(OutOfSequence):
+                        await client.update_node(node.id, node.meta.version.index, spec)
+
+        await swarm.until(lambda: swarm.voters("m1") == 2, "two managers answer")
+        source = m2._page_source()
+        assert source is not None
+        await set_role(NodeRole.WORKER)
+        await swarm.until(lambda: not swarm.is_manager("m2"), "m2 is a worker")
+        assert source.outage() == "This node is not a manager"
+        await set_role(NodeRole.MANAGER)
+        await swarm.until(lambda: not source.outage(), "m2 follows m1 again")
+        await swarm.kill("m1")
+        await swarm.until(lambda: source.outage() == "This manager reaches no leader", "m2 has lost its leader")
