@@ -209,10 +209,8 @@ class AttachedCluster(StackedContext):
         lab_service.set_shadows(config.shadow)
         stack.callback(lab_service.close)
         if config.metrics is not None:
-            source, https = (
-                page_source(core, lab_service, logs, outage=self._outage),
-                config.metrics.certificate is not None,
-            )
+            source = page_source(core, lab_service, logs, outage=self._outage)
+            https = config.metrics.certificate is not None
             server = metrics_server(
                 config.metrics,
                 attached_source(core, lab_service, check, self._reading_error, self._own_metrics),
@@ -225,7 +223,11 @@ class AttachedCluster(StackedContext):
         await stack.enter_async_context(SocketServer(config.socket, services))
 
     def _outage(self) -> str:
-        return f"The cluster cannot be read: {error}" if (error := self._reading_error()) else ""
+        """Return the outage for the page, without the error: that names servers, users and files."""
+        return "The cluster cannot be read; swarmlab doctor says why" if self._is_unreadable() else ""
+
+    def _is_unreadable(self) -> bool:
+        return bool(self._reading_error())
 
     def _find_name(self, key: str) -> str:
         """Return the name of the service or node with this id; empty if there is none."""

@@ -3,6 +3,7 @@
 import asyncio
 import subprocess
 
+import aiohttp
 import pytest
 from command_line import SWARMLAB, run_command
 from kubernetes_plane import deployment, node, pod
@@ -12,6 +13,7 @@ from swarmlab import api
 from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig
 from swarmlab.edges.kubernetes import KubernetesError
 from swarmlab.scheduling.rebalancer.state import RebalancerState, hold_pause, load_state, pause, resume, state_changes
+from swarmlab.serving.config import MetricsConfig
 
 READ = "list,watch nodes,pods,replicasets,deployments,services,poddisruptionbudgets"
 LEASE = "get,create,update leases"
@@ -147,3 +149,13 @@ async def test_kubectl_shows_why_a_pod_is_not_bound(kubernetes, tmp_path):
     assert "FailedScheduling" in (big := kubernetes.kubectl("describe", "pod", "big"))
     assert "insufficient resources on 1 node" in big
     assert "swarmlab does not model persistent volumes" in kubernetes.kubectl("describe", "pod", "db")
+
+
+async def test_the_page_shows_an_outage_without_its_error(kubernetes, tmp_path):
+    """Errors name servers, users and files. Listing again after a 410 is routine."""
+    async with attached(tmp_path, acts=False, metrics=MetricsConfig(address="127.0.0.1:0")) as cluster:
+        for status in (410, 403, 500):
+            cluster._watches.nodes.error = KubernetesError(f"alice gets {status}", status=status)
+            async with aiohttp.request("GET", f"{cluster.metrics.url}/page/state") as answer:
+                text = await answer.text()
+            assert (text.count("The cluster cannot be read"), "alice" in text) == (status != 410, False)
