@@ -77,7 +77,7 @@ class SlotChange(api.Value, frozen=True, kw_only=True):
     memory: int = 0
     #: It keeps its place; only its state, its reservation or the reason why it waits is another one.
     stays: bool = False
-    #: Its last task has failed.
+    #: Its last task has failed, and the next one takes over.
     restarts: bool = False
     #: The slot no longer exists.
     gone: bool = False

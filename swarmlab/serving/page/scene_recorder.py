@@ -255,7 +255,7 @@ class SceneRecorder:
         before = self._nodes[node].state if node in self._nodes else ""
         if node in self._agentless and state != "gone":
             state = "drained"
-        if node in self._silent and state not in AWAY:
+        if node in self._silent and state not in (*AWAY, "absent", "asleep"):
             return "silent"
         if state == "ready" and before in (*AWAY, "silent", "flapping") and node in self._arrivals.flapping:
             return "flapping"
@@ -298,6 +298,7 @@ def _to_change(at: float, change: PlacementChange) -> SlotChange:
     place = change.place
     if place is None:
         return SlotChange(at=at, slot=change.slot, gone=True)
+    had_failed = change.before is not None and change.before.state == "failed"
     moved, why = (False, "") if change.stays and place.node else (place.moved, place.why)
     return SlotChange(
         at=at,
@@ -309,7 +310,7 @@ def _to_change(at: float, change: PlacementChange) -> SlotChange:
         cpus=place.reserved[0],
         memory=place.reserved[1],
         stays=change.stays,
-        restarts=change.before is not None and change.before.state == "failed" and not change.stays,
+        restarts=had_failed and not (change.stays and place.state == "failed"),
     )
 
 

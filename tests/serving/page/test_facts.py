@@ -1,5 +1,6 @@
 """Facts hold from their time on, for each arm, and each sentence follows from those at the clock."""
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ import pytest
 from browser import PAGE_OBJECT, open_page, start_browser
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.laboratory.experiment.meters import scene_observer
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -127,6 +129,36 @@ def test_a_long_run_is_played_up_to_a_time(page: Any, tmp_path: Path, monkeypatc
     show(page, tmp_path, scene)
     assert read(page, 25, "h1") == ["3 tasks running on 2 nodes."]
     assert page.inner_text("#also").startswith("The playback stops at ")
+
+
+def record_workload(directory: Path, machines: str, events: list[tuple[int, str, str]], tasks: list[int]) -> Scene:
+    """Return the scene of replicas that arrive at these seconds. Each letter is a machine with room for one."""
+    count = len(tasks)
+    trace = {
+        "format": "swarmlab-trace",
+        "version": 1,
+        "name": "web",
+        "machines": [{"name": name, "cpus": 1, "memory": 2**30} for name in machines],
+        "kinds": [{"name": "web", "service": True, "cpus": 1, "memory": 2**20}],
+        "events": [{"at": api.seconds(at), "event": event, "machine": name} for at, event, name in events],
+        "tasks": {
+            "at": [*map(api.seconds, tasks)],
+            "kind": [0] * count,
+            "lifetime": [-1] * count,
+            "batch": [*range(count)],
+        },
+    }
+    (directory / "trace.json").write_text(json.dumps(trace))
+    run = Run(workload=str(directory / "trace.json"), strategy="spread", horizon=api.seconds(300), scene=True)
+    return msgspec.json.decode(simulate(run).scene.json, type=Scene)
+
+
+def test_an_outage_that_no_manager_notices_is_marked(page: Any, tmp_path: Path) -> None:
+    show(page, tmp_path, record_workload(tmp_path, "a", [(60, "stop", "a"), (65, "start", "a")], [10]))
+    assert read(page, 62) == ["Node a stops answering.", "The state of its 1 task is unknown."]
+    assert read(page, 65.5) == ["Node a answers again.", "1 task has failed."]
+    assert read(page, 90, ".mark")[0] == "a back"
+    assert read(page, 90, ".went, .none") == ["1 started", "1 restarted"]
 
 
 def test_a_service_that_cannot_be_placed_is_a_trouble_after_a_minute(tmp_path: Path) -> None:

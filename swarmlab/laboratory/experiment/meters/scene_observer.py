@@ -19,6 +19,7 @@ from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
 from swarmlab.serving.page.scene import SlotChange, StrategyPanel, cut_after
 
 if TYPE_CHECKING:
+    from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
     from swarmlab.sim import SimCluster
 
 #: A page plays a run until it has so many changes.
@@ -52,7 +53,7 @@ class SceneObserver(Meter):
             recording.follow(cast("SimCluster", cluster))
             self._scene = recording.scene
         else:
-            workload = _WorkloadRecording(cluster, self._refuse)
+            workload = _WorkloadRecording(cast("VirtualCluster", cluster), self._refuse)
             self._scene = lambda: workload.scene(self._end)
 
     def mark_end(self) -> None:
@@ -128,7 +129,7 @@ def _limit_length(scene: Scene) -> Scene:
 class _WorkloadRecording:
     """Records each change of a workload at its time, until a page cannot play more."""
 
-    def __init__(self, cluster: CommittingCluster, on_too_large: Callable[[api.TooLarge], None]) -> None:
+    def __init__(self, cluster: "VirtualCluster", on_too_large: Callable[[api.TooLarge], None]) -> None:
         self._events, self._on_too_large = cluster.events, on_too_large
         name = cluster.host.strategy.name
         rule = strategy_rule(name, cluster.host.registry.proposer_names)
@@ -144,7 +145,10 @@ class _WorkloadRecording:
         self._refusal: api.TooLarge | None = None
         if (nodes := cluster.view.count(api.Node)) > MOST_NODES:
             self._refuse(f"the web UI plays runs with at most {MOST_NODES:,} nodes, and this one has {nodes:,}")
+        #: Machines without power. A dictionary serves as an ordered set.
+        self._silent: dict[api.NodeId, None] = {}
         cluster.subscribe(self._on_commit)
+        cluster.subscribe_power(self._on_power_change)
 
     def _refuse(self, text: str) -> None:
         self._refusal = api.TooLarge(text)
@@ -156,6 +160,14 @@ class _WorkloadRecording:
         self._recorder.apply(committed, self._events.now)
         if self._recorder.length > _UNSEEN * MOST_CHANGES:
             self._cut = self._events.now
+
+    def _on_power_change(self, node: api.NodeId, has_power: bool) -> None:
+        if self._cut is not None or self._refusal is not None:
+            return
+        others = {other: None for other in self._silent if other != node}
+        self._silent = others if has_power else {**others, node: None}
+        self._recorder.advance(self._events.now)
+        self._recorder.set_silent(self._silent, self._events.now)
 
     def scene(self, end: api.Duration) -> Scene:
         """Return the scene until `end`, once the run has ended. Raises TooLarge."""
@@ -185,6 +197,7 @@ def _merge_instants(panel: StrategyPanel) -> list[SlotChange]:
     for _, group in groupby(panel.changes, lambda change: change.at):
         together = list(group)
         arrivals = {change.slot: change for change in together if not change.stays}
+        restarted = {change.slot for change in together if change.restarts}
         # Tasks that leave make room for those that come.
         for last in sorted({change.slot: change for change in together}.values(), key=lambda last: bool(last.to)):
             if last.gone:
@@ -192,10 +205,10 @@ def _merge_instants(panel: StrategyPanel) -> list[SlotChange]:
                 places.pop(last.slot, None)
                 continue
             arrival = arrivals.get(last.slot)
-            if arrival is None or (last.to is None and places.get(last.slot, "") is None):
-                merged.append(replace(last, stays=True))
-            else:
-                merged.append(replace(last, stays=False, moved=arrival.moved, why=last.why or arrival.why))
+            change = replace(last, stays=True, restarts=last.slot in restarted)
+            if arrival is not None and (last.to is not None or places.get(last.slot, "") is not None):
+                change = replace(change, stays=False, moved=arrival.moved, why=last.why or arrival.why)
+            merged.append(change)
             places[last.slot] = last.to
     return merged
 

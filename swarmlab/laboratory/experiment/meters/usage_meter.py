@@ -130,7 +130,7 @@ class UsageMeter(Meter):
         step = self._usage.step
         interval = max(step, api.USAGE_PERIOD) if 0 < step <= _LONGEST_STEP else api.MINUTE
         self._history = cluster.host.usage_history = UsageHistory("workload", api.Duration(interval))
-        cluster.on_power_loss = self._on_power_loss
+        cluster.subscribe_power(self._on_power_change)
         for owner in dict.fromkeys(task.service_id or task.id for task in cluster.view.tasks()):
             self._update_loads(owner, cluster.view)
         self._update_others()
@@ -325,7 +325,9 @@ class UsageMeter(Meter):
             self._absent_nodes[node] = None
             self._set_loads(node, [])
 
-    def _on_power_loss(self, node: api.NodeId) -> None:
+    def _on_power_change(self, node: api.NodeId, has_power: bool) -> None:
+        if has_power:
+            return
         self._advance()
         self._remove_others(node)
         view = self._cluster.view

@@ -33,6 +33,7 @@ import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scal
  */
 /** @typedef {{position: number, state: SlotState, why: string, cpus: number, memory: number}} Condition */
 /** @typedef {Spot & Journey & Condition} Stop */
+/** @typedef {Partial<Stop> & {slot: string, position: number, restarts?: boolean}} Arrival */
 /**
  * @typedef {Required<Omit<ServiceTrouble, "removed" | "wanted">> & {wanted: number | undefined, position: number,
  *   firstPosition: number}} Trouble
@@ -83,7 +84,7 @@ export class Arm {
   departures = new Map();
   /** @type {{position: number, slot: string, stop?: Stop}[]} All stops and conditions, sorted by position. */
   changes = [];
-  /** @type {Map<Moment, Stop[]>} The tasks that got a node. */
+  /** @type {Map<Moment, Arrival[]>} The tasks that got a node, or restarted after a failure. */
   arrivals = new Map();
   /** @type {(Spot & {position: number, slot: string})[]} The spots that tasks left in order to wait. */
   vacated = [];

@@ -240,7 +240,7 @@ export class Scene {
     });
     const others = [...nodes, ...services.filter((service) => service.update), ...controls, ...turns];
     const moves = changes.filter(({ stays, restarts, state }) =>
-      this.isLive ? !stays && !restarts : !stays || state === "failed" || state === "stopping",
+      this.isLive ? !stays && !restarts : !stays || restarts || state === "failed" || state === "stopping",
     );
     return [
       ...others.map(({ at = 0 }) => ({ at })),
@@ -297,12 +297,15 @@ export class Scene {
    */
   #addSlotChange(armIndex, change, position) {
     const arm = required(this.arms[armIndex]);
-    if (change.stays) {
+    const { slot, to, stays, restarts } = change;
+    const moment = this.time.momentAt(change.at);
+    // A live scene has no moments for a crash loop.
+    if (to && restarts && !this.isLive) getOrCreate(arm.arrivals, moment, () => []).push({ slot, position, restarts });
+    if (stays) {
       arm.addCondition(change, position);
-    } else if (!change.to || change.restarts) {
+    } else if (!to || restarts) {
       arm.addStop(change, position);
     } else {
-      const moment = this.time.momentAt(change.at);
       const rank = moment.departures.get(armIndex) ?? 0;
       moment.departures.set(armIndex, rank + 1);
       const stop = arm.addStop(change, position, Math.max(0, moment.position + stagger(rank) - position));

@@ -210,6 +210,8 @@ function describeEventOutcome(view, census, event) {
     if (!hadTasks && isLongAfterEvent(view, census)) return isMany ? "They stay empty." : "It stays empty.";
     return isMany ? "They are empty." : "It is empty.";
   }
+  const hasFailures = nodes.some((node) => census.onNode(node).failed);
+  if (hasFailures && kind === "answers") return `${countOf(census.total.failed, "task has", "tasks have")} failed.`;
   const stops = nodes.flatMap((node) => [...census.onNode(node).slots].map((slot) => census.tasks.get(slot)?.stop));
   const arrivals = stops.filter((stop) => stop && stop.position >= position);
   const moved = arrivals.filter((stop) => stop?.moved).length;

@@ -7,7 +7,7 @@ import { formatNumber } from "page/basics/text.js";
 import { serviceOf } from "page/scene/arm.js";
 import { isDown } from "page/scene/scene_view.js";
 
-/** @import { Arm, Stop } from "page/scene/arm.js" */
+/** @import { Arm, Arrival } from "page/scene/arm.js" */
 /** @import { Scene } from "page/scene/scene.js" */
 /** @import { TimeAxis } from "page/time_line/axis.js" */
 
@@ -82,7 +82,7 @@ function createArmLane(scene, axis, arm, lastReturn) {
   const outages = findOutages(scene, arm).map(({ from, to }) =>
     createElement("span", { className: "outage", style: `left:${axis.toX(from)}px;width:${axis.toX(to - from)}px` }),
   );
-  if (lastReturn === undefined || [...arm.arrivals.keys()].some((moment) => moment.position >= lastReturn)) {
+  if (lastReturn === undefined || [...arm.arrivals.values()].flat().some((stop) => stop.position >= lastReturn)) {
     return createLane("lane", name, [...outages, ...createArrivalMarks(scene, axis, arm, axis.width)]);
   }
   const x = Math.max(axis.toX(lastReturn) + 8, Math.min(axis.toX(lastReturn + 1), axis.width - 100));
@@ -115,10 +115,11 @@ function findOutages(scene, arm) {
 
 /**
  * A task that lost its node is replaced elsewhere, which not every restart count includes. Only a running one is moved.
- * @param {Stop[]} stops
+ * @param {Arrival[]} stops
  */
 function verbOf(stops) {
   if (stops.every((stop) => stop.isFirst)) return "started";
+  if (stops.every((stop) => stop.restarts)) return "restarted";
   if (stops.some((stop) => stop.moved)) return "moved";
   return stops.some((stop) => stop.isFirst) ? "placed" : "replaced";
 }
@@ -132,7 +133,7 @@ function verbOf(stops) {
  * @param {number} endX
  */
 function createArrivalMarks(scene, axis, arm, endX) {
-  /** @type {{x: number, parts: Stop[][]}[]} */
+  /** @type {{x: number, parts: Arrival[][]}[]} */
   const groups = [];
   for (const moment of scene.time.moments) {
     const stops = arm.arrivals.get(moment);
