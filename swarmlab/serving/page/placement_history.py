@@ -18,6 +18,11 @@ FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
 COMPARED_NODES = 200
 #: Why a task waits before the scheduler has tried to place it.
 NOT_SCHEDULED = "no node is chosen yet"
+_PREDECESSOR = "waiting until the task before it in its slot has stopped"
+_DELAY = "waiting for the restart delay of its service"
+_EXITED = f"exited with code 0; {_DELAY}"
+#: The reasons of a wait that follow from the states of tasks. All others are stored with a task.
+DERIVED_REASONS = (NOT_SCHEDULED, _PREDECESSOR, _DELAY, _EXITED)
 #: {status of a simulated machine: its state}
 _MACHINE_STATES = {SWITCHED_OFF: "asleep", BOOTING: "booting", NOT_ADDED: "absent"}
 #: Stands for a dot in the name of a node.
@@ -297,9 +302,8 @@ class PlacementHistory:
             return NOT_SCHEDULED
         stopping = (task for task in self._tasks[slot].values() if task.desired_state > api.TaskState.COMPLETE)
         if any(self.states.get(task.node_id, "lost") not in ("lost", "stopped") for task in stopping):
-            return "waiting until the task before it in its slot has stopped"
-        delay = "waiting for the restart delay of its service"
-        return f"exited with code 0; {delay}" if slot in self._exited else delay
+            return _PREDECESSOR
+        return _EXITED if slot in self._exited else _DELAY
 
     def _choice_reason(self, service: str, node: api.NodeId) -> str:
         """Return how many tasks of the service the node had, compared with the other nodes."""

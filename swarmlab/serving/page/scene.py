@@ -68,6 +68,8 @@ class SlotChange(api.Value, frozen=True, kw_only=True):
     #: None: it waits for a node.
     to: api.NodeId | None = None
     why: str = ""
+    #: The reason of its wait was found at this time, and is not kept up to date.
+    is_dated: bool = False
     #: Whether the rebalancer moved it.
     moved: bool = False
     #: As in `SlotPlace`.

@@ -161,6 +161,18 @@ def test_an_outage_that_no_manager_notices_is_marked(page: Any, tmp_path: Path) 
     assert read(page, 90, ".went, .none") == ["1 started", "1 restarted"]
 
 
+def test_a_reason_that_the_simulator_keeps_has_its_time(page: Any, tmp_path: Path) -> None:
+    """Two nodes are lost when four replicas come. One of them returns, and two replicas still have no room."""
+    events = [(1, "stop", "b"), (1, "stop", "c"), (200, "start", "b")]
+    show(page, tmp_path, record_workload(tmp_path, "abc", events, [20, 30, 40, 50]))
+    reason = "no suitable node (2 nodes not available for new tasks; insufficient resources on 1 node)"
+    assert read(page, 35, ".note span") == [f"1 task of web is pending: as of 0:30, {reason}"]
+    assert read(page, 250, ".note span") == [f"2 tasks of web are pending: as of 0:40 to 0:50, {reason}"]
+    assert read(page, 250, "h1") == ["web: 2 of 4 tasks running; web.4 is pending"]
+    page.locator('[data-task="web.4"]').click()
+    page.get_by_text(f"As of 0:50, {reason}.").wait_for(timeout=5000)
+
+
 def test_a_service_that_cannot_be_placed_is_a_trouble_after_a_minute(tmp_path: Path) -> None:
     (tmp_path / "huge.yml").write_text(
         "nodes: [{name: w, count: 1}]\nstrategies: [spread]\nuntil: 5m\n"

@@ -1,5 +1,6 @@
 """Records the scene of a run, which a page plays."""
 
+import re
 from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import groupby
@@ -16,6 +17,7 @@ from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
 from swarmlab.scheduling.facts.node_availability import is_asleep
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
+from swarmlab.serving.page.placement_history import DERIVED_REASONS
 from swarmlab.serving.page.scene import SlotChange, StrategyPanel, cut_after
 
 if TYPE_CHECKING:
@@ -31,6 +33,8 @@ _UNSEEN = 3
 _MOST_REASONS = 3_000
 #: Samples of the metrics that count tasks.
 _SAMPLES = 100
+#: The stored reason at the end of a trouble.
+_PENDING_REASON = re.compile(r"(?<= is pending): .*")
 
 
 class SceneObserver(Meter):
@@ -186,8 +190,21 @@ class _WorkloadRecording:
             replace(change, slot=slots[change.slot], why=change.why if has_reasons or not change.to else "")
             for change in merged
         ]
-        panel = replace(panel, changes=changes, until=end / api.SECOND)
+        panel = _date_reasons(replace(panel, changes=changes, until=end / api.SECOND))
         return replace(scene, panels=(panel,), run_end=end / api.SECOND if is_cut else None)
+
+
+def _date_reasons(panel: StrategyPanel) -> StrategyPanel:
+    """Mark the reasons that may be out of date: for speed, a pending task of a workload keeps its first one.
+
+    A trouble begins later than the wait, so it leaves the reason to the task.
+    """
+    changes = [
+        change if change.to or change.gone or change.why in DERIVED_REASONS else replace(change, is_dated=True)
+        for change in panel.changes
+    ]
+    troubles = [replace(trouble, say=_PENDING_REASON.sub("", trouble.say)) for trouble in panel.troubles]
+    return replace(panel, changes=changes, troubles=troubles)
 
 
 def _merge_instants(panel: StrategyPanel) -> list[SlotChange]:

@@ -6,14 +6,16 @@ The squares of the panel are compared with the same facts, so the rules count th
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from datetime import timedelta
 from itertools import pairwise
 
 from page_reader import ShownArm
-from true_facts import PENDING, TrueFacts, TrueSlot, pair_slots, service_of, to_reason
+from true_facts import PENDING, SECOND, TrueFacts, TrueSlot, pair_slots, service_of, to_reason
 
 NO_LEADER = "No manager leads"
 UPDATES_UNDER_WAY = {"updating": "is being updated", "rollback-started": "is being rolled back"}
 _END_OF_RUN = r"Its run ended at ([\d:]+)"
+_AS_OF = r"(?:as of ([\d:]+(?: to [\d:]+)?), )?"
 _NODES = r"(?:Nodes? (.+?)|(\d+) nodes)"
 #: {what is said of nodes: their state, or "" for any in which they answer; how often they must have returned}
 _PREDICATES = {
@@ -124,10 +126,14 @@ class _Claims:
     def _without_node(self, count: str) -> bool:
         return int(count) == sum(slot.needs_node for slot in self._pending_slots())
 
-    @_rule(r"(\d+) tasks?(?: of (\S+))? (?:is|are) pending: (.+?)(?: \((\d+) of them\))?")
-    def _pending(self, count: str, service: str, reason: str, share: str) -> bool:
+    @_rule(rf"(\d+) tasks?(?: of (\S+))? (?:is|are) pending: {_AS_OF}(.+?)(?: \((\d+) of them\))?")
+    def _pending(self, count: str, service: str, period: str, reason: str, share: str) -> bool:
         slots = self._pending_slots()
         possible = [slot for slot in slots if _parse_reason(reason) in slot.reasons]
+        is_stored = reason.startswith("no suitable node")
+        times = [slot.found_at for slot in possible if is_stored and slot.found_at is not None]
+        if period != _to_period(times):
+            return False
         certain = [slot for slot in possible if len(slot.reasons) == 1]
         has_true_count = int(count) == len(slots) == self._arm.count_tasks("pending", service)
         return has_true_count and len(certain) <= int(share or count) <= len(possible)
@@ -157,7 +163,10 @@ class _Claims:
             is_logged = any(slot in ("", match[2]) and error.endswith(match[3]) for slot, error in failures)
             return is_logged and len(failures) >= (2 if "repeatedly" in match[1] else 1)
         if match := re.fullmatch(r"(\S+) is pending: (.+)", cause):
-            return any(slot.name in ("", match[1]) and _parse_reason(match[2]) in slot.reasons for slot in slots)
+            current = (slot for slot in slots if slot.name in ("", match[1]) and slot.found_at is None)
+            return any(_parse_reason(match[2]) in slot.reasons for slot in current)
+        if re.fullmatch(r"\S+ is pending", cause):
+            return any(slot.found_at is not None and slot.needs_node for slot in slots)
         return cause == "its tasks exit repeatedly with code 0" and self._facts.completions.get(service, 0) > 1
 
     @_rule(r"Tasks of (\S+) have failed (?:once|(\d+) times)")
@@ -251,6 +260,13 @@ class _Claims:
     def _started_there(self, count: str) -> bool:
         squares = self._count_squares()
         return squares - self._count_former_tasks(any).total() <= int(count) <= squares
+
+
+def _to_period(instants: Sequence[int]) -> str:
+    """Return the clocks of the first and the last instant, as in "0:59 to 1:00:02"; "" without any."""
+    seconds = sorted({int(round(instant / SECOND, 3)) for instant in instants})
+    clocks = (str(timedelta(seconds=second)) for second in sorted({*seconds[:1], *seconds[-1:]}))
+    return " to ".join(re.sub("^0:0?", "", clock) for clock in clocks)
 
 
 def _parse_reason(text: str) -> str:

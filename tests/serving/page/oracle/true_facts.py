@@ -87,6 +87,8 @@ class TrueSlot:
     reasons: frozenset[str] = frozenset()
     #: Whether a task of it has no node.
     needs_node: bool = False
+    #: When the scheduler found its reason, if that is not kept up to date.
+    found_at: int | None = None
 
 
 @dataclass(frozen=True)

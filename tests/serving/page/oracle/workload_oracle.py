@@ -47,6 +47,7 @@ class _Task:
     failed_on: str = ""
     #: Why it has no node.
     reason: str = UNSCHEDULED
+    found_at: int | None = None
     #: The end of its lifetime, while that passes.
     end: int | None = None
 
@@ -141,7 +142,7 @@ class _WorkloadRun:
     def _displace(self, tasks: list[_Task], failed_on: str = "") -> None:
         """The lifetime of a replica goes on. Any other task runs again for the rest of it."""
         for task in tasks:
-            task.node, task.runs, task.reason = "", False, UNSCHEDULED
+            task.node, task.runs, task.reason, task.found_at = "", False, UNSCHEDULED, None
             self._tasks.append(self._tasks.pop(self._tasks.index(task)))  # Older pending tasks are placed first.
             if task.is_replica:
                 task.is_held, task.failed_on = True, failed_on
@@ -177,8 +178,8 @@ class _WorkloadRun:
                         self._place(self._find_task(line["service"], ""), self._names[node])
             case "pending":
                 for task in self._tasks_on(""):
-                    if task.service == line["service"]:
-                        task.reason = to_reason(line["shortages"])
+                    if task.service == line["service"] and task.found_at is None:
+                        task.reason, task.found_at = to_reason(line["shortages"]), self._now
             case "move-placed" if not line["task"]:  # A replica that failed just after a move returns.
                 task = self._find_task(line["service"], "")
                 task.is_held = False
@@ -205,7 +206,7 @@ class _WorkloadRun:
             reservations = dict.fromkeys(places, task.reservation)
             if task.is_held and task.failed_on:
                 reservations[Place(task.failed_on, "failing")] = Resources()
-            slots.append(TrueSlot(task.service, "", reservations, frozenset(reasons), needs_node=not task.node))
+            slots.append(TrueSlot(task.service, "", reservations, frozenset(reasons), not task.node, task.found_at))
             reserved[task.node].append(task.reservation)
         for service, node in self._moves.values():
             reserved[node].append(self._reservations[service])

@@ -23,7 +23,7 @@ import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
 import { TASK_VERBS } from "page/scene/census.js";
 import { describeUpdate } from "page/scene/events.js";
 import { isAway } from "page/scene/scene_view.js";
-import { describeTrouble } from "page/scene/sentences.js";
+import { describeTrouble, describeWait } from "page/scene/sentences.js";
 
 /** @import { Links, Row, Section } from "page/details/sections.js" */
 /** @import { Census, Task } from "page/scene/census.js" */
@@ -86,7 +86,7 @@ function pastOfTask({ scene, isPast }, { census, name }) {
   // Less than a second without a node does not count as waiting.
   const lasting = stops.filter((stop, index) => stop.node || (stops[index + 1]?.at ?? Infinity) - stop.at >= 1);
   const rows = lasting.slice(-MOST_STOPS).map((stop) => {
-    const { why } = stop.conditions.findLast(isPast) ?? stop;
+    const why = describeWait(scene, [stop.conditions.findLast(isPast) ?? stop]);
     return [
       scene.toClock(stop.at),
       stop.node ? scene.nodeName(stop.node) : `pending: ${scene.began ? withLocalTimes(why) : why}`,
@@ -104,7 +104,7 @@ function pastOfTask({ scene, isPast }, { census, name }) {
  */
 function describeReason(scene, task, node) {
   const { stop } = task;
-  const why = scene.began ? withLocalTimes(task.why) : task.why;
+  const why = scene.began ? withLocalTimes(task.why) : describeWait(scene, [task]);
   if (!stop.node) return textSection("Why it is pending", why && `${capitalize(why)}.`);
   if (stop.moved) return textSection(`Why on ${node}`, why && `Because ${why}.`);
   return textSection("When it was placed", why && `${why}.`);

@@ -309,7 +309,7 @@ export class CratePicture {
   #drawNote({ layout, piles }) {
     const { scene, position } = this.#view;
     const note = this.#note;
-    const text = describeWaitingTasks(this.#census);
+    const text = describeWaitingTasks(this.#view.scene, this.#census);
     const showsRule = !text && position >= scene.time.restPosition && scene.arms.length > 1;
     setText(this.#noteText, showsRule ? this.#census.control.rule : text);
     note.title = text;

@@ -116,7 +116,7 @@ export class MapPicture {
     if (this.#cellsKey !== cellsKey) {
       this.#cellsKey = cellsKey;
       this.#painter.paint(arrivals);
-      setText(this.#noteText, describeWaitingTasks(census));
+      setText(this.#noteText, describeWaitingTasks(view.scene, census));
       this.#noteLink.hidden = !this.#noteText.textContent;
     }
     this.#pen.clearRect(0, 0, this.#layout.width, this.#layout.height);

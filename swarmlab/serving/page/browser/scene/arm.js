@@ -31,7 +31,15 @@ import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scal
  * @property {boolean} travels Whether the task comes from a node, and not by a restart after a failure.
  * @property {boolean} isDrop Whether the task only drops into a gap of its pile.
  */
-/** @typedef {{position: number, state: SlotState, why: string, cpus: number, memory: number}} Condition */
+/**
+ * @typedef {object} Condition
+ * @property {number} position
+ * @property {SlotState} state
+ * @property {string} why
+ * @property {number | null} foundAt The second of a reason that is not kept up to date.
+ * @property {number} cpus
+ * @property {number} memory
+ */
 /** @typedef {Spot & Journey & Condition} Stop */
 /** @typedef {Partial<Stop> & {slot: string, position: number, restarts?: boolean}} Arrival */
 /**
@@ -59,10 +67,11 @@ const MOST_DROPS = 200_000;
 export const serviceOf = (slot) => slot.slice(0, slot.lastIndexOf("."));
 
 /** @type {(change: SlotChange, position: number) => Condition} */
-const toCondition = ({ state = "", why = "", cpus = 0, memory = 0 }, position) => ({
+const toCondition = ({ at, state = "", why = "", is_dated = false, cpus = 0, memory = 0 }, position) => ({
   position,
   state,
   why,
+  foundAt: is_dated ? at : null,
   cpus,
   memory,
 });

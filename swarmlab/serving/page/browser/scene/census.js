@@ -26,6 +26,7 @@ export const TASK_VERBS = Object.freeze({
  * @property {Stop} stop
  * @property {SceneService} service
  * @property {string} why Why it is pending, or what is known about the choice of its node.
+ * @property {Stop["foundAt"]} foundAt
  * @property {number} cpus
  * @property {number} memory
  * @property {keyof typeof TASK_VERBS} kind
@@ -234,11 +235,11 @@ export class Census {
       this.tasks.delete(slot);
       return;
     }
-    const { state, why, cpus, memory } = this.#findCurrent(stop.conditions) ?? stop;
+    const { state, why, foundAt, cpus, memory } = this.#findCurrent(stop.conditions) ?? stop;
     const kind = stop.node ? state || "runs" : "waits";
     const service = this.#scene.service(serviceOf(slot));
     /** @type {Task} */
-    const task = { slot, stop, service, why: stop.node ? stop.why : why, cpus, memory, kind, matches: false };
+    const task = { slot, stop, service, why: stop.node ? stop.why : why, foundAt, cpus, memory, kind, matches: false };
     task.matches = Boolean(this.#filter?.(task, this));
     this.tasks.set(slot, task);
     this.#addToTallies(task, 1);

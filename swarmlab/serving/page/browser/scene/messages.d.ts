@@ -39,6 +39,7 @@ export interface SlotChange {
   slot: string;
   to?: string | undefined;
   why?: string;
+  is_dated?: boolean;
   moved?: boolean;
   state?: SlotState;
   cpus?: number;

@@ -9,8 +9,9 @@ import { describeUpdate } from "page/scene/events.js";
 import { gravityOf, isAway } from "page/scene/scene_view.js";
 
 /** @import { Stop, Trouble } from "page/scene/arm.js" */
-/** @import { Census } from "page/scene/census.js" */
+/** @import { Census, Task } from "page/scene/census.js" */
 /** @import { NetworkNotice } from "page/scene/messages.js" */
+/** @import { Scene } from "page/scene/scene.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
 /**
@@ -34,28 +35,45 @@ const EMPTY_SECONDS = 10;
 const NAME_LENGTH = 30;
 
 /**
+ * Return the reason that some tasks share, with the time at which it was found if it may be out of date.
+ * @param {Scene} scene
+ * @param {Pick<Task, "why" | "foundAt">[]} tasks
+ */
+export function describeWait(scene, tasks) {
+  const { why } = required(tasks[0]);
+  const times = tasks.flatMap(({ foundAt }) => foundAt ?? []).sort((a, b) => a - b);
+  const clocks = new Set([...times.slice(0, 1), ...times.slice(-1)].map((at) => scene.toClock(at)));
+  return clocks.size ? `as of ${[...clocks].join(" to ")}, ${why}` : why;
+}
+
+/**
  * Return how many tasks wait, and why most of them do; "" if none does.
+ * @param {Scene} scene
  * @param {Census} census
  */
-export function describeWaitingTasks(census) {
+export function describeWaitingTasks(scene, census) {
   const { slots } = census.onNode(null);
   if (!slots.size) return "";
-  /** @type {Map<string, number>} */
+  /** @type {Map<string, Task[]>} */
   const reasons = new Map();
   /** @type {Set<string>} */
   const services = new Set();
   for (const slot of slots) {
-    const { why, service } = required(census.tasks.get(slot));
-    reasons.set(why, (reasons.get(why) ?? 0) + 1);
-    services.add(service.name);
+    const task = required(census.tasks.get(slot));
+    getOrCreate(reasons, task.why, () => []).push(task);
+    services.add(task.service.name);
   }
-  /** @type {Map<string, {reason: string, count: number}>} The scheduler writes the parts of a reason in any order. */
+  /** @type {Map<string, Task[]>} The scheduler writes the parts of a reason in any order. */
   const groups = new Map();
-  for (const [reason, count] of reasons) {
-    const parts = reason.split(/; |[()]/).sort();
-    getOrCreate(groups, parts.join(), () => ({ reason, count: 0 })).count += count;
+  for (const [reason, tasks] of reasons) {
+    const key = reason
+      .split(/; |[()]/)
+      .sort()
+      .join();
+    groups.set(key, [...(groups.get(key) ?? []), ...tasks]);
   }
-  const { reason, count } = [...groups.values()].reduce((best, other) => (other.count > best.count ? other : best));
+  const most = [...groups.values()].reduce((best, other) => (other.length > best.length ? other : best));
+  const [reason, count] = [describeWait(scene, most), most.length];
   const [service = ""] = services;
   const whose = services.size === 1 ? ` of ${shortenAmong(service, [...census.arm.services.keys()], NAME_LENGTH)}` : "";
   const share = count < slots.size ? ` (${formatNumber(count)} of them)` : "";
