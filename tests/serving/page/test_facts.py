@@ -66,6 +66,16 @@ def test_the_pending_note_keeps_the_end_in_which_long_names_differ(page: Any, tm
     assert read(page, 19, ".note span") == ["1 task of payments-gateway-producti…west is pending: full"]
 
 
+def test_the_pending_note_gives_a_reason_only_to_those_that_have_it(page: Any, tmp_path: Path) -> None:
+    waits = {"gpu.1": "no GPU", "big.1": "full", "big.2": "no GPU"}
+    changes = [SlotChange(at=10 * turn, slot=slot, why=why) for turn, (slot, why) in enumerate(waits.items(), 1)]
+    show(page, tmp_path, Scene(panels=[replace(PANEL, changes=changes)], end=40))
+    assert [read(page, at, ".note span") for at in (25, 35)] == [
+        ["2 tasks are pending; 1 of gpu: no GPU"],
+        ["3 tasks are pending; 2 of them: no GPU"],
+    ]
+
+
 def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_path: Path) -> None:
     larger = SlotChange(at=10, slot="db.1", to="w1", stays=True, cpus=3 * 10**9)
     controls = [ControlStatus(at=20, strategy="binpack"), ControlStatus(at=30, outage="No manager leads")]

@@ -1,5 +1,6 @@
 """Compares a panel with the facts of an oracle."""
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
@@ -42,7 +43,7 @@ def _hidden_troubles(arm: ShownArm, past: Sequence[TrueFacts]) -> Iterator[str]:
     facts, text = past[-1], " ".join(arm.sentences)
     if not facts.has_leader and NO_LEADER not in text:
         yield "the page does not say that no manager leads"
-    if arm.count_tasks("pending") and " pending: " not in text:
+    if arm.count_tasks("pending") and not re.search(r" pending(; \d+ of \S+)?: ", text):
         yield "the page does not say why tasks are pending"
     for service, state in facts.updates.items():
         if state in UPDATES_UNDER_WAY and f"{service} {UPDATES_UNDER_WAY[state]}" not in text:

@@ -126,13 +126,13 @@ class _Claims:
     def _without_node(self, count: str) -> bool:
         return int(count) == sum(slot.needs_node for slot in self._pending_slots())
 
-    @_rule(rf"(\d+) tasks?(?: of (\S+))? (?:is|are) pending: {_AS_OF}(.+?)(?: \((\d+) of them\))?")
-    def _pending(self, count: str, service: str, period: str, reason: str, share: str) -> bool:
+    @_rule(rf"(\d+) tasks?(?: of (\S+))? (?:is|are) pending(?:; (\d+) of (\S+))?: {_AS_OF}(.+)")
+    def _pending(self, count: str, service: str, share: str, owner: str, period: str, reason: str) -> bool:
         slots = self._pending_slots()
         possible = [slot for slot in slots if _parse_reason(reason) in slot.reasons]
         is_stored = reason.startswith("no suitable node")
         times = [slot.found_at for slot in possible if is_stored and slot.found_at is not None]
-        if period != _to_period(times):
+        if period != _to_period(times) or owner not in ("", "them", *(slot.service for slot in possible)):
             return False
         certain = [slot for slot in possible if len(slot.reasons) == 1]
         has_true_count = int(count) == len(slots) == self._arm.count_tasks("pending", service)

@@ -86,7 +86,9 @@ export function describeTurn({ service, say, slots }, isRemoved) {
  */
 export function describeControlChange(before, { strategy, outage }) {
   if (outage !== before.outage) {
-    return outage ? { mark: "outage", say: `${outage}.` } : { mark: "outage ends", say: "The picture is current again." };
+    return outage
+      ? { mark: "outage", say: `${outage}.` }
+      : { mark: "outage ends", say: "The picture is current again." };
   }
   return { mark: strategy === before.strategy ? "" : `strategy ${strategy}`, say: `The strategy is now ${strategy}.` };
 }

@@ -52,17 +52,11 @@ export function describeWait(scene, tasks) {
  * @param {Census} census
  */
 export function describeWaitingTasks(scene, census) {
-  const { slots } = census.onNode(null);
-  if (!slots.size) return "";
+  const all = [...census.onNode(null).slots].map((slot) => required(census.tasks.get(slot)));
+  if (!all.length) return "";
   /** @type {Map<string, Task[]>} */
   const reasons = new Map();
-  /** @type {Set<string>} */
-  const services = new Set();
-  for (const slot of slots) {
-    const task = required(census.tasks.get(slot));
-    getOrCreate(reasons, task.why, () => []).push(task);
-    services.add(task.service.name);
-  }
+  for (const task of all) getOrCreate(reasons, task.why, () => []).push(task);
   /** @type {Map<string, Task[]>} The scheduler writes the parts of a reason in any order. */
   const groups = new Map();
   for (const [reason, tasks] of reasons) {
@@ -73,11 +67,22 @@ export function describeWaitingTasks(scene, census) {
     groups.set(key, [...(groups.get(key) ?? []), ...tasks]);
   }
   const most = [...groups.values()].reduce((best, other) => (other.length > best.length ? other : best));
-  const [reason, count] = [describeWait(scene, most), most.length];
-  const [service = ""] = services;
-  const whose = services.size === 1 ? ` of ${shortenAmong(service, [...census.arm.services.keys()], NAME_LENGTH)}` : "";
-  const share = count < slots.size ? ` (${formatNumber(count)} of them)` : "";
-  return `${countOf(slots.size, "task")}${whose} ${slots.size === 1 ? "is" : "are"} pending: ${reason}${share}`;
+  const whose = nameService(census, all);
+  const subject = `${countOf(all.length, "task")}${whose && ` of ${whose}`} ${all.length === 1 ? "is" : "are"} pending`;
+  const owner = (!whose && nameService(census, most)) || "them";
+  const share = most.length < all.length ? `; ${formatNumber(most.length)} of ${owner}` : "";
+  return `${subject}${share}: ${describeWait(scene, most)}`;
+}
+
+/**
+ * Return the short name of the service of some tasks; "" if they have several.
+ * @param {Census} census
+ * @param {Task[]} tasks
+ */
+function nameService(census, tasks) {
+  const { name } = required(tasks[0]).service;
+  const isCommon = tasks.every(({ service }) => service.name === name);
+  return isCommon ? shortenAmong(name, [...census.arm.services.keys()], NAME_LENGTH) : "";
 }
 
 /**
