@@ -76,6 +76,16 @@ def test_the_pending_note_gives_a_reason_only_to_those_that_have_it(page: Any, t
     ]
 
 
+@pytest.mark.parametrize(
+    ("state", "later"), [("back", "1 task running on 1 of 2 nodes."), ("lost", "Node w2 is lost.")]
+)
+def test_an_event_that_is_over_leaves_the_headline(page: Any, tmp_path: Path, state: str, later: str) -> None:
+    nodes = [W1, W2, replace(W2, at=5, state="silent"), replace(W2, at=10, state=state)]
+    show(page, tmp_path, Scene(panels=[replace(PANEL, nodes=nodes)], end=1000))
+    assert read(page, 609, "h1")[0].startswith("Node w2 ")
+    assert read(page, 611, "h1") == [later]
+
+
 def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_path: Path) -> None:
     larger = SlotChange(at=10, slot="db.1", to="w1", stays=True, cpus=3 * 10**9)
     controls = [ControlStatus(at=20, strategy="binpack"), ControlStatus(at=30, outage="No manager leads")]

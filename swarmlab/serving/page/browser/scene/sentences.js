@@ -29,6 +29,8 @@ import { gravityOf, isAway } from "page/scene/scene_view.js";
 
 /** An event of nodes leaves the headline when a service grows or shrinks this much later. */
 const HEADLINE_SECONDS = 10;
+/** Without that, it leaves the headline after this time. */
+const NEWS_SECONDS = 600;
 /** A node that has got no task for this long stays empty. */
 const EMPTY_SECONDS = 10;
 /** The letters of a service's name in the note about pending tasks. */
@@ -141,19 +143,20 @@ function listUpdates(census) {
 
 /**
  * Return whether an event of nodes is the headline. A trouble goes before it, unless a node went away after the
- * trouble began. Without troubles it stays while its state lasts, or until something else has happened.
+ * trouble began. Without troubles it stays while its state lasts, or until it is old or something else has happened.
  * @param {SceneView} view
  * @param {Census} census
  * @param {PastEvent} event
  * @param {Trouble[]} troubles
  */
-function isHeadline(view, { arm }, { at, position, state }, troubles) {
+function isHeadline(view, census, { at, position, state }, troubles) {
   if (troubles.length) {
     return ["silent", "lost"].includes(state) && troubles.every((each) => each.firstPosition < position);
   }
-  const resize = arm.resizes[bisect(arm.resizes, view.isPast)];
+  const { resizes } = census.arm;
+  const resize = resizes[bisect(resizes, view.isPast)];
   const lasts = !["back", "ready", "gone", "asleep"].includes(state);
-  return lasts || !resize || resize.at <= at + HEADLINE_SECONDS;
+  return lasts || (!isEventOld(view, census) && (!resize || resize.at <= at + HEADLINE_SECONDS));
 }
 
 /**
@@ -201,6 +204,9 @@ function describeDepartures(view, census, { nodes }) {
  */
 const isLongAfterEvent = (view, census) => view.second >= (census.lastNodeEvent(true)?.at ?? 0) + EMPTY_SECONDS;
 
+/** @type {(view: SceneView, census: Census) => boolean} */
+const isEventOld = (view, census) => view.second >= (census.lastNodeEvent(true)?.at ?? 0) + NEWS_SECONDS;
+
 /**
  * Return the conditions by which the sentences about an arm change although no fact does.
  * @param {SceneView} view
@@ -208,6 +214,7 @@ const isLongAfterEvent = (view, census) => view.second >= (census.lastNodeEvent(
  */
 export const listTimeLimits = (view, census) => [
   isLongAfterEvent(view, census),
+  isEventOld(view, census),
   view.second >= census.arm.since,
   view.second >= census.arm.until + 1,
 ];
