@@ -144,3 +144,20 @@ def test_names_keep_their_differences(blank: Any, names: list[str], length: int,
         return names.map(name => shortenAmong(name, names, length))
     }"""
     assert blank.evaluate(script, [names, length]) == shortened
+
+
+@pytest.mark.parametrize(
+    ("names", "side", "labels"),
+    [
+        (["task-08", "task-09"], 30, ["t…08", "t…09"]),
+        (["cadvisor", "prometheus", "node-exporter"], 50, ["cadvis…", "promet…", "node-exporter"]),
+    ],
+)
+def test_a_square_marks_where_a_word_is_cut(blank: Any, names: list[str], side: int, labels: list[str]) -> None:
+    script = """async ([names, side]) => {
+        const { SquareLabels } = await import("page/pictures/crate_elements.js")
+        const services = new Map(names.map(name => [name, { name }]))
+        const labels = new SquareLabels({ services, service: name => services.get(name) }, [], side)
+        return names.map(name => labels.ofService(name).text)
+    }"""
+    assert blank.evaluate(script, [names, side]) == labels

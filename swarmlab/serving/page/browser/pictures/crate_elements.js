@@ -157,7 +157,8 @@ export class SquareLabels {
       const smallest = Math.min(largest, side > 70 ? 12 : 10);
       const fontSize = clamp(Math.floor(room / name.length / LETTER_WIDTH), smallest, largest);
       const letters = Math.floor(room / fontSize / LETTER_WIDTH);
-      const lines = name.length > letters && side > 4.6 * fontSize ? 2 : 1;
+      const hasWords = /[-_.]/.test(name);
+      const lines = hasWords && name.length > letters && side > 4.6 * fontSize ? 2 : 1;
       return { text: fitName(name, [...this.#shortNames.values()], lines * letters), fontSize, letters };
     });
   }
@@ -179,7 +180,7 @@ export class SquareLabels {
 function fitName(name, names, letters) {
   const text = shortenAmong(name, names, letters);
   const ellipses = text.split("…").length - 1;
-  return letters < 5 * ellipses ? abbreviateAmong(name, names, letters) : text;
+  return letters < 4 * ellipses ? abbreviateAmong(name, names, letters) : text;
 }
 
 /** @param {number} side */
