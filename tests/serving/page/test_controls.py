@@ -150,7 +150,7 @@ def test_names_keep_their_differences(blank: Any, names: list[str], length: int,
     ("names", "side", "labels"),
     [
         (["task-08", "task-09"], 30, ["t…08", "t…09"]),
-        (["cadvisor", "prometheus", "node-exporter"], 50, ["cadvis…", "promet…", "node-exporter"]),
+        (["cadvisor", "prometheus", "node-exporter"], 52, ["cadvis…", "promet…", "node-exporter"]),
     ],
 )
 def test_a_square_marks_where_a_word_is_cut(blank: Any, names: list[str], side: int, labels: list[str]) -> None:
