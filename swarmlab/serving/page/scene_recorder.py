@@ -195,14 +195,7 @@ class SceneRecorder:
 
     def forget(self, first: float) -> None:
         """Let the scene begin at a later second. `news` returns what comes after this call."""
-        # The owner of tasks without a service is never removed in the store.
-        used = {slot.rpartition(".")[0] for slot in self.history.places}
-        used |= {api.name_of(service) for service in self.history.view.services()}
-        ended = self._services.keys() - used
-        self._services = {name: service for name, service in self._services.items() if name in used}
-        self.services[:] = (
-            replace(one, removed=True) if one.name in ended and one.at <= first else one for one in self.services
-        )
+        self._services = {name: service for name, service in self._services.items() if not service.removed}
         self._first = first
         self._set_panel(forget_before(self._whole_panel(), first))
         self._begin()

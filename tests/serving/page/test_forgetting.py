@@ -8,7 +8,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.framework.store import Store
-from swarmlab.serving.page import LiveScene, PageSource, StrategyPanel, live_scene
+from swarmlab.serving.page import LiveScene, PageSource, SceneRecorder, StrategyPanel, live_scene
 from swarmlab.serving.page.scene import forget_before
 from swarmlab.serving.page.service_troubles import TASKS
 from swarmlab.sim.scenarios.scenes import record_scene
@@ -85,6 +85,21 @@ async def test_a_live_scene_stays_short(monkeypatch: pytest.MonkeyPatch) -> None
     fresh = LiveScene(source, store.view, _now()).scene(_now())
     assert _end(late.panels[0])[0] == _end(fresh.panels[0])[0]
     assert {node.id for node in late.panels[0].nodes} == {node.id for node in fresh.panels[0].nodes}
+
+
+def test_a_removed_service_still_exists_before_its_removal() -> None:
+    store = SteadyDecisions(2, 4, 2, 0).scheduler.store
+    recorder = SceneRecorder(store.view, start := api.Instant(0), "s")
+    store.watch(None, lambda committed: recorder.apply(committed, api.after(start, api.seconds(100))))
+    service = next(iter(store.view.services()))
+    deletes = [api.Delete(api.Task, task.id) for task in store.view.tasks_of(service.id)]
+    store.commit(api.Changes.atomic(*deletes, api.Delete(api.Service, service.id)))
+
+    def forget(first: float) -> list[bool]:
+        recorder.forget(first)
+        return [fact.removed for fact in recorder.services if fact.name == api.name_of(service)]
+
+    assert (forget(50), forget(150)) == ([False, True], [])
 
 
 def test_the_first_picture_has_all_troubles() -> None:
