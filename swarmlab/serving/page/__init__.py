@@ -10,7 +10,7 @@ Never: changes a cluster, or shows secrets, configs, environments, commands, mou
 from swarmlab.serving.page.document import content_policy, page_html, with_nonce
 from swarmlab.serving.page.live_scene import CommitWatch, Detail, LiveScene, PageSource
 from swarmlab.serving.page.packed_scene import encode_scene
-from swarmlab.serving.page.placement_history import NodeChange, PlacementChange, PlacementHistory
+from swarmlab.serving.page.placement_history import PlacementChange, PlacementHistory
 from swarmlab.serving.page.recorded_scene import recorded_scene
 from swarmlab.serving.page.scene import Scene, StrategyPanel, join_scenes, strategy_rule
 from swarmlab.serving.page.scene_recorder import NO_LEADER, SceneRecorder
@@ -21,7 +21,6 @@ __all__ = [
     "CommitWatch",
     "Detail",
     "LiveScene",
-    "NodeChange",
     "PageSource",
     "PlacementChange",
     "PlacementHistory",

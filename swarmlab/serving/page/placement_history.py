@@ -58,16 +58,6 @@ class PlacementChange(NamedTuple):
         return self.place is not None and self.before is not None and self.place.node == self.before.node
 
 
-class NodeChange(NamedTuple):
-    """A node has another state."""
-
-    node: api.NodeId
-    #: "ready", "silent", "lost", "stopped", "paused", "drained", "asleep", "booting", "absent" for a node that joins
-    #: later, or "gone" for a removed node.
-    state: str
-    before: str
-
-
 def node_state(node: api.Node) -> str:
     """Return the state of a node in the words of the page."""
     if node.status in _MACHINE_STATES:
@@ -133,36 +123,33 @@ class PlacementHistory:
         for _ in self._settle(changed):
             pass
 
-    def apply(self, committed: Committed) -> list[NodeChange | PlacementChange]:
-        """Apply a commit, and return what it changed: first nodes, then slots."""
+    def apply(self, committed: Committed) -> list[PlacementChange]:
+        """Apply a commit, and return the places that it changed."""
         self.view = committed.view
         changed: dict[str, None] = {}
-        nodes: list[NodeChange | PlacementChange] = []
+        nodes: list[api.NodeId] = []
         for change in committed.changes:
             match change.object:
                 case api.Task() as task:
                     if slot := self._update(task, change.kind is api.ChangeKind.REMOVED):
                         changed[slot] = None
                 case api.Node() as node:
-                    nodes += self._node_changed(node, change.kind is api.ChangeKind.REMOVED)
-        for node_change in nodes:
-            changed |= self._on_node.get(node_change.node, {}) if isinstance(node_change, NodeChange) else {}
-        return [*nodes, *self._settle(changed)]
+                    if self._update_node(node, change.kind is api.ChangeKind.REMOVED):
+                        nodes.append(node.id)
+        for node_id in nodes:
+            changed |= self._on_node.get(node_id, {})
+        return list(self._settle(changed))
 
-    def slots_on(self, node: api.NodeId) -> tuple[str, ...]:
-        """Return the names of the slots on a node."""
-        return tuple(self._on_node.get(node, {}))
-
-    def _node_changed(self, node: api.Node, removed: bool) -> Iterator[NodeChange]:
-        before = self.states.get(node.id, "")
-        state = "gone" if removed else node_state(node)
-        if node.status.state == api.NodeState.UNKNOWN and node.status not in _MACHINE_STATES and before and not removed:
-            return  # After a change of leader, all nodes are unknown for a moment.
-        if state != before:
-            self.states[node.id] = state
-            yield NodeChange(node.id, state, before)
+    def _update_node(self, node: api.Node, removed: bool) -> bool:
+        """Take over the state of a node. Return whether it has changed."""
         if removed:
-            del self.states[node.id]
+            self.states.pop(node.id, None)
+            return True
+        before = self.states.get(node.id, "")
+        if node.status.state == api.NodeState.UNKNOWN and node.status not in _MACHINE_STATES and before:
+            return False  # After a change of leader, all nodes are unknown for a moment.
+        self.states[node.id] = node_state(node)
+        return self.states[node.id] != before
 
     def _update(self, task: api.Task, removed: bool) -> str:
         """Take over the state of a task. Return the name of its slot; "" if that has not changed."""

@@ -28,7 +28,8 @@ class PageNode(api.Value, frozen=True, kw_only=True):
     memory: int = 0
     #: Labels that users have set.
     labels: Mapping[str, str] = {}
-    #: As in `NodeChange`; also "back" or "flapping" for a node that is ready again.
+    #: "ready", "silent", "lost", "stopped", "paused", "drained", "asleep", "booting", "absent" for a node that joins
+    #: later, "gone" for a removed node, or "back" or "flapping" for a node that is ready again.
     state: str = "ready"
 
 

@@ -150,7 +150,7 @@ class SceneRecorder:
         if changed_nodes:
             self._put_nodes(page_nodes(committed.view, changed_nodes, self._group_label).values(), now)
         at = self._seconds(now)
-        self.changes += (_to_change(at, placed) for placed in changes if isinstance(placed, PlacementChange))
+        self.changes += (_to_change(at, placed) for placed in changes)
 
     def set_silent(self, nodes: Collection[api.NodeId], now: api.Instant) -> None:
         """Record which nodes do not answer, where a manager does not notice that at once."""
