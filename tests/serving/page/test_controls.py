@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from textwrap import dedent
 from typing import Any
 
 import pytest
@@ -161,3 +162,15 @@ def test_a_square_marks_where_a_word_is_cut(blank: Any, names: list[str], side: 
         return names.map(name => labels.ofService(name).text)
     }"""
     assert blank.evaluate(script, [names, side]) == labels
+
+
+def test_the_outlines_of_lost_tasks_have_labels_that_fit_and_differ(browser: Any, tmp_path: Path) -> None:
+    scenario = """
+        nodes: [{name: a}, {name: b}]
+        services: {monitoring-exporter-of-disks: {replicas: 4}, monitoring-exporter-of-links: {replicas: 4}}
+        events: [{at: 10s, stop: b}]
+    """
+    with open_scenario(browser, tmp_path, dedent(scenario)) as page:
+        labels = page.locator(".ghost span")
+        assert len(set(labels.all_text_contents())) == 4
+        assert labels.evaluate_all("spans => spans.every(span => span.scrollWidth <= span.clientWidth)")

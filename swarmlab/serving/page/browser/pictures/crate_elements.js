@@ -132,6 +132,7 @@ export class SquareLabels {
   #side;
   #shortNames;
   #slotNames;
+  #shortSlots;
 
   /**
    * @param {Scene} scene
@@ -142,6 +143,18 @@ export class SquareLabels {
     this.#side = side;
     this.#shortNames = new Map([...scene.services.keys()].map((name) => [name, shortServiceName(scene, name)]));
     this.#slotNames = [...new Set(slots.map(endOf))].filter((end) => !isNumber(end));
+    /** @param {string} slot */
+    const shorten = (slot) => `${this.#shortNames.get(serviceOf(slot)) ?? serviceOf(slot)}.${endOf(slot)}`;
+    this.#shortSlots = new Map(slots.map((slot) => [slot, shorten(slot)]));
+  }
+
+  /**
+   * Return the name of a slot in the one line of an outline, whose font size is as in page.css.
+   * @param {string} slot
+   */
+  ofGhost(slot) {
+    const letters = Math.floor((this.#side - 4) / clamp(this.#side * 0.2, 9, 13) / LETTER_WIDTH);
+    return shortenAmong(this.#shortSlots.get(slot) ?? slot, [...this.#shortSlots.values()], letters);
   }
 
   /**

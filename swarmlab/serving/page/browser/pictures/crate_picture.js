@@ -50,6 +50,8 @@ export class CratePicture {
   #note = createElement("div", { className: "note" }, this.#noteText);
   /** @type {CrateLayout | null} */
   #layout = null;
+  /** @type {SquareLabels | undefined} */
+  #labels;
   /** @type {HTMLElement | undefined} The one button that the Tab key reaches. Arrow keys go on from there. */
   #tabStop;
   #stage;
@@ -106,6 +108,7 @@ export class CratePicture {
     for (const crate of this.#crates) crate.fitLabel(nodeNames, sizes.pitch / sizes.label, tagWidth / sizes.label);
     const slots = [...this.#census.arm.tracks.keys()];
     const labels = new SquareLabels(scene, slots, side);
+    this.#labels = labels;
     for (const slot of slots) {
       getOrCreate(this.#squares, slot, () => this.#createSquare(slot)).fitLabel(labels);
     }
@@ -238,11 +241,12 @@ export class CratePicture {
    * @returns {Ghost[]}
    */
   #findGhosts({ layout, piles, preview }, tasks) {
+    const labels = required(this.#labels);
     const leaving = tasks.filter(({ slot }) => preview?.spots.has(slot));
     const lost = layout.grid.side < LABELLED_SIDE ? [] : this.#lostSpots(piles);
     return [
-      ...leaving.map(({ slot }) => ({ spot: this.#lastStops(slot).current, text: slot })),
-      ...lost.map((spot) => ({ spot, text: `had\n${spot.slot}` })),
+      ...leaving.map(({ slot }) => ({ spot: this.#lastStops(slot).current, text: labels.ofGhost(slot) })),
+      ...lost.map((spot) => ({ spot, text: `had\n${labels.ofGhost(spot.slot)}` })),
       ...(preview?.added ?? []).map((spot) => ({ spot, text: "+1", service: spot.service })),
     ];
   }
