@@ -129,7 +129,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--jobs", "N", "number of parallel processes (default: one per CPU)", whole_number(1, 10_000))
     parser.value("--backend", BACKENDS, "local (processes on this machine) or ray (a Ray cluster) (default local)")
     parser.value("--markdown", "FILE", "write a Markdown report for a pull request comment")
-    parser.value("--html", "FILE", "write an HTML report with the verdict, plots, and an animation or Gantt chart")
+    parser.value("--html", "FILE", "write an HTML report with the verdict, plots, and a playback or Gantt chart")
     parser.value("--paper", "DIR", "write figures as PDF and SVG, and the table as LaTeX and CSV, to this directory")
     parser.value("--junit", "FILE", "write the verdicts as JUnit XML")
     parser.value("--json", "FILE", "write the output of -o json to this file")
