@@ -177,6 +177,7 @@ def test_an_outage_that_no_manager_notices_is_marked(page: Any, tmp_path: Path) 
     show(page, tmp_path, record_workload(tmp_path, "a", [(60, "stop", "a"), (65, "start", "a")], [10]))
     assert read(page, 62) == ["Node a stops answering.", "The state of its 1 task is unknown."]
     assert read(page, 65.5) == ["Node a answers again.", "1 task has failed."]
+    assert read(page, 90) == ["Node a answers again.", "1 task starts there."]
     assert read(page, 90, ".mark")[0] == "a back"
     assert read(page, 90, ".went, .none") == ["1 started", "1 restarted"]
 

@@ -8,7 +8,7 @@ import { countOf, formatNumber } from "page/basics/text.js";
 import { describeUpdate } from "page/scene/events.js";
 import { gravityOf, isAway } from "page/scene/scene_view.js";
 
-/** @import { Stop, Trouble } from "page/scene/arm.js" */
+/** @import { Condition, Stop, Trouble } from "page/scene/arm.js" */
 /** @import { Census, Task } from "page/scene/census.js" */
 /** @import { NetworkNotice } from "page/scene/messages.js" */
 /** @import { Scene } from "page/scene/scene.js" */
@@ -249,7 +249,12 @@ function describeEventOutcome(view, census, event) {
     return `${countOf(moved, "task travels", "tasks travel")} back.`;
   }
   if (moved) return `${countOf(moved, "task moves", "tasks move")} there.`;
-  if (arrivals.length) return `${countOf(arrivals.length, "task starts", "tasks start")} there.`;
+  /** @param {Condition} condition */
+  const isFailure = (condition) =>
+    condition.state === "failed" && condition.position >= position && view.isPast(condition);
+  const restarts = hasFailures ? [] : stops.filter((stop) => stop?.conditions.some(isFailure));
+  const started = new Set([...arrivals, ...restarts]).size;
+  if (started) return `${countOf(started, "task starts", "tasks start")} there.`;
   return `${theirTasks} ${count === 1 ? "stays" : "stay"}.`;
 }
 
