@@ -15,7 +15,6 @@ from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
-from swarmlab.scheduling.facts.node_availability import is_asleep
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
 from swarmlab.serving.page.placement_history import DERIVED_REASONS
 from swarmlab.serving.page.scene import SlotChange, StrategyPanel, cut_after
@@ -137,11 +136,7 @@ class _WorkloadRecording:
         self._events, self._on_too_large = cluster.events, on_too_large
         name = cluster.host.strategy.name
         rule = strategy_rule(name, cluster.host.registry.proposer_names)
-        absent = {
-            node.id
-            for node in cluster.view.nodes()
-            if node.status.state == api.NodeState.UNKNOWN and not is_asleep(node)
-        }
+        absent = {node.id for node in cluster.view.nodes() if node.status.state == api.NodeState.UNKNOWN}
         self._recorder = SceneRecorder(cluster.view, cluster.events.start, name, rule, absent=absent)
         #: The first instant that is not recorded; None while all are.
         self._cut: api.Instant | None = None
