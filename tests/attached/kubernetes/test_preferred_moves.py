@@ -144,3 +144,8 @@ def test_pods_that_prefer_to_be_apart_do_not_crowd_a_preferred_node() -> None:
     harness.start()
     harness.run(10)
     assert sorted(harness.model.serving().values()) == [1, 1, 2]
+
+
+def test_a_better_node_does_not_close_those_that_equal_the_fullest() -> None:
+    plan = running({"b1": 6}, ON_SPOT, *zones("a1", "b1", "b2")).plan()
+    assert set(moves_of(plan)) == {("b1", "a1"), ("b1", "b2")}

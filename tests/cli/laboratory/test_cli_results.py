@@ -89,6 +89,11 @@ def test_inputs_are_found_above_the_results(project: Path, capsys: pytest.Captur
     assert "is an input and would be overwritten" in capsys.readouterr().err
 
 
+def test_a_directory_with_the_name_of_an_input_is_not_read(project: Path) -> None:
+    Path("story.yml").mkdir()
+    assert main(["sim", "show", str(project / "runs/one"), "--html", "page.html"]) == Exit.OK
+
+
 @pytest.mark.parametrize("comment", ["", "# A remark changes no decision.\n"])
 def test_inputs_are_found_in_the_current_directory(project: Path, comment: str) -> None:
     """Although those beside the results have changed."""

@@ -102,6 +102,7 @@ def test_a_choice_is_in_force_with_the_commit_and_taken_back_with_another() -> N
     harness.choose("", "fast")
     harness.choose("")
     assert [(one.source, one.name) for one in harness.in_use()] == [("start", "spread")]
+    assert harness.manager.plugin_admin.cluster_strategy_name(harness.manager.view) == "spread"
     assert harness.events.clock() == now, "nothing had to be waited for"
 
 

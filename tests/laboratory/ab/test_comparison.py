@@ -206,6 +206,14 @@ def test_failed_seed_is_reported_and_left_out() -> None:
     assert list(trial.outcomes("old")) == list(range(1, 31))
 
 
+def test_only_the_first_seed_of_an_arm_of_this_checkout_records_a_scene() -> None:
+    """Another release may write its scene in another format."""
+    plan = a_plan(early=False)
+    trial = Trial(replace(plan, arms=(replace(plan.arms[0], ref="v1"), plan.arms[1])), scene=True)
+    runs = {(arm, seed): trial._create_job(arm, seed).run for arm in ("old", "new") for seed in (1, 2)}
+    assert [key for key, run in runs.items() if run.scene] == [("new", 1)]
+
+
 def test_error_at_every_seed_ends_the_trial() -> None:
     backend = SyntheticBackend(lambda _seed, _metrics: FailedRun(error="no such file", hopeless=True))
     with pytest.raises(InvalidSpec, match="no such file"):

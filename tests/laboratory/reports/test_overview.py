@@ -69,6 +69,16 @@ def test_the_table_has_the_objectives_then_the_guardrails_that_differ_and_the_mo
     assert [rows["CPU imbalance"][at].interval for at in (1, 5)] == ["-26..-24%", ""]
 
 
+@pytest.mark.parametrize("has_groups", [False, True])
+def test_the_mean_wait_has_one_row_also_if_only_one_candidate_has_the_waits_of_groups(has_groups):
+    compared = judge("a", imbalance_cpu=0.1)
+    [effect] = (one for one in compared.effects if one.metric == "imbalance_cpu")
+    plain = replace(compared, effects=(replace(effect, metric="wait_seconds_mean"),))
+    other = replace(plain, candidate="b", waits=(replace(effect, metric="all jobs"),) * has_groups)
+    titles = [row.title for row in to_overview(a_report(plain, other)).rows]
+    assert (len(titles), "mean wait of all jobs" in titles) == (1, has_groups)
+
+
 def test_thresholds_replace_the_objective():
     gates = ["packing >= +5%"]
     overview = to_overview(

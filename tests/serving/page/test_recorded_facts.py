@@ -1,0 +1,169 @@
+"""Rare commits and runs, and the facts that a scene has of them."""
+
+from pathlib import Path
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.store import Committed, apply
+from swarmlab.laboratory.experiment.meters import scene_observer
+from swarmlab.laboratory.experiment.runs import Run, RunScene
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports.run_scenes import repeat_scene
+from swarmlab.plugin import Host
+from swarmlab.serving.page import Scene, SceneRecorder, StrategyPanel, shadow_scene
+from swarmlab.serving.page.scene import PageNode, PageService, SlotChange, forget_before
+from swarmlab.sim.scenarios.scenes import record_scene
+from swarmlab.testing import START, a_node, a_service, a_task, a_view
+
+State = api.TaskState
+WEB = a_service("web")
+RUNNING = a_task("old", WEB, node="w1", state=State.RUNNING)
+
+
+def at(second):
+    return api.after(START, api.seconds(second))
+
+
+def a_recorder(*objects, **options):
+    return SceneRecorder(a_view(a_node("w1"), a_node("w2"), *objects), START, "spread", **options)
+
+
+def commit(recorder, second, *actions):
+    view = recorder.history.view
+    result = apply(view, [actions], at(second), view.version + 1)
+    assert not result.refused
+    recorder.apply(Committed(view=result.snapshot, changes=result.changes), at(second))
+
+
+def update(recorder, second, kind, key, **fields):
+    commit(recorder, second, api.Update(replace(recorder.history.view.get(kind, key), **fields)))
+
+
+def states_of(nodes, node):
+    return [(one.at, one.state) for one in nodes if one.id == node]
+
+
+def test_a_node_can_be_removed_while_its_status_is_unknown():
+    recorder = a_recorder()
+    update(recorder, 1, api.Node, "w1", status=api.NodeStatus(state=api.NodeState.UNKNOWN))
+    commit(recorder, 2, api.Delete(api.Node, "w1"))
+    assert states_of(recorder.nodes, "w1") == [(0, "ready"), (2, "gone")]
+
+
+def test_a_manager_without_an_agent_takes_no_tasks_until_it_is_gone():
+    recorder = a_recorder(agentless={"w1"})
+    commit(recorder, 2, api.Delete(api.Node, "w1"))
+    assert states_of(recorder.nodes, "w1") == [(0, "drained"), (2, "gone")]
+
+
+def test_a_flapping_node_is_stable_only_after_a_minute():
+    recorder = a_recorder()
+    for second, state in enumerate([api.NodeState.DOWN, api.NodeState.READY] * 3, 1):
+        update(recorder, second, api.Node, "w1", status=api.NodeStatus(state=state))
+    recorder.advance(at(65))
+    assert states_of(recorder.nodes, "w1")[-1] == (6, "flapping")
+    recorder.advance(at(70))
+    assert states_of(recorder.nodes, "w1")[-1] == (66, "ready")
+
+
+@pytest.mark.parametrize(("state", "place"), [(State.PENDING, (None, "")), (State.ASSIGNED, ("w2", "starting"))])
+def test_a_slot_follows_its_next_task_once_that_is_assigned(state, place):
+    """The next task names its node from the start. It waits for the old one, which then stops."""
+    recorder = a_recorder(WEB, RUNNING)
+    successor = a_task("new", WEB, node="w2", state=state, desired=State.READY)
+    stopping = replace(recorder.history.view.task("old"), desired_state=State.SHUTDOWN)
+    commit(recorder, 1, api.Update(stopping), api.Create(successor))
+    update(recorder, 2, api.Task, "old", status=api.TaskStatus(state=State.SHUTDOWN))
+    assert [(one.at, one.to, one.state) for one in recorder.changes] == [(1, "w1", "stopping"), (2, *place)]
+
+
+def test_a_short_wait_is_kept_if_it_counts_a_restart():
+    recorder = a_recorder(WEB, RUNNING)
+    update(recorder, 1, api.Task, "old", status=api.TaskStatus(state=State.FAILED), desired_state=State.SHUTDOWN)
+    paused = replace(recorder.history.view.node("w1"), spec=api.NodeSpec(availability=api.Availability.PAUSE))
+    commit(recorder, 2, api.Update(paused), api.Create(a_task("new", WEB)))
+    update(recorder, 2.1, api.Task, "new", node_id="w2", status=api.TaskStatus(state=State.RUNNING))
+    changes = recorder.news().changes
+    assert (sum(one.restarts for one in changes), changes[-1].to) == (1, "w2")
+
+
+def test_an_update_without_a_state_is_none():
+    assert [one.update for one in a_recorder(replace(WEB, update_status=api.UpdateStatus())).services] == [""]
+
+
+def test_a_service_without_its_tasks_has_a_trouble():
+    recorder = a_recorder(a_service("web", 3), RUNNING, now=at(600))
+    assert [(one.wanted, one.say) for one in recorder.troubles] == [(3, "the others are missing")]
+
+
+def test_forgetting_keeps_the_node_and_the_service_of_a_task_that_outlives_them():
+    node, service = PageNode(at=5, id="w1", name="w1", state="gone"), PageService(at=5, name="db", removed=True)
+    changes = [SlotChange(at=20, slot="db.1", gone=True)]
+    panel = StrategyPanel(strategy="s", nodes=[node], services=[service], start={"w1": ["db.1"]}, changes=changes)
+    before, after = forget_before(panel, 10), forget_before(panel, 30)
+    assert (before.nodes, before.services, after.nodes, after.services) == ((node,), (service,), (), ())
+
+
+@pytest.mark.parametrize(("began", "since"), [(-30, 30), (30, 0)])
+def test_a_shadow_has_no_facts_before_its_start_or_that_of_its_scene(began, since):
+    events, view = SimpleNamespace(now=START), a_view(a_node("w1"))
+    cluster = SimpleNamespace(host=Host.load("spread"), events=events, view=view, subscribe=lambda _: None)
+    _, panel = shadow_scene._record(cluster, at(began))
+    assert (panel.since, states_of(panel.nodes, "w1")) == (since, [(since, "ready")])
+
+
+def test_only_managers_of_a_scenario_have_no_agent_and_a_demoted_one_is_not_missed(tmp_path):
+    (tmp_path / "managers.yml").write_text(
+        "managers: 3\nnodes: [{name: w, count: 1}]\nstrategies: [spread]\nuntil: 50s\nservices: {web: {replicas: 1}}\n"
+        "events: [{at: 10s, promote: m4}, {at: 10s, join: {name: late}}, {at: 20s, demote: m1},\n"
+        "  {at: 30s, manager-down: m2}]"
+    )
+    [panel] = record_scene(tmp_path / "managers.yml").panels
+    states = {node.name: node.state for node in panel.nodes}
+    assert states == dict.fromkeys(["m1", "m3", "m4"], "drained") | {"m2": "silent", "w1": "ready", "late": "ready"}
+
+
+def a_run(folder: Path, *rows: str, **fields) -> Run:
+    (folder / "tasks.csv").write_text("\n".join(["arrival,lifetime,cpus,memory", *rows, ""]))
+    fields = {"cluster": "1x4cpu/16GiB"} | fields
+    return Run(workload=str(folder / "tasks.csv"), strategy="spread", scene=True, **fields)
+
+
+def decode(scene: RunScene) -> Scene:
+    return msgspec.json.decode(scene.json, type=Scene)
+
+
+def test_a_long_run_keeps_only_the_reasons_of_waits(tmp_path, monkeypatch):
+    monkeypatch.setattr(scene_observer, "_MOST_REASONS", 1)
+    [panel] = decode(simulate(a_run(tmp_path, "0,100,3,1MiB", "10,100,3,1MiB")).scene).panels
+    assert [(one.at, one.to) for one in panel.changes if one.why] == [(10, None)]
+
+
+def test_a_refused_scene_records_no_commit(tmp_path, monkeypatch):
+    monkeypatch.setattr(scene_observer, "MOST_NODES", 1)
+    monkeypatch.delattr(SceneRecorder, "apply")
+    result = simulate(a_run(tmp_path, "0,100,3,1MiB", cluster="2x4cpu/16GiB"))
+    assert result.scene.refusal.endswith("at most 1 nodes, and this one has 2")
+
+
+def test_a_limit_that_is_reached_after_the_end_of_a_run_cuts_nothing(tmp_path, monkeypatch):
+    """The run ends with the last start. It goes on for the hours of its machines. A repetition is read after that."""
+    rows = (f"{number},100,3,1MiB" for number in range(3))
+    result = simulate(a_run(tmp_path, *rows, cluster="1x4cpu/16GiB@boot_time=1m"))
+    whole, ends = decode(result.scene), set()
+    for facts in range(10, 18):
+        monkeypatch.setattr(scene_observer, "_UNSEEN", facts / scene_observer.MOST_CHANGES)
+        scene = decode(repeat_scene("run", result))
+        assert scene == whole or scene.end < scene.run_end == whole.end
+        ends.add(scene.end)
+    assert min(ends) < max(ends) == whole.end
+
+
+def test_a_task_that_has_a_node_for_no_time_goes_on_waiting():
+    changes = [SlotChange(at=1, slot="db.1"), SlotChange(at=2, slot="db.1", to="w1"), SlotChange(at=2, slot="db.1")]
+    merged = scene_observer._merge_instants(StrategyPanel(strategy="spread", changes=changes))
+    assert [(one.at, one.to, one.stays) for one in merged] == [(1, None, False), (2, None, True)]
