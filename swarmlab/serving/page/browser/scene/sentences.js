@@ -172,7 +172,8 @@ function describeDepartures(view, census, { nodes }) {
   for (const node of nodes) {
     // A node that is lost and then removed has lost its tasks at the first of these events.
     const facts = required(census.arm.nodes.get(node)).filter(view.isPast);
-    const lastInUse = facts.findLastIndex(({ state }) => !isAway(state) && state !== "drained");
+    // One that is only silent still has them.
+    const lastInUse = facts.findLastIndex(({ state }) => state === "silent" || !(isAway(state) || state === "drained"));
     const { position } = required(facts[lastInUse + 1]);
     const stops = census.arm.departures.get(node) ?? [];
     const first = bisect(stops, (stop) => stop.position < position) + 1;
