@@ -324,3 +324,15 @@ def test_the_facts_of_a_removed_object_are_dropped():
     first, second = (facts.of(FIRST.snapshot, api.Node, node) for node in ("n0", "n1"))
     assert facts.of(without, api.Node, "n1") is second
     assert facts.of(FIRST.snapshot, api.Node, "n0") is not first
+
+
+@pytest.mark.parametrize("asks_first", [True, False])
+def test_a_question_about_a_changed_copy_has_its_own_answer(asks_first, host):
+    context = label("web", {"swarmlab.rebalance": "never"})(label("job", {})(FIRST))
+    context = context._replace(columns=SchedulerColumns())
+    view = create_view(context, host, SlotRules(context))
+    web, job, task = view.services["web"], view.services["job"], view.task("job.1")
+    questions = [(replace(web, labels={}), replace(job, labels={ALLOW: "jobs"}), False), (web, job, True)]
+    for web, job, is_refused in questions if asks_first else reversed(questions):
+        rules = SlotRules(context)
+        assert bool(rules.check_service(web, context.trigger)) == bool(rules.check_task(task, job)) == is_refused

@@ -157,6 +157,8 @@ class _ServiceChecks(NamedTuple):
     """The results for one service that time does not change."""
 
     promise: MovePromise
+    #: The stored service. A plugin may also ask about a changed copy, whose results are not kept.
+    service: ServiceView | None
     #: {whether the plan is requested: `check_service`}
     objections: dict[bool, api.Reason | None]
     #: {slot: its last task that has passed `_check_spec`, and the node of that task}
@@ -223,8 +225,12 @@ class SlotRules(MoveRules):
             promise = facts.get("promise", partial(load_promise, view, service), stored)
             promise = (context.finds_spare and promise.if_opted_in) or promise
             tasks = view.tasks_of(service) if promise.refused_orders else ()  # Only such an objection names a volume.
-            inputs = view.service(service), promise, tasks, self._scope
-            self._services[service] = facts.get("checks", lambda: _ServiceChecks(promise, {}, {}), *inputs)
+            found = view.service(service)
+
+            def create() -> _ServiceChecks:
+                return _ServiceChecks(promise, self.view_of(found) if found else None, {}, {})
+
+            self._services[service] = facts.get("checks", create, found, promise, tasks, self._scope)
         return self._services[service]
 
     def promise_of(self, service: api.ServiceId) -> MovePromise:
@@ -244,7 +250,10 @@ class SlotRules(MoveRules):
         return super().allows(service, what)
 
     def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
-        objections, is_requested = self._checks_of(service.id).objections, trigger.kind in self.ON_DEMAND
+        _, stored, objections, _ = self._checks_of(service.id)
+        if service != stored:
+            return self._check_service(service, trigger)
+        is_requested = trigger.kind in self.ON_DEMAND
         if is_requested not in objections:
             objections[is_requested] = self._check_service(service, trigger)
         return objections[is_requested]
@@ -377,7 +386,8 @@ class SlotRules(MoveRules):
 
     def _check_harm(self, view: TaskView, service: ServiceView) -> api.Reason | None:
         """Return what harm a move would do to the task, or to others."""
-        promise, _, harmless = self._checks_of(service.id)
+        promise, stored, _, harmless = self._checks_of(service.id)
+        harmless = harmless if service == stored else {}
         task = self._snapshot.task(view.id)
         node = self._snapshot.node(task.node_id) if task is not None else None
         if task is None or node is None:
