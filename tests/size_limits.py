@@ -26,6 +26,7 @@ SHORTCUTS = {
     f"{_HOSTING}.look_ahead": {"MOST_ENTRIES": (1, 20), "LADDER_STEPS": (2,), "COSTLY_LADDER_STEPS": (2,)},
     f"{_HOSTING}.plain.node_probe": {"MOST_COLUMNS": (1, 2)},
     f"{_HOSTING}.plain.plain_calls": {"LEAST_SHARING": (1, 3), "MOST_COSTS": (1, 5), "UNSHARED_CALLS": (1,)},
+    f"{_HOSTING}.plain.view_reader": {"LEAST_READS": (2,)},
     f"{_HOSTING}.queues.node_profile": {"_MOST_SIZES": (1, 2)},
     f"{_HOSTING}.queues.queue_nodes": {"_SPARE_DEMANDS": (0,), "_MOST_ORDERS": (1,)},
     f"{_HOSTING}.stepwise": {"LEAST_AHEAD": (2,)},

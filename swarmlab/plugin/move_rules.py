@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from posixpath import normpath
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
@@ -130,6 +130,13 @@ class MoveRules:
     def _recall_movable(self, service: ServiceView, check: Callable[[], MovableTasks]) -> MovableTasks:  # noqa: ARG002
         """Return the result of `check`, which calls `check_task` for the stored tasks of the service, or a kept one."""
         return check()
+
+    def _foresee_targets(self, view: Any, tasks: Sequence[api.TaskId]) -> tuple[Any, ...]:  # noqa: ARG002
+        """Return `ClusterView._foresee_targets`."""
+        return ()
+
+    def _confirm_targets(self, services: Iterable[api.ServiceId]) -> None:
+        """Do `ClusterView._confirm_targets`."""
 
     def find_local_data(self, task: TaskView, service: ServiceView) -> tuple[str, str, str] | None:
         """Return the first of the task's `local_volumes` that no label or setting declares as shared."""

@@ -336,3 +336,25 @@ def test_a_question_about_a_changed_copy_has_its_own_answer(asks_first, host):
     for web, job, is_refused in questions if asks_first else reversed(questions):
         rules = SlotRules(context)
         assert bool(rules.check_service(web, context.trigger)) == bool(rules.check_task(task, job)) == is_refused
+
+
+def test_a_refusal_is_kept_until_it_ends(host, monkeypatch):
+    columns, checked, check = SchedulerColumns(), [], SlotRules.check_task
+    moved = CHANGES["a slot has moved"][0](FIRST)
+    first = read_facts(moved, host, columns)
+    assert "web.1" not in first["order"]
+    monkeypatch.setattr(SlotRules, "check_task", lambda *given: checked.append(given[1].id) or check(*given))
+    before = read_facts(moved._replace(now=first["next"] - 1), host, columns)
+    assert (before["order"], before["next"], checked) == (first["order"], first["next"], [])
+    after = read_facts(moved._replace(now=first["next"]), host, columns)
+    assert "web.1" in after["order"]
+    assert checked == ["web.1", "web.2"]
+
+
+def test_a_task_that_is_not_listed_has_no_targets(host):
+    context = CHANGES["a slot has moved"][0](FIRST)
+    rules = ProposerRules(context, MoveChecks(context), {})
+    view = create_view(context, host, rules)
+    view.set_move_rules(rules, rules.find_targets)
+    assert view.movable_tasks()
+    assert [view.move_targets(view.task(task)).any() for task in ("web.1", "web.2")] == [False, True]

@@ -92,4 +92,5 @@ def test_a_loop_over_tasks_crosses_to_the_manager_once_for_each_service(hook, tm
             harness.create(*tasks_of(service, 10, node=f"n{at % 3}", state=TaskState.RUNNING))
         harness.pass_time(MINUTE)
         plan_rebalance(harness)
-    assert 30 <= len(calls) < 50
+    # The object API gets the targets of several services in one request.
+    assert 10 <= len(calls) < (30 if hook.startswith("cluster") else 50)

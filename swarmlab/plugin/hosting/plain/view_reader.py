@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from functools import cached_property
-from itertools import compress
+from itertools import compress, islice
 
 from msgspec.structs import replace
 
@@ -14,7 +14,10 @@ from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
 from swarmlab.plugin.names import ServiceName, find_stack
 from swarmlab.plugin.nodes import TableReader, TaskUsage, Usage
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
-from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin.views import ClusterView, EqualTargets
+
+#: After a function has read the targets of so many tasks, those of the next ones are requested together.
+LEAST_READS = 16
 
 
 class ViewReader(TableReader):
@@ -31,7 +34,14 @@ class ViewReader(TableReader):
         self._has_tasks = False
         #: {task that the running call has moved: its node}
         self._moved: dict[api.TaskId, api.NodeId] = {}
+        #: {task: its targets, perhaps with its own node}. Equal tasks share a list.
         self._targets: dict[api.TaskId, list[NodeView]] = {}
+        #: The tasks whose targets were read; and the place in `_movable` up to which targets were requested ahead.
+        self._read: set[api.TaskId] = set()
+        self._foreseen_end = 0
+        #: The services whose targets the running call has read, and whether any targets were foreseen for it.
+        self._read_services: dict[api.ServiceId, None] = {}
+        self._has_foreseen = False
         self._replicas: dict[api.ServiceId, list[TaskView]] = {}
         #: {index of a node: its tasks}. Loops over tasks and their targets read each list many times.
         self._node_tasks: dict[int | None, list[TaskView]] = {}
@@ -42,6 +52,7 @@ class ViewReader(TableReader):
         movable = self._movable
         after = ViewReader(self.objects, self.view.after(moves))
         after._movable, after._movable_replicas, after._moved = movable, self._movable_replicas, self._moved
+        after._read_services, after._has_foreseen = self._read_services, self._has_foreseen
         for move in moves.moves:
             self._moved[move.task] = move.to
             movable.pop(move.task, None)
@@ -156,10 +167,41 @@ class ViewReader(TableReader):
     def find_targets(self, task: TaskView) -> list[NodeView]:
         if self.group is not None:
             raise api.InvalidSpec("task.targets is read during a placement, wanted: in swarmlab_rebalance")
-        if task.id in self._movable and task.id not in self._targets:
-            targets = self.view.move_targets(_to_stored(task))
-            self._targets[task.id] = [*compress(self.objects.nodes.all, targets.tolist())]
-        return [*self._targets.get(task.id, ())]
+        if task.id not in self._movable:
+            return []
+        stored = _to_stored(task)
+        if task.id not in self._targets:
+            self._foresee_targets(task.id)
+        if task.id not in self._targets:
+            targets, equal = self.view._find_equal_targets(stored)
+            self._add_targets((targets, (task.id, *equal)))
+        self._read.add(task.id)
+        self._read_services[stored.service] = None
+        own = self.objects.nodes.by_name[stored.node_id]
+        return [node for node in self._targets[task.id] if node is not own]
+
+    def _add_targets(self, found: EqualTargets) -> None:
+        nodes = [*compress(self.objects.nodes.all, found[0].tolist())]
+        self._targets.update(dict.fromkeys(found[1], nodes))
+
+    @cached_property
+    def _places(self) -> dict[api.TaskId, int]:
+        return {task: at for at, task in enumerate(self._movable)}
+
+    def _foresee_targets(self, task: api.TaskId) -> None:
+        """If the function goes through the movable tasks, get the targets of the next ones in one request."""
+        count = len(self._read)
+        if count >= LEAST_READS and self._foreseen_end <= (at := self._places[task]) < 2 * count:
+            self._foreseen_end = at + count // 2
+            following = islice(self._places, at, self._foreseen_end)
+            for found in self.view._foresee_targets(tuple(each for each in following if each not in self._targets)):
+                self._add_targets(found)
+                self._has_foreseen = True
+
+    def end_call(self) -> None:
+        """Tell the view which foreseen targets the function has read."""
+        if self._has_foreseen:
+            self.view._confirm_targets(tuple(self._read_services))
 
     def _note_usage(self) -> None:
         self.has_read_others = True

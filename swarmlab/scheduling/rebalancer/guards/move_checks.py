@@ -71,8 +71,11 @@ class MoveChecks:
             why = _NONE_UNAVAILABLE
         return why
 
-    def check_departure(self, move: Move) -> api.Reason | None:
-        """Return why the task must stay, whatever the target; None if it may leave. `move.to` is empty."""
+    def check_departure(self, move: Move, *, has_passed: bool = False) -> api.Reason | None:
+        """Return why the task must stay, whatever the target; None if it may leave. `move.to` is empty.
+
+        `has_passed`: the task is known to pass `check_task`.
+        """
         task, service = self._snapshot.task(move.task), self._snapshot.service(move.service)
         if task is None or not is_live(task):
             return api.Reason("other", "it is still stopping")
@@ -80,7 +83,8 @@ class MoveChecks:
             return api.Reason("policy", "it belongs to no service, so nothing would replace it")
         why = self._check_service(service)
         if why in (None, ONLY_REPLICA):
-            why = self.temporary_objection(move) or (why and LEAVES_GAP)
+            for_now = self.rules.check_pace(service) if has_passed else self.temporary_objection(move)
+            why = for_now or (why and LEAVES_GAP)
         if not why and move.order == STOP_FIRST and max_unavailable(service) < 1:
             why = _NONE_UNAVAILABLE
         why = why or self.permanent_objection(move)

@@ -6,7 +6,7 @@ them, so that the proposer chooses another move in its next call.
 
 import random
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -45,13 +45,20 @@ def create_view(context: VettingContext, host: Host, rules: SlotRules) -> Schedu
 
 
 class _PassedTasks(NamedTuple):
-    """The active tasks of a service, all of which have passed `check_task`."""
+    """The active tasks of a service that have passed `check_task`."""
 
     since: api.Instant
+    #: When the first of the others may pass; None if time does not help them.
+    until: api.Instant | None
     tasks: MovableTasks
-    #: Their entries in `_read_tasks` and `_alike` of `ProposerRules`.
-    ids: set[api.TaskId]
+    #: The service's entries in `_read_tasks`, `_passed` and `_alike` of `ProposerRules`.
+    read: set[api.TaskId]
+    passed: set[api.TaskId]
     alike: dict[api.TaskId, api.NodeId]
+
+    def is_valid(self, now: api.Instant) -> bool:
+        """Return whether the same tasks pass at this time."""
+        return self.since <= now and (self.until is None or now < self.until)
 
 
 class ProposerRules(SlotRules):
@@ -62,8 +69,8 @@ class ProposerRules(SlotRules):
     ) -> None:
         super().__init__(context, excluded)
         self._checks, self._scores = checks, scores
-        #: How often `check_task` has returned a reason.
-        self._refusals = 0
+        #: The tasks that `view.movable_tasks` has listed.
+        self._passed: set[api.TaskId] = set()
         #: Tasks whose rules the proposer has read; and services whose targets it has read.
         self._read_tasks: set[api.TaskId] = set()
         self._read_targets: set[api.ServiceId] = set()
@@ -80,47 +87,75 @@ class ProposerRules(SlotRules):
     def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
         self._read_tasks.add(task.id)
         why = super().check_task(task, service) or self._staying.get((task.service, task.node_id))
-        self._refusals += bool(why)
         if not why and task.spec_version == service.spec_version and (task.service, task.slot) not in self._last_from:
             self._alike[task.service][task.id] = task.node_id
         return why
 
     def _recall_movable(self, service: ServiceView, check: Callable[[], MovableTasks]) -> MovableTasks:
-        """Keep the result if all tasks may move. Time ends refusals, but begins none."""
+        """Keep the result until time ends a refusal. Time begins none."""
         if self._excluded or self._staying:
             return check()
         facts = self._facts.of(self._snapshot, api.Service, service.id)
         kept: list[_PassedTasks] = facts.get("passed tasks", list, self._list_task_inputs(service.id))
-        if kept and kept[0].since <= self._now:
-            self._read_tasks |= kept[0].ids
-            self._alike[service.id] |= kept[0].alike
-            return kept[0].tasks
-        refusals, tasks = self._refusals, check()
-        if self._refusals == refusals:
-            alike = {task: node for _, task in tasks if (node := self._alike[service.id].get(task))}
-            kept[:] = [_PassedTasks(self._now, tasks, {task for _, task in tasks}, alike)]
-        return tasks
+        if not (kept and kept[0].is_valid(self._now)):
+            kept[:] = [self._find_passed(service.id, check)]
+        found = kept[0]
+        self._read_tasks |= found.read
+        self._passed |= found.passed
+        self._alike[service.id] |= found.alike
+        if found.until is not None:
+            self._postpone(found.until)
+        return found.tasks
+
+    def _find_passed(self, service: api.ServiceId, check: Callable[[], MovableTasks]) -> _PassedTasks:
+        """Return the result of `check` with what it would add to these rules, whatever they have been asked before."""
+        apart = self.next_movable, self._read_tasks, self._alike
+        self.next_movable, self._read_tasks, self._alike = None, set(), defaultdict(dict)
+        try:
+            tasks = check()
+            passed = {task for _, task in tasks}
+            return _PassedTasks(self._now, self.next_movable, tasks, self._read_tasks, passed, self._alike[service])
+        finally:
+            self.next_movable, self._read_tasks, self._alike = apart
 
     def find_targets(self, view: SchedulerView, task: TaskView) -> EqualTargets:
         """Return the answer behind `ClusterView.move_targets` on a branch."""
         self._read_targets.add(task.service)
+        return self._find_answer(view, task)
+
+    def _foresee_targets(self, view: SchedulerView, tasks: Sequence[api.TaskId]) -> tuple[EqualTargets, ...]:
+        """Leave out each task whose answer would have an effect, such as the call of a plugin or a later plan."""
+        found: dict[api.ServiceId, EqualTargets | None] = {}
+        for stored in filter(None, map(self._snapshot.task, tasks if view.has_quiet_rules else ())):
+            service = stored.service_id
+            if service not in found and stored.id in self._alike[service] and (task := view.task(stored.id)):
+                has_terms = view.binding_terms(view.group_of(service))  # With them, the strategy's score may be called.
+                has_effect = has_terms or self.may_postpone_move(service) or self._reads_source(view, service)
+                found[service] = None if has_effect else self._find_answer(view, task)
+        return tuple(filter(None, found.values()))
+
+    def _confirm_targets(self, services: Iterable[api.ServiceId]) -> None:
+        self._read_targets.update(services)
+
+    def _find_answer(self, view: SchedulerView, task: TaskView) -> EqualTargets:
         if view.branch != self._branch:
             self._branch, self._targets, self._answers = view.branch, {}, {}
         if task.id not in self._answers:
-            reads_source = view.has_counting_rules(task.service) or self._has_scores(task.service)
-            source = task.node_id if reads_source else ""
+            source = task.node_id if self._reads_source(view, task.service) else ""
             answer = self._compute_targets(view, task, source), self._find_equal_tasks(view, task, source)
             self._answers.update(dict.fromkeys((task.id, *answer[1]), answer))
         return self._answers[task.id]
 
-    def _has_scores(self, service: api.ServiceId) -> bool:
-        return self._scores is not None and self._scores.applies(service)
+    def _reads_source(self, view: SchedulerView, service: api.ServiceId) -> bool:
+        """Return whether the targets of a task may depend on its node."""
+        return view.has_counting_rules(service) or (self._scores is not None and self._scores.applies(service))
 
     def _compute_targets(self, view: SchedulerView, task: TaskView, source: str) -> Flags:
         nodes, key, service = view.nodes, (task.service, source), self._snapshot.service(task.service)
         order = self.order_of(service) if service is not None else ""
         move = Move(task.id, api.NodeId(""), "", service=task.service, slot=task.slot, source=task.node_id, order=order)
-        if task.id in view.moved_tasks or task.id in self._excluded or self._checks.check_departure(move):
+        is_excluded = task.id in view.moved_tasks or task.id in self._excluded
+        if is_excluded or self._checks.check_departure(move, has_passed=task.id in self._passed):
             return np.zeros(len(nodes), np.bool_)
         if key not in self._targets:
             self._targets[key] = find_targets(view, move)

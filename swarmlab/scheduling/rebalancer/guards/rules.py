@@ -228,7 +228,7 @@ class SlotRules(MoveRules):
             found = view.service(service)
 
             def create() -> _ServiceChecks:
-                return _ServiceChecks(promise, self.view_of(found) if found else None, {}, {})
+                return _ServiceChecks(promise, to_service_view(found) if found else None, {}, {})
 
             self._services[service] = facts.get("checks", create, found, promise, tasks, self._scope)
         return self._services[service]
@@ -239,8 +239,9 @@ class SlotRules(MoveRules):
 
     def view_of(self, service: api.Service) -> ServiceView:
         """Return `to_service_view` of a service of the snapshot."""
-        facts = self._facts.of(self._snapshot, api.Service, service.id)
-        return facts.get("view", partial(to_service_view, service), service)
+        view = self._checks_of(service.id).service
+        assert view is not None, f"the snapshot has no service {service.id}"
+        return view
 
     def allows(self, service: ServiceView, what: str) -> bool:
         """Also let the only replica leave a node that is emptied, unless the mover would stop it first."""
@@ -294,6 +295,10 @@ class SlotRules(MoveRules):
             return None
         self._postpone(ends[-most])
         return RESTING
+
+    def may_postpone_move(self, service: api.ServiceId) -> bool:
+        """Return whether `check_pace` or `check_target` may set `next_movable` for the service."""
+        return service in self._rests or service in self._faulty
 
     def check_parting(self, service_id: api.ServiceId, earlier: int) -> api.Reason | None:
         """Return why a tied service makes no further move after so many in one plan; None if it may."""
@@ -357,7 +362,7 @@ class SlotRules(MoveRules):
         tasks = view.tasks_of(service)
         # Whether a write of such a node is needed depends on the tasks of all services.
         fragile = self._fragile_nodes if promise.edits_placement else ()
-        others = view if fragile and any(task.node_id in fragile for task in tasks) else None
+        others = view.version if fragile and any(task.node_id in fragile for task in tasks) else None
         timing = self._is_requested, bool(context.trigger.waiting), context.state.turns_end, context.since
         own = view.service(service), promise, tasks, self._made.get(service)
         return own, view.table(api.Node), others, timing, self._scope
