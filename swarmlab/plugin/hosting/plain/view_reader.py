@@ -43,8 +43,10 @@ class ViewReader(TableReader):
         self._read_services: dict[api.ServiceId, None] = {}
         self._has_foreseen = False
         self._replicas: dict[api.ServiceId, list[TaskView]] = {}
-        #: {index of a node: its tasks}. Loops over tasks and their targets read each list many times.
-        self._node_tasks: dict[int | None, list[TaskView]] = {}
+        #: Earlier results of `list_tasks` and, by `node_id`, of `find_node`. Loops over tasks and their targets need
+        #: them so often that the objects read them directly.
+        self.node_tasks: dict[int, list[TaskView]] = {}
+        self.task_nodes: dict[api.NodeId, NodeView] = {}
         objects.follow(self)
 
     def follow_moves(self, moves: Moves) -> None:
@@ -115,8 +117,10 @@ class ViewReader(TableReader):
 
     def find_node(self, task: TaskView) -> NodeView:
         self.has_read_others = True
-        node = self._moved.get(_to_stored(task).id, task.node_id) if self._moved else task.node_id
-        return self.objects.nodes.by_name[node]
+        nodes = self.objects.nodes.by_name
+        if self._moved:
+            return nodes[self._moved.get(_to_stored(task).id, task.node_id)]
+        return self.task_nodes.setdefault(task.node_id, nodes[task.node_id])
 
     def read_tasks(self) -> None:
         """Let the objects have the tasks of this view."""
@@ -125,13 +129,11 @@ class ViewReader(TableReader):
             self._has_tasks = True
 
     def list_tasks(self, at: int | None = None) -> list[TaskView]:
-        if (tasks := self._node_tasks.get(at)) is not None:
-            return tasks.copy()
         self.read_tasks()
         nodes = self.objects.nodes
         if at is not None:
-            self._node_tasks[at] = nodes.list_tasks(at)
-            return self._node_tasks[at].copy()
+            self.node_tasks[at] = nodes.list_tasks(at)
+            return self.node_tasks[at].copy()
         self.has_read_others = True
         return [task for at in nodes.lengths.nonzero()[0].tolist() for task in nodes.list_tasks(at)]
 
