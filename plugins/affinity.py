@@ -8,7 +8,7 @@ node.labels.dc==2". A term to keep apart applies to both services, whichever is 
 from swarmlab.plugin import AFFINITY_LABEL, Group, InvalidSpec, Terms, hookimpl, parse_term
 
 is_stateless = True
-#: The host need not call it for a group without labels. In a copy of this file, that has no effect.
+#: The host need not call it for a group without affinity labels. In a copy of this file, that has no effect.
 needs_labels = True
 
 

@@ -224,7 +224,7 @@ class HookImplementations:
         self.metrics = by_hook["swarmlab_metrics"]
         self.measures = by_hook["swarmlab_measure"]
         self.powers = by_hook["swarmlab_power"]
-        #: Whether a group without labels is known to have no terms of its own.
+        #: Whether a group without affinity labels is known to have no terms of its own.
         self.terms_need_labels = all(_needs_labels(plugins[each.plugin]) for each in self.affinities)
 
     def without(self, hook: str) -> "HookImplementations":

@@ -9,13 +9,14 @@ from swarmlab_plugins import affinity
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.framework.store import BecameLeader, Committed
-from swarmlab.plugin import Group, Host, Move
+from swarmlab.plugin import AFFINITY_LABEL, Group, Host, Move
 from swarmlab.scheduling.allocator import Allocator
 from swarmlab.scheduling.moves import MovesRequested
 from swarmlab.scheduling.orchestrator.data_keeper import DataKeeper
 from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator
 from swarmlab.scheduling.scheduler.columns.demand import has_only_started, to_group
 from swarmlab.scheduling.scheduler.filters import lacks_only_resources, needs_only_resources
+from swarmlab.scheduling.scheduler.pods import group_rules
 from swarmlab.testing import START, SchedulerHarness, a_node, a_service, a_spec, a_task
 
 
@@ -119,3 +120,26 @@ def test_an_orchestrator_with_a_move_to_refuse_gets_routine_commits():
     assert orchestrator.ignores_routine
     orchestrator.step(MovesRequested((Move(task="t", to="n", reason=""),)), START)
     assert not orchestrator.ignores_routine
+
+
+def test_the_shipped_terms_are_read_only_from_affinity_labels(monkeypatch):
+    plain, tied = (
+        a_service("plain", labels={"team": "a"}),
+        a_service("tied", labels={f"{AFFINITY_LABEL}a": "service!=x"}),
+    )
+    view = SchedulerHarness([a_node("n")], plain, tied, host=load_host("affinity")).seen()
+    asked, ask = [], Host.affinity
+    assert view.terms("tied")
+    monkeypatch.setattr(Host, "affinity", lambda *given: asked.append(given[1].service) or ask(*given))
+    assert [len(view.binding_terms(view.group_of(name))) for name in ("plain", "tied")] == [0, 1]
+    assert asked == ["tied"]
+
+
+def test_a_pod_has_the_same_spread_preferences_for_any_count(monkeypatch):
+    view = SchedulerHarness([a_node("n")], a_service("pod", labels={POD_LABEL: "{}"})).seen()
+    asked, find = [], group_rules.spread_preferences
+    monkeypatch.setattr(group_rules, "spread_preferences", lambda *given: asked.append(1) or find(*given))
+    assert [view.spread_preferences(view.group_of("pod", count)) for count in (1, 2)] == [(), ()]
+    assert len(asked) == 1
+    by_rack = replace(view.group_of("pod"), preferences=("node.labels.rack",))
+    assert view.spread_preferences(by_rack) == ("node.labels.rack",)
