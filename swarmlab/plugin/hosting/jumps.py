@@ -40,6 +40,8 @@ class GroupJumps:
 
     def take(self, view: StepwiseView, refusals: Sequence[Refusals], most: int) -> Placement | None:
         """Return the placement that up to `most` steps would make; None if the next task needs a step."""
+        if not self._ladders.knows_scores:
+            return None
         if self._wait:
             self._wait -= 1
             return None

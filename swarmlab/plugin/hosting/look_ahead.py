@@ -59,6 +59,8 @@ class GroupLadders:
         self._is_safe = (is_shipped(cls) or is_stateless(cls) or cls.place is Strategy.place) and all(
             is_stateless_plugin(hooks.plugins[each.plugin]) for each in hooks.limits
         )
+        if self._hooks and not self._is_useful(group.count - 1):  # The first task takes a step in any case.
+            self._is_safe = False
         self._capacity = view.node_capacity(group) if self._is_safe and self._hooks else np.zeros(0, np.int64)
         self._ladders: dict[HookFunction, ResultLadder] = {}
         #: The tasks of the group before the ladders, their heights, and the highest one that was requested.
@@ -75,12 +77,15 @@ class GroupLadders:
         self._levels = held - self._base
         if (self._levels > self._depths).any():
             self._ladders = {}
-            is_useful = left >= max(map(self._count_break_even, self._hooks))
+            is_useful = self._is_useful(left)
             self._is_safe = is_useful and bool((held <= self._capacity).all()) and self._compute(view, held, left)
 
     def expire(self) -> None:
         """Let the next step get higher ladders."""
         self._depths = np.full_like(self._depths, -1)
+
+    def _is_useful(self, steps: int) -> bool:
+        return steps >= max(map(self._count_break_even, self._hooks))
 
     def _count_break_even(self, function: HookFunction) -> int:
         """Return the fewest steps for which the ladder of a function is worth its time."""
@@ -147,6 +152,11 @@ class GroupLadders:
         return self._calls
 
     @property
+    def knows_scores(self) -> bool:
+        """Whether each function that changes from step to step has a ladder. A jump needs that."""
+        return self._is_safe and len(self._ladders) == len(self._hooks) and not self._has_shipped
+
+    @property
     def can_place_tied(self) -> bool:
         """Whether the strategy breaks ties for several tasks without reading scores again."""
         return sorts_once(type(self._strategy))
@@ -160,6 +170,7 @@ class GroupLadders:
         """Return the only score that decides, for each node (columns) and each of up to `most` further tasks (rows).
 
         It is -inf where the node has no room, and NaN where it is unknown. None: there is no such score.
+        It needs `knows_scores`.
         """
         if (scores := self._find_deciding(view)) is None or self._awaits_effect():
             return None
@@ -178,9 +189,8 @@ class GroupLadders:
     def _find_deciding(self, view: ClusterView) -> ResultLadder | Floats | float | None:
         """Return the only score that decides, as a ladder or as constants; None if no jump is possible."""
         cls, scorers = type(self._strategy), self._calls.hooks.scorers
-        is_known = len(self._ladders) == len(self._hooks) and self._is_safe and not self._has_shipped
         is_inherited = cls.place is Strategy.place and (self._own is None or self._own in self._ladders)
-        if not is_known or len(scorers) > 1 or not (is_inherited or (is_stateless(cls) and places_in_order(cls))):
+        if len(scorers) > 1 or not (is_inherited or (is_stateless(cls) and places_in_order(cls))):
             return None
         if not scorers:
             by_own = self._own is not None and cls.place is Strategy.place

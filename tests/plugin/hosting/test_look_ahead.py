@@ -250,6 +250,7 @@ def test_small_services_get_no_ladder(work, score, replicas, expected):
     harness = place(a_host(score=score), NODES, *(a_service(name, replicas, cpus=0.25) for name in "abc"))
     assert [sum(counts(harness, name)) for name in "abc"] == [replicas] * 3
     assert work["ladders"] == expected
+    assert bool(work["jumps"]) == bool(expected)
 
 
 def test_a_score_over_the_cluster_is_called_once_for_each_zone(work):
