@@ -253,6 +253,14 @@ def test_small_services_get_no_ladder(work, score, replicas, expected):
     assert bool(work["jumps"]) == bool(expected)
 
 
+def test_the_most_expensive_ladder_decides_whether_any_is_computed(work):
+    costly = a_host(score=lambda node: -sum(each.cpus for each in node.tasks))
+    cheap = a_host(score=lambda node: node.free_cpus).hooks.plugins["mine"]
+    host = Host(costly.strategy, {**costly.hooks.plugins, "cheap": cheap}, strict=True)
+    place(host, NODES, *(a_service(name, 16, cpus=0.25) for name in "abc"))
+    assert work["ladders"] == 1
+
+
 def test_a_score_over_the_cluster_is_called_once_for_each_zone(work):
     def score(task, node, cluster):
         return -sum(each.count(task.service) for each in cluster.nodes if each.label("zone") == node.label("zone"))

@@ -14,7 +14,7 @@ from swarmlab.laboratory.experiment.runs import Run, RunScene
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.run_scenes import repeat_scene
 from swarmlab.plugin import Host
-from swarmlab.serving.page import Scene, SceneRecorder, StrategyPanel, shadow_scene
+from swarmlab.serving.page import Scene, SceneRecorder, StrategyPanel, join_scenes, shadow_scene
 from swarmlab.serving.page.scene import PageNode, PageService, SlotChange, forget_before
 from swarmlab.sim.scenarios.scenes import record_scene
 from swarmlab.testing import START, a_node, a_service, a_task, a_view
@@ -98,6 +98,30 @@ def test_an_update_without_a_state_is_none():
 def test_a_service_without_its_tasks_has_a_trouble():
     recorder = a_recorder(a_service("web", 3), RUNNING, now=at(600))
     assert [(one.wanted, one.say) for one in recorder.troubles] == [(3, "the others are missing")]
+
+
+def test_the_loss_of_a_node_alone_begins_a_trouble():
+    recorder = a_recorder(WEB, RUNNING)
+    update(recorder, 600, api.Node, "w1", status=api.NodeStatus(state=api.NodeState.DOWN))
+    recorder.advance(at(610))
+    assert [(one.wanted, one.say) for one in recorder.troubles] == [(1, "web.1 is on a node that is not ready")]
+
+
+def test_an_exit_explains_only_the_next_wait_of_its_slot():
+    recorder = a_recorder(WEB, RUNNING)
+    for second, old, new, state in [(1, "old", "next", State.COMPLETE), (3, "next", "last", State.SHUTDOWN)]:
+        ended = replace(
+            recorder.history.view.task(old), status=api.TaskStatus(state=state), desired_state=State.SHUTDOWN
+        )
+        commit(recorder, second, api.Update(ended), api.Create(a_task(new, WEB, desired=State.READY)))
+        running = api.TaskStatus(state=State.RUNNING)
+        update(recorder, second + 1, api.Task, new, node_id="w1", status=running, desired_state=State.RUNNING)
+    assert [one.why.startswith("exited") for one in recorder.changes if one.to is None] == [True, False]
+
+
+def test_the_arm_that_is_cut_first_ends_all():
+    scenes = [Scene(panels=[StrategyPanel(strategy=f"s{end}")], end=end, run_end=100) for end in (30, 20)]
+    assert join_scenes(scenes).end == 20
 
 
 def test_forgetting_keeps_the_node_and_the_service_of_a_task_that_outlives_them():
