@@ -195,6 +195,7 @@ class SceneRecorder:
 
     def forget(self, first: float) -> None:
         """Let the scene begin at a later second. `news` returns what comes after this call."""
+        self._remove_ended_owners(max(self.last, first))
         self._services = {name: service for name, service in self._services.items() if not service.removed}
         self._first = first
         self._set_panel(forget_before(self._whole_panel(), first))
@@ -210,6 +211,15 @@ class SceneRecorder:
             end=self._seconds(end),
             kubernetes=is_kubernetes(self.history.view.cluster()),
         )
+
+    def _remove_ended_owners(self, at: float) -> None:
+        """Record the end of each name whose tasks had no service, and are gone. No commit removes such a name."""
+        used = {slot.rpartition(".")[0] for slot in self.history.places}
+        used |= {api.name_of(service) for service in self.history.view.services()}
+        for name, owner in self._services.items():
+            if name not in used and not owner.removed:
+                self._services[name] = replace(owner, removed=True)
+                self.services.append(replace(owner, removed=True, at=at))
 
     def _set_panel(self, panel: StrategyPanel) -> None:
         self._panel = replace(panel, nodes=(), services=(), controls=(), changes=(), troubles=())

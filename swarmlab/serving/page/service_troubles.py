@@ -106,9 +106,8 @@ class TroubleTracker:
         service, before = self._history.view.service(service_id), self.present.get(service_id)
         tasks = self._history.view.tasks_of(service_id)
         problems = find_problems(service, tasks, now, lost) if service is not None else ()
-        is_settled = not problems and all(task.status.state >= api.TaskState.RUNNING for task in tasks)
-        if service is not None and not is_settled and (deadline := _find_deadline(service, tasks, now)):
-            self._look_soon(service_id, now, deadline)
+        if service is not None and (problems or not _has_started(service, tasks)):
+            self._look_at_deadline(service, tasks, now)
         if problems:
             trouble = self.present[service_id] = self._trouble(service_id, problems)
             return trouble if trouble != before else None
@@ -116,6 +115,10 @@ class TroubleTracker:
         if service is None:
             self._failures.pop(service_id, None)
         return before and ServiceTrouble(at=0.0, service=before.service, removed=service is None)
+
+    def _look_at_deadline(self, service: api.Service, tasks: Sequence[api.Task], now: api.Instant) -> None:
+        if deadline := _find_deadline(service, tasks, now):
+            self._look_soon(service.id, now, deadline)
 
     def _look_soon(self, service: api.ServiceId, now: api.Instant, earliest: int = 0) -> None:
         least = api.MILLISECOND if service in self.present and not self._is_live else SOON
@@ -142,6 +145,13 @@ class TroubleTracker:
             slots=tuple(slot_label(task, self._history.view) for task in problem.failed),
             failures=self._failures[service] if problem.failed else 0,
         )
+
+
+def _has_started(service: api.Service, tasks: Sequence[api.Task]) -> bool:
+    """Return whether all tasks of the service exist and have started. A quota can keep them from being created."""
+    wanted = service.spec.replicated.replicas if service.spec.replicated else 0
+    running = sum(task.status.state == api.TaskState.RUNNING for task in tasks)
+    return running >= wanted and all(task.status.state >= api.TaskState.RUNNING for task in tasks)
 
 
 def _find_deadline(service: api.Service, tasks: Sequence[api.Task], now: api.Instant) -> int | None:

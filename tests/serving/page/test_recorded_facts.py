@@ -100,6 +100,26 @@ def test_a_service_without_its_tasks_has_a_trouble():
     assert [(one.wanted, one.say) for one in recorder.troubles] == [(3, "the others are missing")]
 
 
+@pytest.mark.parametrize(("replicas", "troubles"), [(1, []), (3, [(3, "the others are missing")])])
+def test_tasks_that_are_never_created_begin_a_trouble(replicas, troubles):
+    recorder = a_recorder(a_service("web", replicas), RUNNING)
+    recorder.advance(at(600))
+    assert [(one.wanted, one.say) for one in recorder.troubles] == troubles
+
+
+def test_the_name_of_ended_tasks_without_a_service_is_forgotten():
+    ended, running = (
+        replace(RUNNING, id=name, service_id="", service_annotations=api.Annotations(name=name))
+        for name in ("ended", "running")
+    )
+    recorder = a_recorder(a_service("web", 0), ended, running)
+    commit(recorder, 10, api.Delete(api.Task, "ended"))
+    recorder.forget(5)
+    assert [(one.at, one.name) for one in recorder.services if one.removed] == [(10, "ended")]
+    recorder.forget(20)
+    assert sorted(one.name for one in recorder.services) == ["running", "web"]
+
+
 def test_the_loss_of_a_node_alone_begins_a_trouble():
     recorder = a_recorder(WEB, RUNNING)
     update(recorder, 600, api.Node, "w1", status=api.NodeStatus(state=api.NodeState.DOWN))
