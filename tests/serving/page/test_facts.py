@@ -86,6 +86,19 @@ def test_an_event_that_is_over_leaves_the_headline(page: Any, tmp_path: Path, st
     assert read(page, 611, "h1") == [later]
 
 
+def test_tasks_of_a_silent_node_do_not_count_as_running(page: Any, tmp_path: Path) -> None:
+    nodes = [W1, W2, replace(W1, at=10, state="silent"), replace(W2, at=20, state="silent")]
+    nodes += replace(W1, at=30, state="back"), replace(W2, at=30, state="back")
+    panel = replace(PANEL, nodes=nodes, start={"w1": ["db.1"], "w2": ["db.2", "db.3"]})
+    show(page, tmp_path, Scene(panels=[panel], end=40))
+    assert [read(page, at, "#services span, #also") for at in (15, 25, 35, 15)] == [
+        ["2/3", "2 tasks running on 1 of 2 nodes, 1 unknown. · w1 silent"],
+        ["0/3", "No tasks known to run, 3 unknown. · w1, w2 silent"],
+        ["\N{MULTIPLICATION SIGN}3", "3 tasks running on 2 nodes."],
+        ["2/3", "2 tasks running on 1 of 2 nodes, 1 unknown. · w1 silent"],
+    ]
+
+
 def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_path: Path) -> None:
     larger = SlotChange(at=10, slot="db.1", to="w1", stays=True, cpus=3 * 10**9)
     controls = [ControlStatus(at=20, strategy="binpack"), ControlStatus(at=30, outage="No manager leads")]

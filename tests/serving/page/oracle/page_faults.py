@@ -3,10 +3,11 @@
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from page_reader import ShownArm, ShownNode
 from sentence_rules import NO_LEADER, UPDATES_UNDER_WAY, find_false_sentences
-from true_facts import SECOND, Resources, TrueFacts, TrueNode, facts_between, pair_slots, service_of
+from true_facts import SECOND, Place, Resources, TrueFacts, TrueNode, TrueSlot, facts_between, pair_slots, service_of
 
 #: `swarmlab doctor` reports a missing task after a minute. The page may take a moment longer.
 DEGRADED_AFTER = 62 * SECOND
@@ -16,7 +17,9 @@ def find_faults(arm: ShownArm, candidates: Sequence[TrueFacts], timeline: Sequen
     """Return what is false in a panel, by the candidate that fits best. All of it must be true at one instant."""
     assert candidates, f"the clock shows {arm.clock}, before the run"
     results = []
-    for facts in candidates:
+    silent = {name for name, node in arm.nodes.items() if node.state == "silent"}
+    for logged in candidates:
+        facts = replace(logged, slots=tuple(_with_unknown_states(slot, silent) for slot in logged.slots))
         past = [earlier for earlier in timeline if earlier.at < facts.at] + [facts]
         faults = [*_task_faults(arm, facts), *_node_faults(arm, facts), *_service_faults(arm)]
         if arm.strategy != facts.strategy:
@@ -26,6 +29,15 @@ def find_faults(arm: ShownArm, candidates: Sequence[TrueFacts], timeline: Sequen
             return []
         results.append([f"{arm.clock} {arm.strategy}, at best {facts.at / SECOND:.3f} s: {fault}" for fault in faults])
     return min(results, key=len)
+
+
+def _with_unknown_states(slot: TrueSlot, silent: set[str]) -> TrueSlot:
+    """A page must claim no state for a task on a node that it shows as silent. `_node_faults` checks the node."""
+    places: dict[Place | None, Resources] = {}
+    for place, reservation in slot.places.items():
+        shown = Place(place.node, "unknown") if place and place.node in silent else place
+        places[shown] = min(reservation, places.get(shown, reservation))
+    return replace(slot, places=places)
 
 
 def _task_faults(arm: ShownArm, facts: TrueFacts) -> Iterator[str]:

@@ -85,10 +85,12 @@ class _Claims:
 
     # --- the cluster
 
-    @_rule(r"(?:No tasks running|(\d+) tasks? running on (?:(\d+) of )?(\d+) nodes?)((?:, \d+ \w+)*)")
-    def _counts(self, running: str, used: str, nodes: str, others: str) -> bool:
+    @_rule(r"(?:No tasks (running|known to run)|(\d+) tasks? running on (?:(\d+) of )?(\d+) nodes?)((?:, \d+ \w+)*)")
+    def _counts(self, none: str, running: str, used: str, nodes: str, others: str) -> bool:
         said = Counter({state: int(count) for count, state in re.findall(r"(\d+) (\w+)", others)})
         said["running"] = int(running or 0)
+        if none == "running" and said["unknown"]:
+            return False
         busy = {place.node for place in self._arm.tasks.values() if place.state == "running"}
         has_true_nodes = not running or (int(used or nodes), int(nodes)) == (len(busy), self._count_nodes())
         return has_true_nodes and said == Counter(place.state for place in self._arm.tasks.values())

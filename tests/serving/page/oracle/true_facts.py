@@ -55,7 +55,7 @@ class Place(NamedTuple):
 
     #: Empty for a pending task.
     node: str
-    #: "pending", "starting", "running", "stopping" or "failing".
+    #: "pending", "starting", "running", "stopping", "failing", or "unknown" on a silent node.
     state: str
 
     def __str__(self) -> str:

@@ -133,8 +133,7 @@ export function describeTask(view, selected, serverSections) {
   /** @type {Links} */
   const links = [{ kind: "service", name: service.name }];
   if (stop.node) {
-    const isSilent = census.node(stop.node).state === "silent";
-    state = isSilent ? `Unknown: ${node} does not answer` : `${capitalize(TASK_VERBS[kind])} on ${node}`;
+    state = kind === "unknown" ? `Unknown: ${node} does not answer` : `${capitalize(TASK_VERBS[kind])} on ${node}`;
     links.push({ kind: "node", name: node });
   }
   const commands = [`swarmlab explain ${taskArgument(scene, task)}`];

@@ -18,6 +18,7 @@ export const TASK_VERBS = Object.freeze({
   stopping: "stopping",
   failed: "failing",
   waits: "pending",
+  unknown: "unknown",
 });
 
 /**
@@ -46,6 +47,8 @@ class Tally {
   stopping = 0;
   failed = 0;
   waits = 0;
+  /** Those on a node that does not answer. */
+  unknown = 0;
 }
 
 /** @type {Readonly<Tally>} */
@@ -68,6 +71,7 @@ export class Census {
   /** @type {((task: Task, census: Census) => boolean) | undefined} */
   #filter;
   #filteredKey = -1;
+  #countedKey = -1;
   #scene;
 
   /**
@@ -168,7 +172,9 @@ export class Census {
     const slots = this.#popStaleSlots(position);
     this.#latest = position + POSITION_TOLERANCE;
     for (const slot of slots) this.#countSlot(slot);
-    if (slots.length) this.revision++;
+    const others = this.#listSlotsOfChangedNodes();
+    for (const slot of others) this.#countSlot(slot);
+    if (slots.length || others.length) this.revision++;
     this.#position = position;
     // A filter also reads the labels of nodes and the images of services.
     if (this.#filter && this.#filteredKey !== this.factsKey) this.setFilter(this.#filter);
@@ -215,6 +221,20 @@ export class Census {
     return slots;
   }
 
+  /** Return the slots whose node has begun or ceased to answer since they were counted. */
+  #listSlotsOfChangedNodes() {
+    if (this.#countedKey === this.factsKey) return [];
+    this.#countedKey = this.factsKey;
+    return [...this.byNode].flatMap(([node, { slots, unknown }]) =>
+      unknown === (this.#isSilent(node) ? slots.size : 0) ? [] : [...slots],
+    );
+  }
+
+  /** @param {string | null} node */
+  #isSilent(node) {
+    return node !== null && this.#findCurrent(this.arm.nodes.get(node))?.state === "silent";
+  }
+
   /** @param {{position: number}} fact */
   #isPast = (fact) => fact.position <= this.#latest;
 
@@ -236,7 +256,8 @@ export class Census {
       return;
     }
     const { state, why, foundAt, cpus, memory } = this.#findCurrent(stop.conditions) ?? stop;
-    const kind = stop.node ? state || "runs" : "waits";
+    const lastKnown = stop.node ? state || "runs" : "waits";
+    const kind = this.#isSilent(stop.node) ? "unknown" : lastKnown;
     const service = this.#scene.service(serviceOf(slot));
     /** @type {Task} */
     const task = { slot, stop, service, why: stop.node ? stop.why : why, foundAt, cpus, memory, kind, matches: false };

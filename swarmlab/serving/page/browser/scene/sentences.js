@@ -92,12 +92,13 @@ function nameService(census, tasks) {
  * @param {Census} census
  */
 export function describeCounts(census) {
-  const { runs, failed, starting, stopping, waits } = census.total;
+  const { runs, failed, starting, stopping, waits, unknown } = census.total;
   const usedNodes = [...census.byNode.values()].filter((tally) => tally.runs).length;
   const allNodes = listNodes(census).length;
   const nodes = `${usedNodes < allNodes ? `${formatNumber(usedNodes)} of ` : ""}${countOf(allNodes, "node")}`;
-  const clauses = [runs ? `${countOf(runs, "task")} running on ${nodes}` : "No tasks running"];
-  for (const [state, count] of Object.entries({ failing: failed, starting, stopping, pending: waits })) {
+  const none = unknown ? "No tasks known to run" : "No tasks running";
+  const clauses = [runs ? `${countOf(runs, "task")} running on ${nodes}` : none];
+  for (const [state, count] of Object.entries({ failing: failed, starting, stopping, pending: waits, unknown })) {
     if (count) clauses.push(`${formatNumber(count)} ${state}`);
   }
   return `${clauses.join(", ")}.`;
