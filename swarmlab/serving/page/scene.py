@@ -29,7 +29,8 @@ class PageNode(api.Value, frozen=True, kw_only=True):
     #: Labels that users have set.
     labels: Mapping[str, str] = {}
     #: "ready", "silent", "lost", "stopped", "paused", "drained", "asleep", "booting", "absent" for a node that joins
-    #: later, "gone" for a removed node, or "back" or "flapping" for a node that is ready again.
+    #: later, "gone" for a removed node, "agentless" for a simulated manager, or "back" or "flapping" for a node that
+    #: is ready again.
     state: str = "ready"
 
 

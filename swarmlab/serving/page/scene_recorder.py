@@ -257,7 +257,7 @@ class SceneRecorder:
         state = self.history.states.get(node, "gone")
         before = self._nodes[node].state if node in self._nodes else ""
         if node in self._agentless and state != "gone":
-            state = "drained"
+            state = "agentless"
         if node in self._silent and state not in (*AWAY, "absent", "asleep"):
             return "silent"
         if state == "ready" and before in (*AWAY, "silent", "flapping") and node in self._arrivals.flapping:

@@ -99,6 +99,15 @@ def test_tasks_of_a_silent_node_do_not_count_as_running(page: Any, tmp_path: Pat
     ]
 
 
+def test_a_manager_without_an_agent_is_no_news_for_long(page: Any, tmp_path: Path) -> None:
+    manager = replace(W2, state="agentless")
+    nodes = [W1, manager, replace(manager, at=5, state="silent"), replace(manager, at=10)]
+    show(page, tmp_path, Scene(panels=[replace(PANEL, nodes=nodes)], end=1000))
+    counts = "1 task running on 1 of 2 nodes."
+    assert read(page, 30, "h1, #also, h2 > span") == ["Node w2 answers again.", counts, ""]
+    assert read(page, 700, "h1, #also") == [counts, ""]
+
+
 def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_path: Path) -> None:
     larger = SlotChange(at=10, slot="db.1", to="w1", stays=True, cpus=3 * 10**9)
     controls = [ControlStatus(at=20, strategy="binpack"), ControlStatus(at=30, outage="No manager leads")]

@@ -57,7 +57,7 @@ def test_a_node_can_be_removed_while_its_status_is_unknown():
 def test_a_manager_without_an_agent_takes_no_tasks_until_it_is_gone():
     recorder = a_recorder(agentless={"w1"})
     commit(recorder, 2, api.Delete(api.Node, "w1"))
-    assert states_of(recorder.nodes, "w1") == [(0, "drained"), (2, "gone")]
+    assert states_of(recorder.nodes, "w1") == [(0, "agentless"), (2, "gone")]
 
 
 def test_a_flapping_node_is_stable_only_after_a_minute():
@@ -168,7 +168,8 @@ def test_only_managers_of_a_scenario_have_no_agent_and_a_demoted_one_is_not_miss
     )
     [panel] = record_scene(tmp_path / "managers.yml").panels
     states = {node.name: node.state for node in panel.nodes}
-    assert states == dict.fromkeys(["m1", "m3", "m4"], "drained") | {"m2": "silent", "w1": "ready", "late": "ready"}
+    agentless = dict.fromkeys(["m1", "m3", "m4"], "agentless")
+    assert states == agentless | {"m2": "silent", "w1": "ready", "late": "ready"}
 
 
 def a_run(folder: Path, *rows: str, **fields) -> Run:

@@ -41,7 +41,7 @@ def _to_steps(event: Mapping[str, Any], log: list[Event]) -> Iterator[Event]:
         elif action in ("manager-down", "manager-up"):
             yield _switch_manager(at, value, is_on=action == "manager-up")
         elif action == "promote":  # Its node exists at once, but it starts only when the leader has admitted it.
-            yield _change_node(at, value, status="ready", availability="drained")
+            yield _change_node(at, value, status="ready", availability="agentless")
             start = next(line["at"] for line in log if line["at"] >= at and line["component"] == f"raft/{value}")
             yield _switch_manager(start, value, is_on=True)
         elif action == "kill-leader":

@@ -188,7 +188,7 @@ class _Claims:
     @_rule(rf"{_NODES} ({'|'.join(_PREDICATES)})")
     def _node_event(self, names: str, count: str, predicate: str) -> bool:
         state, returns = next(claim for form, claim in _PREDICATES.items() if re.fullmatch(form, predicate))
-        states = {state} if state else {"ready", "paused", "drained"}
+        states = {state} if state else {"ready", "paused", "drained", "agentless"}
         true = [name for name, node in self._facts.nodes.items() if states & node.states and node.returns >= returns]
         if "joined" in predicate:
             true = [name for name in true if not self._facts.nodes[name].returns]

@@ -70,7 +70,7 @@ class _LoggedCluster:
         self._updates: dict[str, str] = {}
         #: {term: whether its leader leads}. It is empty if the log has no elections.
         self._terms: dict[int, bool] = {}
-        #: Simulated managers are drained and have no agent, so their missing heartbeats say nothing of the machines.
+        #: Simulated managers have no agent, so their missing heartbeats say nothing of the machines.
         self._agentless: set[str] = set()
 
     def apply(self, event: Event) -> None:
@@ -126,7 +126,7 @@ class _LoggedCluster:
         self._agentless.add(name)
         before = self._nodes.get(name, TrueNode(Resources()))
         returns = before.returns + (is_on and not before.answers)
-        self._change_node(name, status="ready", availability="drained", answers=is_on, returns=returns)
+        self._change_node(name, status="ready", availability="agentless", answers=is_on, returns=returns)
 
     def _change_node(self, name: str, **changes: Any) -> None:
         self._nodes[name] = replace(self._nodes.get(name, TrueNode(Resources())), **changes)

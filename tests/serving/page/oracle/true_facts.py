@@ -24,7 +24,7 @@ class TrueNode:
     labels: Mapping[str, str] = field(default_factory=dict)
     #: As the managers know it: "ready", "silent", "lost", "stopped", "gone", or "absent" before it has joined.
     status: str = "absent"
-    #: "ready", "paused" or "drained".
+    #: "ready", "paused", "drained", or "agentless" for a simulated manager.
     availability: str = "ready"
     #: False while it is off or cut off, whether or not the managers have noticed.
     answers: bool = True

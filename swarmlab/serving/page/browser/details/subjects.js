@@ -40,6 +40,7 @@ const TAG_WORDS = {
   silent: "Does not answer",
   back: "Ready again",
   gone: "Removed",
+  agentless: "Simulated without an agent",
   full: "Ready, but full",
 };
 

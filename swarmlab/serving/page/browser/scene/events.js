@@ -21,7 +21,7 @@ const UPDATE_WORDS = {
  */
 export function kindOfChange(before, state) {
   if (before === "absent" && state !== "asleep" && state !== "booting") return "joined";
-  if (before === "silent" && ["back", "drained", "paused"].includes(state)) return "answers";
+  if (before === "silent" && ["back", "drained", "paused", "agentless"].includes(state)) return "answers";
   if (state === "back") return before === "stopped" ? "restarted" : "back";
   if (state !== "ready") return state;
   return { flapping: "stable", asleep: "booted", booting: "booted" }[before] ?? "active";

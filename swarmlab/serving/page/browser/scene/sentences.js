@@ -126,7 +126,7 @@ function describeNodeStates(view, census) {
   const namesByState = new Map();
   for (const { id, name } of view.scene.nodes) getOrCreate(namesByState, census.node(id).state, () => []).push(name);
   return [...namesByState]
-    .filter(([state]) => !["ready", "back", "gone", "absent"].includes(state))
+    .filter(([state]) => !["ready", "back", "gone", "absent", "agentless"].includes(state))
     .map(([state, names]) => `${names.length > 3 ? countOf(names.length, "node") : names.join(", ")} ${state}`);
 }
 
@@ -156,7 +156,7 @@ function isHeadline(view, census, { at, position, state }, troubles) {
   }
   const { resizes } = census.arm;
   const resize = resizes[bisect(resizes, view.isPast)];
-  const lasts = !["back", "ready", "gone", "asleep"].includes(state);
+  const lasts = !["back", "ready", "gone", "asleep", "agentless"].includes(state);
   return lasts || (!isEventOld(view, census) && (!resize || resize.at <= at + HEADLINE_SECONDS));
 }
 
@@ -233,7 +233,7 @@ function describeEventOutcome(view, census, event) {
   const count = sum(nodes.map((node) => census.onNode(node).slots.size));
   const theirTasks = `${isMany ? "Their" : "Its"} ${countOf(count, "task")}`;
   if (state === "silent") return count ? `The state of ${theirTasks.toLowerCase()} is unknown.` : "";
-  if (["asleep", "booting"].includes(state) && !count) return "";
+  if (["asleep", "booting", "agentless"].includes(state) && !count) return "";
   if (isAway(state) || state === "drained") return describeDepartures(view, census, event);
   if (!count) {
     const hadTasks = nodes.some((node) =>
