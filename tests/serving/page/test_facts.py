@@ -50,7 +50,7 @@ def test_a_verdict_lasts_as_long_as_its_facts(page: Any, tmp_path: Path) -> None
     nodes = [W1, W2, replace(W1, at=10, state="drained"), replace(W1, at=50, state="gone")]
     show(page, tmp_path, Scene(panels=[replace(PANEL, nodes=nodes, changes=changes)], end=60))
     assert [read(page, at, "h2 > span, .note span") for at in (9, 19, 29, 39, 49, 59)] == [
-        ["All is quiet.", ""],
+        ["", ""],
         ["Its 1 task is still on it.", ""],
         ["Its 1 task waits.", "1 task of db is pending: first"],
         ["Its 1 task waits.", "1 task of db is pending: second"],

@@ -104,9 +104,8 @@ class _Claims:
 
     @_rule("All is quiet")
     def _quiet(self) -> bool:
-        is_updating = any(state in UPDATES_UNDER_WAY for state in self._facts.updates.values())
-        all_run = self._arm.count_tasks("running") == len(self._arm.tasks)
-        return all_run and self._facts.has_leader and not is_updating
+        """No page can know that: a partition of the managers leaves no trace in the store."""
+        return False
 
     @_rule(f"{NO_LEADER}: .*")
     def _no_leader(self) -> bool:

@@ -281,8 +281,7 @@ function describeActivity({ total: { waits, failed, starting, stopping } }) {
 function describeSituation(view, census, counts) {
   const { outage } = census.control;
   if (outage) return { topic: `${outage}.`, outcome: "This is the last known state.", isAlarming: true };
-  const troubles = view.troubles(census);
-  const severe = troubles.filter((each) => each.severe);
+  const severe = view.troubles(census).filter((each) => each.severe);
   const [update] = listUpdates(census);
   const event = census.lastNodeEvent(true);
   if (event && isHeadline(view, census, event, severe) && !(update && update.position > event.position)) {
@@ -298,8 +297,7 @@ function describeSituation(view, census, counts) {
     return { topic: `${service}: ${describeTrouble(census, trouble)}`, outcome, isAlarming: true };
   }
   if (update) return { topic: update.say, outcome: activity };
-  const isQuiet = !troubles.length && !listNodes(census).some((id) => isAway(census.node(id).state));
-  return { topic: counts, outcome: activity || (isQuiet ? "All is quiet." : "") };
+  return { topic: counts, outcome: activity };
 }
 
 /**
