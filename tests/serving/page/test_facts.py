@@ -108,6 +108,27 @@ def test_a_manager_without_an_agent_is_no_news_for_long(page: Any, tmp_path: Pat
     assert read(page, 700, "h1, #also") == [counts, ""]
 
 
+@pytest.mark.parametrize(
+    ("event", "moved", "present", "past"),
+    [
+        (replace(W1, state="lost"), False, "Its 1 task restarts on another", "Its 1 task has restarted on another"),
+        (replace(W2, state="back"), True, "1 task moves back", "1 task has moved back"),
+        (replace(W2, state="back"), False, "1 task starts there", "1 task has started there"),
+    ],
+    ids=["restart", "move", "start"],
+)
+def test_the_tense_follows_the_task(
+    page: Any, tmp_path: Path, event: PageNode, moved: bool, present: str, past: str
+) -> None:
+    """The task starts, runs and stops."""
+    start = SlotChange(at=20, slot="db.1", to="w2", state="starting", moved=moved)
+    changes = [start, replace(start, at=30, state="", stays=True), replace(start, at=40, state="stopping", stays=True)]
+    panel = replace(PANEL, nodes=[W1, W2, replace(event, at=10)], changes=changes)
+    show(page, tmp_path, Scene(panels=[panel], end=50))
+    verdicts = [read(page, at, "h2 > span")[0] for at in (25, 35, 45)]
+    assert (verdicts[0].startswith(present), verdicts[1].startswith(past), verdicts[2]) == (True, True, ""), verdicts
+
+
 def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_path: Path) -> None:
     larger = SlotChange(at=10, slot="db.1", to="w1", stays=True, cpus=3 * 10**9)
     controls = [ControlStatus(at=20, strategy="binpack"), ControlStatus(at=30, outage="No manager leads")]
@@ -199,7 +220,7 @@ def test_an_outage_that_no_manager_notices_is_marked(page: Any, tmp_path: Path) 
     show(page, tmp_path, record_workload(tmp_path, "a", [(60, "stop", "a"), (65, "start", "a")], [10]))
     assert read(page, 62) == ["Node a stops answering.", "The state of its 1 task is unknown."]
     assert read(page, 65.5) == ["Node a answers again.", "1 task has failed."]
-    assert read(page, 90) == ["Node a answers again.", "1 task starts there."]
+    assert read(page, 90) == ["Node a answers again.", "1 task has started there."]
     assert read(page, 90, ".mark")[0] == "a back"
     assert read(page, 90, ".went, .none") == ["1 started", "1 restarted"]
 

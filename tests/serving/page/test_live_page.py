@@ -66,7 +66,7 @@ def test_a_node_stops_and_starts(cluster: LiveCluster, url: str) -> None:
         page.wait_for_selector("h1:text-is('Node w3 was stopped.')")
         wait_until(lambda: node_of(page, "rebalance", lost) in ("w1", "w2"), lambda: page.inner_text("main"))
         cluster.ok("node", "start", "w3")
-        page.wait_for_selector("h2:has-text('1 task travels back.')")
+        page.wait_for_selector("h2:has-text('1 task has moved back.')")
         # The shadow strategy has a cluster of its own, with the same nodes. It moves nothing.
         assert {node_of(page, "spread", task) for task in places} == {"w1", "w2"}
         assert "w3" in {node_of(page, "rebalance", task) for task in places}

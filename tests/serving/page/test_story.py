@@ -67,7 +67,7 @@ def test_a_global_task_does_not_restart_elsewhere(browser, tmp_path):
     (tmp_path / "agents.html").write_text(page_html(record_scene(tmp_path / "agents.yml")))
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/agents.html")
-        assert page.inner_text("h2 > span") == "2 of its 3 tasks restart on other nodes."
+        assert page.inner_text("h2 > span") == "2 of its 3 tasks have restarted on other nodes."
 
 
 def test_a_removed_service_has_not_recovered(browser, tmp_path):
@@ -100,7 +100,7 @@ def test_squares(story, browser, tmp_path):
         time.press("End")
         assert time.get_attribute("aria-valuetext").endswith(", Node w4 died and came back.")
         verdicts = [page.inner_text(f'[aria-label="strategy {strategy}"] h2') for strategy in STORY_STRATEGIES]
-    assert [verdict.split("\n")[-1] for verdict in verdicts] == ["It stays empty.", "2 tasks travel back."]
+    assert [verdict.split("\n")[-1] for verdict in verdicts] == ["It stays empty.", "2 tasks have moved back."]
     at_home = dict.fromkeys(MOVED, "w4")
     waiting = dict.fromkeys(MOVED, "")
     elsewhere = {"web.4": "w2", "api.2": "w3", "api.6": "w1"}

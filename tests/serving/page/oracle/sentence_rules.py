@@ -5,7 +5,7 @@ The squares of the panel are compared with the same facts, so the rules count th
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from datetime import timedelta
 from itertools import pairwise
 
@@ -16,6 +16,7 @@ NO_LEADER = "No manager leads"
 UPDATES_UNDER_WAY = {"updating": "is being updated", "rollback-started": "is being rolled back"}
 _END_OF_RUN = r"Its run ended at ([\d:]+)"
 _AS_OF = r"(?:as of ([\d:]+(?: to [\d:]+)?), )?"
+_RESTARTS = r"(?:restarts?|ha(?:s|ve) restarted) on (?:an)?other nodes?"
 _NODES = r"(?:Nodes? (.+?)|(\d+) nodes)"
 #: {what is said of nodes: their state, or "" for any in which they answer; how often they must have returned}
 _PREDICATES = {
@@ -229,11 +230,13 @@ class _Claims:
     def _still_there(self, share: str, total: str) -> bool:
         return self._is_former_total(int(total)) and int(share or total) == self._count_squares()
 
-    @_rule(r"(?:(\d+) of )?(?:[Ii]ts|[Tt]heir) (\d+) tasks? (waits?(?: for a node)?|restarts? on (?:an)?other nodes?)")
+    @_rule(rf"(?:(\d+) of )?(?:[Ii]ts|[Tt]heir) (\d+) tasks? (waits?(?: for a node)?|{_RESTARTS})")
     def _displaced(self, share: str, total: str, verb: str) -> bool:
         """Replicas that the log does not tell apart leave a range."""
         if verb.startswith("wait"):
             slots = [slot for slot in self._pending_slots() if slot.needs_node or "node" not in verb]
+        elif not self._has_true_tense(int(share or total), verb, self._arm.nodes):
+            return False
         else:
             slots = [slot for slot, place in self._pairs if place and place.node]
         fitting = Counter(map(_key_of, slots))
@@ -241,11 +244,16 @@ class _Claims:
         least, most = (fitting - others).total(), (fitting & self._count_former_tasks(any)).total()
         return self._is_former_total(int(total)) and least <= int(share or total) <= most
 
+    def _has_true_tense(self, count: int, verb: str, nodes: Collection[str]) -> bool:
+        """Tasks that have arrived on these nodes run. In the present tense, one of them still starts."""
+        states = [place.state for place in self._arm.tasks.values() if place.node in nodes]
+        return states.count("running") >= count if verb.startswith("ha") else "starting" in states
+
     def _is_former_total(self, total: int) -> bool:
         return self._count_former_tasks(all).total() <= total <= self._count_former_tasks(any).total()
 
-    @_rule(r"(\d+) tasks? (?:travels? back|moves? there)")
-    def _moved_there(self, count: str) -> bool:
+    @_rule(r"(\d+) tasks? (moves?|ha(?:s|ve) moved) (?:back|there)")
+    def _moved_there(self, count: str, verb: str) -> bool:
         """Those that have left again do not count."""
         least = most = 0
         for name in self._subjects:
@@ -255,12 +263,14 @@ class _Claims:
             left = sum((earlier - later).total() for earlier, later in pairwise(counts))
             least += now.moves_done - (before.moves_done if before else 0) - left
             most += now.moves_begun - (before.moves_begun if before else 0)
-        return least <= int(count) <= min(most, self._count_squares())
+        has_true_count = least <= int(count) <= min(most, self._count_squares())
+        return has_true_count and self._has_true_tense(int(count), verb, self._subjects)
 
-    @_rule(r"(\d+) tasks? starts? there")
-    def _started_there(self, count: str) -> bool:
+    @_rule(r"(\d+) tasks? (starts?|ha(?:s|ve) started) there")
+    def _started_there(self, count: str, verb: str) -> bool:
         squares = self._count_squares()
-        return squares - self._count_former_tasks(any).total() <= int(count) <= squares
+        has_true_count = squares - self._count_former_tasks(any).total() <= int(count) <= squares
+        return has_true_count and self._has_true_tense(int(count), verb, self._subjects)
 
 
 def _to_period(instants: Sequence[int]) -> str:

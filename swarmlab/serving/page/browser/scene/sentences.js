@@ -196,7 +196,22 @@ function describeDepartures(view, census, { nodes }) {
   };
   if (staying.size) return say(staying.size, `is still on ${there}`, `are still on ${there}`);
   if (waiting) return say(waiting, "waits", "wait");
-  return others.length ? say(others.length, "restarts on another node", "restart on other nodes") : "";
+  return inTenseOf(
+    others,
+    say(others.length, "restarts on another node", "restart on other nodes"),
+    say(others.length, "has restarted on another node", "have restarted on other nodes"),
+  );
+}
+
+/**
+ * Return the sentence about tasks that have got a node: one while some start, the other once all run, or else none.
+ * @param {Task[]} tasks
+ * @param {string} present
+ * @param {string} past
+ */
+function inTenseOf(tasks, present, past) {
+  if (tasks.some((task) => task.kind === "starting")) return present;
+  return tasks.length && tasks.every((task) => task.kind === "runs") ? past : "";
 }
 
 /**
@@ -244,19 +259,24 @@ function describeEventOutcome(view, census, event) {
   }
   const hasFailures = nodes.some((node) => census.onNode(node).failed);
   if (hasFailures && kind === "answers") return `${countOf(census.total.failed, "task has", "tasks have")} failed.`;
-  const stops = nodes.flatMap((node) => [...census.onNode(node).slots].map((slot) => census.tasks.get(slot)?.stop));
-  const arrivals = stops.filter((stop) => stop && stop.position >= position);
-  const moved = arrivals.filter((stop) => stop?.moved).length;
-  if (moved && ["back", "restarted", "answers", "flapping"].includes(kind)) {
-    return `${countOf(moved, "task travels", "tasks travel")} back.`;
-  }
-  if (moved) return `${countOf(moved, "task moves", "tasks move")} there.`;
+  const tasks = nodes.flatMap((node) => [...census.onNode(node).slots].map((slot) => required(census.tasks.get(slot))));
+  const arrivals = tasks.filter(({ stop }) => stop.position >= position);
+  /** @type {(some: Task[], verb: string, participle: string, where: string) => string} */
+  const say = (some, verb, participle, where) =>
+    inTenseOf(
+      some,
+      `${countOf(some.length, `task ${verb}s`, `tasks ${verb}`)} ${where}.`,
+      `${countOf(some.length, "task has", "tasks have")} ${participle} ${where}.`,
+    );
+  const moved = arrivals.filter(({ stop }) => stop.moved);
+  const hasReturned = ["back", "restarted", "answers", "flapping"].includes(kind);
+  if (moved.length) return say(moved, "move", "moved", hasReturned ? "back" : "there");
   /** @param {Condition} condition */
   const isFailure = (condition) =>
     condition.state === "failed" && condition.position >= position && view.isPast(condition);
-  const restarts = hasFailures ? [] : stops.filter((stop) => stop?.conditions.some(isFailure));
-  const started = new Set([...arrivals, ...restarts]).size;
-  if (started) return `${countOf(started, "task starts", "tasks start")} there.`;
+  const restarts = hasFailures ? [] : tasks.filter(({ stop }) => stop.conditions.some(isFailure));
+  const started = [...new Set([...arrivals, ...restarts])];
+  if (started.length) return say(started, "start", "started", "there");
   return `${theirTasks} ${count === 1 ? "stays" : "stay"}.`;
 }
 
