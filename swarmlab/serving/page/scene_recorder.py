@@ -13,7 +13,7 @@ from swarmlab.formats.kubernetes.workloads import IMAGE
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.scheduling.rebalancer.triggers import NodeArrivals
-from swarmlab.serving.page.placement_history import NOT_SCHEDULED, PlacementChange, PlacementHistory, read_reservation
+from swarmlab.serving.page.placement_history import PlacementChange, PlacementHistory, read_reservation
 from swarmlab.serving.page.scene import (
     ControlStatus,
     PageNode,
@@ -26,8 +26,6 @@ from swarmlab.serving.page.scene import (
 )
 from swarmlab.serving.page.service_troubles import ServiceTrouble, TroubleTracker
 
-#: The creation and the placement of a task within this time are one change.
-TOGETHER = api.SECOND
 #: A flapping node that stays for this long is stable again.
 STABLE = api.MINUTE
 #: States in which a node has no tasks.
@@ -180,7 +178,6 @@ class SceneRecorder:
     def news(self) -> StrategyPanel | None:
         """Return what is new in the panel since the last call or the start; None if nothing is."""
         nodes, services, controls, changes, troubles = known = self._known
-        self.changes[changes:] = _without_short_waits(self.changes[changes:])
         self._known = self._count_facts()
         if self._known == known:
             return None
@@ -282,19 +279,6 @@ class SceneRecorder:
 
     def _seconds(self, now: api.Instant) -> float:
         return round(api.between(self._start, now) / api.SECOND, 3)
-
-
-def _without_short_waits(changes: Sequence[SlotChange]) -> list[SlotChange]:
-    """Leave out that a task had no node, if the scheduler gave it one at once. That is a third of all changes."""
-    kept: list[SlotChange] = []
-    later: dict[str, SlotChange] = {}
-    for change in reversed(changes):
-        after = later.get(change.slot)
-        is_placed = after is not None and after.to is not None and after.at - change.at < TOGETHER / api.SECOND
-        if not is_placed or change.why != NOT_SCHEDULED or change.stays or change.restarts:
-            kept.append(change)
-        later[change.slot] = change
-    return kept[::-1]
 
 
 def _to_change(at: float, change: PlacementChange) -> SlotChange:

@@ -1,4 +1,4 @@
-"""What a scene has at its start, what it leaves out, and how it forgets what is long past."""
+"""What a scene has at its start, what it keeps, and how it forgets what is long past."""
 
 import time
 from itertools import chain, repeat
@@ -110,19 +110,18 @@ def test_the_first_picture_has_all_troubles() -> None:
     assert scene.news(api.after(now, api.MINUTE)) is None
 
 
-@pytest.mark.parametrize(("seconds", "is_shown"), [(0.1, False), (2, True)])
-def test_a_short_wait_is_left_out(seconds: float, is_shown: bool) -> None:
+def test_a_short_wait_is_kept() -> None:
     """Pages that are open and those that are opened later get the same changes."""
     decisions = SteadyDecisions(5, 20, 2, 0)
     source, now = _source(decisions.scheduler.store), _now()
     scene = LiveScene(source, source.view(), now)
-    instants = chain([now], repeat(api.after(now, api.seconds(seconds))))
+    instants = chain([now], repeat(api.after(now, api.seconds(0.1))))
     source.watch(lambda committed: scene.add(committed, next(instants)))
     decisions.scheduler.fill(light_service("new", decisions.rng))
     list(scene.record())
     news = scene.news(now)
     assert news is not None
-    assert [change.to is None for change in news.panels[0].changes] == [True] * is_shown + [False]
+    assert [change.to is None for change in news.panels[0].changes] == [True, False]
     assert scene.scene(now).panels[0].changes == news.panels[0].changes
 
 

@@ -81,7 +81,7 @@ def test_a_slot_follows_its_next_task_once_that_is_assigned(state, place):
     assert [(one.at, one.to, one.state) for one in recorder.changes] == [(1, "w1", "stopping"), (2, *place)]
 
 
-def test_a_short_wait_is_kept_if_it_counts_a_restart():
+def test_a_restart_on_another_node_counts_once():
     recorder = a_recorder(WEB, RUNNING)
     update(recorder, 1, api.Task, "old", status=api.TaskStatus(state=State.FAILED), desired_state=State.SHUTDOWN)
     paused = replace(recorder.history.view.node("w1"), spec=api.NodeSpec(availability=api.Availability.PAUSE))
