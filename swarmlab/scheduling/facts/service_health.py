@@ -138,7 +138,8 @@ def _update_problems(service: api.Service) -> Sequence[ServiceProblem]:
     text = FAILED_UPDATES.get(status.state) if status is not None else None
     if status is None or text is None:
         return ()
-    why = f": {status.message}" if status.message else ""
+    # The usual message of a finished rollback only repeats its state.
+    why = f": {status.message}" if status.message not in ("", "rollback completed") else ""
     if status.state is api.UpdateState.ROLLBACK_COMPLETED:
         remedy = f"'swarmlab service ps {name}' shows why; correct the new version and update again"
         return [ServiceProblem(name, f"{text}{why}", remedy, severe=False)]

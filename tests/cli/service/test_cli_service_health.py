@@ -128,6 +128,11 @@ def test_updates_that_failed(ground: CliHarness, state: UpdateState, text: str) 
     assert f"{text}: task 1 failed; " in ground.cli("explain", "web").out
 
 
+def test_a_finished_rollback_is_said_once() -> None:
+    status = UpdateStatus(state=UpdateState.ROLLBACK_COMPLETED, message="rollback completed")
+    assert _texts(*RUNS, service=replace(WEB, update_status=status)) == ["web: update rolled back"]
+
+
 def test_a_real_crash_loop_is_an_error(run_dir: Path) -> None:
     """The tasks are processes that end with an exit code."""
     cluster = LiveCluster(run_dir, "--executor", "process", "--workers", "1", "--metrics", "off")

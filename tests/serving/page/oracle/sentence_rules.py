@@ -149,7 +149,7 @@ class _Claims:
     def _update(self, service: str, words: str) -> bool:
         return UPDATES_UNDER_WAY.get(self._facts.updates.get(service, "")) == words
 
-    @_rule(r"(\S+): update rolled back: rollback completed")
+    @_rule(r"(\S+): update rolled back")
     def _rolled_back(self, service: str) -> bool:
         return self._facts.updates.get(service) == "rollback-completed"
 
