@@ -13,10 +13,12 @@ from swarmlab.control_plane.virtual.proof_counts import ProofCounter
 from swarmlab.laboratory.experiment.meters import measures
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.laboratory.reports import html_report
 from swarmlab.laboratory.reports.metric_definitions import define_metric
 from swarmlab.laboratory.reports.run_scenes import record_runs, scenario_scene
 from swarmlab.laboratory.reports.scene_charts import scene_charts
 from swarmlab.plugin import NOT_SEARCHED
+from swarmlab.serving.page import Scene, StrategyPanel
 
 REJOIN = str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml")
 SERVICES = "services:count=3,replicas=3,cpu=choice:1:2 | machines:3x16cpu/64GiB"
@@ -88,3 +90,9 @@ def test_the_proofs_of_a_run_are_a_sentence() -> None:
         proofs.on_record("proof", {"goal": goal, "outcome": outcome})
     wanted = "The solver proved 1 of 3 placement plans optimal; it improved 1 without a proof and did not search 1"
     assert proofs.to_sentence() == wanted
+
+
+@pytest.mark.parametrize(("arms", "has_menus"), [("ab", False), ("abc", True)])
+def test_only_a_playback_of_more_than_two_arms_mentions_its_menus(arms: str, has_menus: bool) -> None:
+    scene = Scene(panels=[StrategyPanel(strategy=name) for name in arms], end=1.0)
+    assert ("The menu above each side" in html_report._picture(scene)) == has_menus

@@ -10,7 +10,7 @@ from size_limits import SHORTCUTS, with_tiny
 from swarmlab_plugins import affinity
 
 from swarmlab import api
-from swarmlab.plugin import Host, Strategy, hookimpl
+from swarmlab.plugin import Host, Placement, Refusals, Strategy, hookimpl
 from swarmlab.plugin.hosting import jumps, ladders, look_ahead, stepwise
 from swarmlab.plugin.hosting.plain import plain_calls
 from swarmlab.plugin.hosting.registry import create_strategy
@@ -294,3 +294,28 @@ def test_a_filter_sees_the_changed_label_of_a_running_neighbor():
     assert counts(harness, "web") == [0]
     harness.change(api.Service, "db", spec=a_service("db").spec)
     assert counts(harness, "web") == [1]
+
+
+def test_no_jump_passes_a_shipped_filter_that_counts_tasks():
+    """Shipped functions get no ladder."""
+
+    def at_most_three(nodes):
+        return Refusals(nodes.tasks >= 3, "it has three tasks")
+
+    at_most_three.__module__ = "swarmlab_plugins.at_most_three"
+    host = a_host(filter=at_most_three, score=lambda node: node.cpus)
+    assert counts(place(host, NODES[:2], a_service("web", 20, cpus=0.25))) == [3, 3]
+
+
+def test_no_jump_takes_a_node_that_the_strategy_never_chooses():
+    """After five tasks, the score prefers the other node. A strategy that declines it is offered all nodes."""
+
+    class Second(Strategy):
+        name = "second"
+        is_stateless = places_singly = True
+
+        def place(self, groups, view):
+            return [Placement(each.id, [1], [each.count]) for each in groups if view.capacity(each)[1] >= each.count]
+
+    host = Host(Second(), a_host(score=lambda node: node.free_cpus).hooks.plugins, strict=True)
+    assert counts(place(host, NODES[:2], a_service("web", 20, cpus=0.25))) == [0, 20]

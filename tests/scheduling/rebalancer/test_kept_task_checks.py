@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store import apply
-from swarmlab.plugin import Host, Trigger
-from swarmlab.scheduling.moves import PROMISE_EXTENSION, START_FIRST, MovePromise, to_promise_resource
-from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
+from swarmlab.plugin import Host, Move, Trigger
+from swarmlab.scheduling.moves import PROMISE_EXTENSION, START_FIRST, STOP_FIRST, MovePromise, to_promise_resource
+from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.state import RebalancerState
@@ -53,3 +53,18 @@ def test_the_move_of_a_task_whose_node_was_removed_harms_nothing():
     context = a_context(running("far.1", FAR, "removed"))
     rules, task = SlotRules(context), context.snapshot.task("far.1")
     assert rules.check_task(to_task_view(task, NOW), rules.view_of(FAR)) is None
+
+
+def test_a_task_that_the_plan_excludes_has_no_targets():
+    context = a_context(running("far.1", FAR, "n2"), running("far.2", FAR, "n3", 2))
+    rules = ProposerRules(context, MoveChecks(context), {"far.1": api.Reason("recent", "it has just moved")})
+    view = create_view(context, Host.load("spread", strict=True), rules)
+    view.set_move_rules(rules, rules.find_targets)
+    assert [view.move_targets(view.task(name)).any() for name in ("far.1", "far.2")] == [False, True]
+
+
+def test_an_only_replica_that_would_stop_first_stays_because_of_the_gap():
+    only = a_service("only")
+    checks = MoveChecks(a_context(only, running("only.1", only, "n2")))
+    move = Move("only.1", "", "", service="only", slot=1, source="n2", order=STOP_FIRST)
+    assert checks.check_departure(move) == LEAVES_GAP

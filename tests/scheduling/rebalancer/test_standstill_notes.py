@@ -11,6 +11,7 @@ from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules
 from swarmlab.scheduling.rebalancer.short_nodes import ShortNodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
+from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope
 
 
 def write_notes(replicas, later, short):
@@ -65,3 +66,6 @@ def test_a_plan_without_the_notes_about_nodes_has_the_same_moves_and_makes_no_tr
     assert note.startswith("w2 stays underloaded with 1 task")
     assert brief._replace(notes=full.notes) == full
     assert len(brief.moves) == 1
+    scope = PlanScope(nodes=(brief.moves[0].to,))
+    scoped = planner_module.plan_moves(context, host, host.registry.find_proposers(), scope)
+    assert (scoped.moves, scoped.notes) == (brief.moves, brief.notes), "a plan for some nodes has no such notes"

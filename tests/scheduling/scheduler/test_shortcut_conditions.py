@@ -2,6 +2,7 @@
 
 import random
 
+import numpy as np
 import pytest
 from msgspec.structs import replace
 from swarmlab_plugins import affinity
@@ -9,7 +10,7 @@ from swarmlab_plugins import affinity
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.framework.store import BecameLeader, Committed
-from swarmlab.plugin import AFFINITY_LABEL, Group, Host, Move
+from swarmlab.plugin import AFFINITY_LABEL, Group, Host, Move, RunningProblem
 from swarmlab.scheduling.allocator import Allocator
 from swarmlab.scheduling.moves import MovesRequested
 from swarmlab.scheduling.orchestrator.data_keeper import DataKeeper
@@ -143,3 +144,12 @@ def test_a_pod_has_the_same_spread_preferences_for_any_count(monkeypatch):
     assert len(asked) == 1
     by_rack = replace(view.group_of("pod"), preferences=("node.labels.rack",))
     assert view.spread_preferences(by_rack) == ("node.labels.rack",)
+
+
+@pytest.mark.parametrize(("change", "is_allowed"), [([-2, 1, 1], True), ([-2, 2, 0], False)])
+def test_pods_without_hard_spread_move_only_into_the_room_that_terms_leave(change, is_allowed):
+    web = a_service("web", 2, labels={POD_LABEL: "{}", f"{AFFINITY_LABEL}apart": "service!=web"})
+    tasks = [a_task(f"t{slot}", web, node="a", slot=slot, state=api.TaskState.RUNNING) for slot in (1, 2)]
+    view = SchedulerHarness([*map(a_node, "abc")], web, tasks, host=load_host("affinity")).seen()
+    after = RunningProblem.after_changes(view, [(view.group_of("web", 2), np.array(change))])
+    assert (after is not None) == is_allowed

@@ -8,13 +8,17 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.framework.store import Committed, apply
+from swarmlab.control_plane.recording.frames import CommitFrame, SnapshotChunk, SnapshotStart
+from swarmlab.framework.store import Committed, apply, decode_chunks, encode_chunks
+from swarmlab.framework.store.codec import encode_change, encode_entry
 from swarmlab.laboratory.experiment.meters import scene_observer
 from swarmlab.laboratory.experiment.runs import Run, RunScene
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.run_scenes import repeat_scene
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.registry import STRATEGY_LABEL
 from swarmlab.serving.page import Scene, SceneRecorder, StrategyPanel, join_scenes, shadow_scene
+from swarmlab.serving.page.recorded_scene import recorded_scene
 from swarmlab.serving.page.scene import PageNode, PageService, SlotChange, forget_before
 from swarmlab.sim.scenarios.scenes import record_scene
 from swarmlab.testing import START, a_node, a_service, a_task, a_view
@@ -212,3 +216,60 @@ def test_a_task_that_has_a_node_for_no_time_goes_on_waiting():
     changes = [SlotChange(at=1, slot="db.1"), SlotChange(at=2, slot="db.1", to="w1"), SlotChange(at=2, slot="db.1")]
     merged = scene_observer._merge_instants(StrategyPanel(strategy="spread", changes=changes))
     assert [(one.at, one.to, one.stays) for one in merged] == [(1, None, False), (2, None, True)]
+
+
+def test_a_refused_scene_records_no_loss_of_power(monkeypatch):
+    monkeypatch.setattr(scene_observer, "MOST_NODES", 0)
+    listeners, events = [], SimpleNamespace(start=START, now=at(1))
+    cluster = SimpleNamespace(host=Host.load("spread"), events=events, view=a_view(a_node("w1")))
+    cluster.subscribe, cluster.subscribe_power = lambda _: None, listeners.append
+    recording = scene_observer._WorkloadRecording(cluster, lambda _: None)
+    [on_power_change] = listeners
+    on_power_change("w1", False)
+    assert states_of(recording._recorder.nodes, "w1") == [(0, "ready")]
+
+
+def test_the_longest_run_gives_its_end_to_arms_that_are_cut():
+    scenes = [Scene(panels=[StrategyPanel(strategy=f"s{end}")], end=20, run_end=end) for end in (50, 100)]
+    assert join_scenes(scenes).run_end == 100
+
+
+def with_meta(view, service, **fields):
+    """Return the view with other times for a service. The store would set them itself."""
+
+    def show(one):
+        return replace(one, meta=replace(one.meta, **fields)) if one.id == service else one
+
+    return decode_chunks(view.version, (data for _, data in encode_chunks(view, show)))
+
+
+def test_a_service_without_a_time_of_creation_comes_first():
+    view = with_meta(a_view(a_service("db"), WEB), "web", created_at=None)
+    assert [one.name for one in SceneRecorder(view, START, "spread").services] == ["web", "db"]
+
+
+def test_a_service_without_a_time_of_update_misses_its_tasks_from_its_creation():
+    recorder = SceneRecorder(with_meta(a_view(WEB), "web", updated_at=None), START, "spread")
+    assert not recorder.troubles
+    recorder.advance(at(600))
+    assert [one.wanted for one in recorder.troubles] == [1]
+
+
+def test_a_recording_has_a_new_strategy_that_shares_its_commit():
+    view = a_view(a_node("w1"))
+    spec = api.ClusterSpec(annotations=api.Annotations("default", {STRATEGY_LABEL: "binpack"}))
+    created = api.Create(api.Cluster(id="cluster", spec=spec)), api.Create(WEB)
+    changes = apply(view, [created], at(5), view.version + 1).changes
+    frames = [
+        SnapshotStart(at=START, version=view.version, objects=1),
+        *(SnapshotChunk(at=START, data=data) for _, data in encode_chunks(view)),
+        CommitFrame(at=at(5), data=encode_entry(view.version + 1, map(encode_change, changes))),
+    ]
+    [panel] = recorded_scene(frames).panels
+    assert [(one.at, one.strategy) for one in panel.controls] == [(5, "binpack")]
+
+
+def test_a_task_that_arrives_and_starts_at_one_instant_keeps_the_reason_of_its_arrival():
+    arrival = SlotChange(at=1, slot="db.1", to="w1", why="it has most room")
+    changes = [arrival, SlotChange(at=1, slot="db.1", to="w1", stays=True)]
+    assert scene_observer._merge_instants(StrategyPanel(strategy="spread", changes=changes)) == [arrival]

@@ -3,11 +3,15 @@
 from collections import Counter
 from typing import Any
 
+import numpy as np
 import pytest
-from pod_cluster import HOST, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
+from pod_cluster import HOST, PREFERRED, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
+from swarmlab_strategies.rebalance.draft import BalanceDraft, BalanceRules
+from swarmlab_strategies.rebalance.misplaced_tasks import RestoringPlan
+from swarmlab_strategies.rebalance.plan_report import explain_uneven_services
 
 from swarmlab import api
-from swarmlab.plugin import ClusterView, Host, Move, Moves, Strategy, Trigger
+from swarmlab.plugin import ClusterView, Host, Move, Moves, Placement, Strategy, Trigger
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.state import RebalancerState
@@ -125,3 +129,18 @@ def test_moves_of_any_strategy_keep_the_rules(pods: list[dict[str, Any]], to: st
     # If only the old pod is in the way, a move may stop it first.
     assert [move.releases for move in plan.moves] == ([True] if why == STOPS else [] if why else [False])
     assert why == STOPS or why in " ".join(str(move.why) for move in plan.refused)
+
+
+@pytest.mark.parametrize(("change", "is_uneven"), [([0, 0, 0], True), ([0, 1, -1], False)])
+def test_pods_in_one_zone_are_level_once_their_partners_have_left_the_other(change: list[int], is_uneven: bool) -> None:
+    """Pods that prefer a zone are not spread over zones by default. Their plan still has the zones of its start."""
+    affinity = {"podAffinity": {PREFERRED: [{"weight": 100, "podAffinityTerm": term(ZONE, app="db")}]}}
+    web = replicas("web", ["a1", "a2"], affinity=affinity, labels={"swarmlab.default-spread": "true"})
+    view = running("a1 a2 b1", *replicas("db", ["a1", "b1"]), *web).seen()
+    restored = RestoringPlan(view, Trigger("manual"), min_age=0)
+    draft = BalanceDraft(restored, BalanceRules(price=0, overall=0, stop=0, slack=0), by_usage=False)
+    draft.plan_of(view.services["web"])
+    draft.branch = view.after(Placement.of(view.group_of("db").id, np.array(change)))
+    assert draft.has_uneven_service() == is_uneven
+    explain_uneven_services(draft)
+    assert ("web" in restored.unmoved) == is_uneven
