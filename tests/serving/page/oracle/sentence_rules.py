@@ -262,7 +262,8 @@ class _Claims:
             counts = [_count_on(facts, name, any) for facts in since]
             left = sum((earlier - later).total() for earlier, later in pairwise(counts))
             least += now.moves_done - (before.moves_done if before else 0) - left
-            most += now.moves_begun - (before.moves_begun if before else 0)
+            # A move that began before the event may end after it.
+            most += now.moves_begun - (before.moves_done if before else 0)
         has_true_count = least <= int(count) <= min(most, self._count_squares())
         return has_true_count and self._has_true_tense(int(count), verb, self._subjects)
 

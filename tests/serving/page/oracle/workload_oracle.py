@@ -45,6 +45,8 @@ class _Task:
     is_held: bool = False
     #: Meanwhile, the node on which its predecessor has failed, if that is up.
     failed_on: str = ""
+    #: Or the node that was lost with its predecessor. It waits only while that node stays lost.
+    lost_on: str = ""
     #: Why it has no node.
     reason: str = UNSCHEDULED
     found_at: int | None = None
@@ -116,7 +118,7 @@ class _WorkloadRun:
     def _lose(self, node: str, stopped_at: int) -> None:
         if self._stopped_at.get(node) == stopped_at:
             self._nodes[node] = replace(self._nodes[node], status="lost")
-            self._displace(self._tasks_on(node))
+            self._displace(self._tasks_on(node), lost_on=node)
 
     def _start(self, node: str) -> None:
         has_returned = self._stopped_at.pop(node, None) is not None
@@ -130,6 +132,9 @@ class _WorkloadRun:
         for task in self._interrupted.pop(node, []):
             self._failures[task.service] = (*self._failures.get(task.service, ()), ("", "the machine stopped"))
         self._displace([task for task in self._tasks_on(node) if task in unnoticed], failed_on=node)
+        for task in self._tasks:
+            if task.lost_on == node:
+                self._release(task)
         for task in self._tasks_on(node):
             if not task.runs:
                 self._place(task, node)
@@ -139,20 +144,20 @@ class _WorkloadRun:
 
     # --- tasks
 
-    def _displace(self, tasks: list[_Task], failed_on: str = "") -> None:
+    def _displace(self, tasks: list[_Task], failed_on: str = "", lost_on: str = "") -> None:
         """The lifetime of a replica goes on. Any other task runs again for the rest of it."""
         for task in tasks:
             task.node, task.runs, task.reason, task.found_at = "", False, UNSCHEDULED, None
             self._tasks.append(self._tasks.pop(self._tasks.index(task)))  # Older pending tasks are placed first.
             if task.is_replica:
-                task.is_held, task.failed_on = True, failed_on
+                task.is_held, task.failed_on, task.lost_on = True, failed_on, lost_on
                 self._schedule(self._now + RESTART_AFTER, self._release, task)
             elif task.end is not None:
                 task.lifetime, task.end = task.end - self._now, None
 
     def _release(self, task: _Task) -> None:
-        task.is_held = False
-        if task.node:
+        was_held, task.is_held = task.is_held, False
+        if was_held and task.node:
             self._place(task, task.node)
 
     def _place(self, task: _Task, node: str) -> None:
