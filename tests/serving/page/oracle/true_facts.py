@@ -125,10 +125,12 @@ def pair_slots(
 ) -> tuple[list[tuple[TrueSlot, Place | None]], dict[str, Place]]:
     """Return each slot with the place of its task, and the tasks that no slot has.
 
-    A slot without a name takes any task of its service that has one of its places. Slots without a choice come first.
+    A slot without a name takes a task of its service, at the first of its places that has one. Slots without a choice
+    come first.
     """
     pairs, others = [], dict(tasks)
     for slot in sorted(slots, key=lambda slot: len(slot.places)):
-        fitting = (name for name, place in others.items() if service_of(name) == slot.service and place in slot.places)
+        own = [name for name in others if service_of(name) == slot.service]
+        fitting = (name for place in slot.places for name in own if others[name] == place)
         pairs.append((slot, others.pop(slot.name or next(fitting, ""), None)))
     return pairs, others

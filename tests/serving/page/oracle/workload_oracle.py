@@ -189,6 +189,10 @@ class _WorkloadRun:
                 task = self._find_task(line["service"], "")
                 task.is_held = False
                 self._place(task, self._names[line["to"]])
+            case "move-dropped" if not line["task"]:  # Its return has found no room, so a new task waits in its slot.
+                task = self._find_task(line["service"], "")
+                task.reason, task.found_at = UNSCHEDULED, None
+                self._tasks.append(self._tasks.pop(self._tasks.index(task)))
             case "move-placed":
                 node = self._names[line["to"]]
                 self._moves[line["new_task"]] = line["service"], node
