@@ -81,7 +81,7 @@ def test_a_step_ends_at_a_settled_picture(browser: Any, tmp_path: Path) -> None:
 
 
 def test_search_says_what_it_leaves_out(browser: Any, tmp_path: Path) -> None:
-    """The names differ only near their end, and each can be told from the others, also in a narrow window."""
+    """The names differ only near their end, and each stays distinct from the others, also in a narrow window."""
     names = [f"prod_checkout-background-worker-{kind}-eu{zone}" for kind in ("high", "low") for zone in range(5)]
     services = "".join(f"\n  {name}: {{replicas: 2}}" for name in names)
     with open_scenario(browser, tmp_path, f"nodes: [{{name: w, count: 4}}]\nservices:{services}") as page:
