@@ -130,7 +130,10 @@ async def test_messages_for_a_member_that_is_not_here_are_refused(short_path):
 
 async def test_a_sender_must_name_its_address(short_path):
     async with RaftNodes(short_path, 1) as group:
-        code, words = await said(group.all[0], HEARTBEAT, metadata=())
+        live = group.all[0]
+        async with live.channel(live.addr) as channel:
+            # The refusal comes before any message is read, so a message that is written would race with it.
+            code, words = await read_status(channel.stream_stream(CARRY)())
         assert code is grpc.StatusCode.INVALID_ARGUMENT
         assert words == "the call has no swarmlab-address, wanted: the HOST:PORT of its sender"
 
@@ -164,16 +167,20 @@ async def test_a_snapshot_that_is_cut_off_is_refused(short_path, cut):
         assert live.replica.status().term < 9
 
 
-async def said(live, what, metadata=SENDER):
+async def said(live, what):
     """Return the status of the stream after this message, or these bytes."""
     data = what if isinstance(what, bytes) else Parcel(messages=[encode_message(what)]).SerializeToString()
     async with live.channel(live.addr) as channel:
-        call = channel.stream_stream(CARRY)(metadata=metadata)
+        call = channel.stream_stream(CARRY)(metadata=SENDER)
         await call.write(data)
-        with pytest.raises(grpc.aio.AioRpcError) as error:
-            async for _ in call:
-                pass
-        return error.value.code(), error.value.details()
+        return await read_status(call)
+
+
+async def read_status(call):
+    with pytest.raises(grpc.aio.AioRpcError) as error:
+        async for _ in call:
+            pass
+    return error.value.code(), error.value.details()
 
 
 class Reports:
