@@ -13,6 +13,9 @@ import numpy as np
 
 from swarmlab.plugin import Counts, Flags, Ints
 
+#: A tree keeps the excess of its latest services, with so many numbers in all. That limits its memory.
+KEPT_NUMBERS = 50_000
+
 
 def codes_of_pairs(parents: Ints, codes: Counts) -> Ints:
     """Return a code for each pair of parent and code, in ascending order of the pairs."""
@@ -53,6 +56,8 @@ class ServiceSkew:
             self._layers.append(_siblings(children, parents, usable))
             parents = children
         self._layers.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
+        # Most services have the same tasks on the same nodes as in the last plan.
+        self._find_excess = lru_cache(KEPT_NUMBERS // max(1, n))(self._compute_excess)
 
     @property
     def branches(self) -> list[Ints]:
@@ -61,7 +66,10 @@ class ServiceSkew:
 
     def excess(self, numbers: Ints) -> int:
         """Return the excess of `numbers`, one for each node; 0 if they are as level as possible."""
-        total = 0
+        return self._find_excess(numbers.astype(np.int64, copy=False).tobytes())
+
+    def _compute_excess(self, packed: bytes) -> int:
+        numbers, total = np.frombuffer(packed, np.int64), 0
         for each in self._layers:
             held = _held(each, numbers)
             sums = np.bincount(each.above, held, len(each.size)).astype(np.int64)

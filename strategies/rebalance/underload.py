@@ -49,6 +49,13 @@ class _MovableTasks(NamedTuple):
     offered: Ints
 
 
+class _Heights(NamedTuple):
+    """The load of each node after one task has left it, and after one has arrived."""
+
+    as_source: Floats
+    as_target: Floats
+
+
 def find_underloaded(view: ClusterView, part: float, *, by_usage: bool) -> dict[int, tuple[int, str]]:
     """Return {place of a node with at most `part` of its target: about how many tasks it lacks, and both figures}."""
     load, ready = _read_usage(view) if by_usage else _read_reservations(view), view.nodes.ready
@@ -126,8 +133,9 @@ def _find_movable(view: ClusterView, load: _ComparedLoad, targets: LoadTargets, 
     counts = np.array([nodes.tasks_of(service) * nodes.ready for service in accepting])
     gains = np.zeros(counts.shape, np.bool_)
     for row, group in enumerate(groups):
+        heights = _find_heights(needs[row], shares, load.sizes, part)
         for inside, sources in _list_sources(list_branches(group, view), counts[row]):
-            gains[row] |= inside & _find_gains(needs[row], counts[row], sources, shares, load.sizes, part)
+            gains[row] |= inside & _find_gains(heights, counts[row], sources)
     return _MovableTasks(needs, counts, (gains & [*accepting.values()]) * counts.sum(axis=1, keepdims=True))
 
 
@@ -142,24 +150,30 @@ def _list_sources(branches: Sequence[Ints], counts: Counts) -> Iterator[tuple[Fl
         yield leaves == leaves[at], allowed & (counts > 0)
 
 
-def _find_gains(need: Floats, counts: Counts, sources: Flags, shares: Floats, sizes: Floats, part: float) -> Flags:
-    """Return the nodes to which a task could move so that the loads get more even, and its service no less level."""
+def _find_heights(need: Floats, shares: Floats, sizes: Floats, part: float) -> _Heights:
+    """Return the loads around the move of a task that takes `need`."""
     weights = need / sizes.sum(axis=1).clip(1)
     heights, steps = weights @ shares, weights * need @ (1 / sizes.clip(1))
     # A move may reverse the difference of two nodes, but only up to `part` of it. Otherwise it just swaps their loads.
     steps /= 1 + part
+    return _Heights(as_source=heights - steps, as_target=(heights + steps) * (1 + NOTHING))
+
+
+def _find_gains(heights: _Heights, counts: Counts, sources: Flags) -> Flags:
+    """Return the nodes to which a task could move so that the loads get more even, and its service no less level."""
     highest = np.full(counts.max() + 2, -np.inf)  # By the number of tasks that a source has at least.
-    np.maximum.at(highest, counts[sources], (heights - steps)[sources])
+    np.maximum.at(highest, counts[sources], heights.as_source[sources])
     highest = np.maximum.accumulate(highest[::-1])[::-1]
-    return np.asarray(highest[counts + 1] > (heights + steps) * (1 + NOTHING))
+    return np.asarray(highest[counts + 1] > heights.as_target)
 
 
 def _bound_targets(load: _ComparedLoad, targets: LoadTargets, movable: _MovableTasks) -> Floats:
-    """Return the shares that the offered tasks can bring each node to."""
+    """Return the target share of each node: its part of a level load, or less if too few tasks can come to it."""
     needs, counts, offered = movable
     staying = {service for service, row in zip(targets.reach.accepting, offered, strict=True) if not row.any()}
     wanted = targets.find(load.amounts, load.sizes, load.model.need, staying).shares * (load.sizes > 0)
     # A target divides load freely, but a node gets only whole tasks, and no more of a service than any other node has.
+    # With 3, 3 and 1 tasks of a service on three nodes, the last one can get two more.
     arrivals = (offered > 0) * (counts.max(axis=1, keepdims=True) - counts)
     bounded: Floats = np.minimum(wanted, load.shares + needs.T @ arrivals / load.sizes.clip(1))
     return bounded

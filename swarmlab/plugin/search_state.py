@@ -4,7 +4,7 @@ A *cell* is a node and a group as one number. The last group stands for "no task
 move is a swap with no task, and one formula serves both.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -16,7 +16,14 @@ from swarmlab.plugin.search_problem import DomainRule, SearchProblem
 #: Digits of a cost that count. The others depend on the order of the calculation.
 DIGITS = 10
 _OBJECTIVE = SearchProblem.OBJECTIVE
-_FORMS = ("over", "beside", "few", "square", "together")
+#: {`DomainRule.form`: its value in each domain, from the counters B and C}
+_FORMULAS: Mapping[str, Callable[[Ints, Ints], Ints]] = {
+    "over": lambda bound, counted: bound * np.maximum(counted, 0),
+    "beside": lambda bound, counted: bound * (counted > 0),
+    "few": lambda bound, counted: bound * (counted < 0),
+    "square": lambda _, counted: counted * counted,
+    "together": lambda _, counted: -counted * counted,
+}
 
 
 class TaskSwaps(NamedTuple):
@@ -89,7 +96,9 @@ class RuleCounters:
         #: Number of rules of each group.
         self.degree = np.bincount(groups, minlength=width)
         self._first = self.degree.cumsum() - self.degree
-        self._forms = np.array([_FORMS.index(rule.form) for rule in rules], np.int64)
+        forms = np.array([rule.form for rule in rules])
+        #: {form that some rule has: which rules have it}
+        self._forms = {form: forms == form for form in _FORMULAS if form in forms}
         self._is_hard = np.array([rule.tier is None for rule in rules], np.bool_)
         self._factors = np.array([np.multiply(_to_factors(rule.tier), rule.weight) for rule in rules]).T
         #: Whether a rule joins several nodes.
@@ -130,11 +139,12 @@ class RuleCounters:
         which, rules, at = self.find(nodes, groups)
         amounts, sums = self._to_amounts(groups[which], rules), np.zeros((2, self._domains.shape[1]))
         for rule in np.unique(rules).tolist():
-            own, form, now = rules == rule, self._forms[rule], self.counters[:, self._spans[rule]].astype(np.int64)
+            own, formula = rules == rule, _FORMULAS[self.rules[rule].form]
+            now = self.counters[:, self._spans[rule]].astype(np.int64)
             rest = now.copy()
             np.subtract.at(rest.T, at[own] - self._offsets[rule], amounts[:, own].T)
-            without, added = _to_values(form, rest), _to_values(form, rest + amounts[:, own].sum(axis=1, keepdims=True))
-            changes = (added - without + (without - _to_values(form, now)).sum())[self._domains[self._table[rule]]]
+            without, added = formula(*rest), formula(*(rest + amounts[:, own].sum(axis=1, keepdims=True)))
+            changes = (added - without + (without - formula(*now)).sum())[self._domains[self._table[rule]]]
             sums += self._factors[:, [rule]] * changes
             sums[0, (changes > 0) & self._is_hard[rule]] = np.inf
         return sums
@@ -149,7 +159,7 @@ class RuleCounters:
         if added is not None:
             inside = self._domains[self._table[at], :, None] == np.arange(counters.shape[2])
             counters = counters + [added[:, :, list(own)].sum(axis=2) @ inside for own in (rule.bound, rule.counted)]
-        return _to_values(self._forms[at], counters)
+        return _FORMULAS[rule.form](*counters)
 
     def _to_counters(self, rules: Ints, nodes: Ints) -> Ints:
         found: Ints = self._offsets[rules] + (self._domains[self._table[rules], nodes] if self.is_wide else nodes)
@@ -159,22 +169,17 @@ class RuleCounters:
         return self._adds.take(groups * len(self.rules) + rules, axis=1)
 
     def _change(self, rules: Ints, at: Ints, amounts: NDArray[np.int8]) -> Ints:
-        forms, now = self._forms[rules], self.counters.take(at, axis=1).astype(np.int64)
-        return _to_values(forms, now + amounts) - _to_values(forms, now)
+        now = self.counters.take(at, axis=1).astype(np.int64)
+        after, changes = now + amounts, np.zeros(len(rules), np.int64)
+        for form, has_form in self._forms.items():
+            formula = _FORMULAS[form]
+            changes += has_form[rules] * (formula(*after) - formula(*now))
+        return changes
 
     def _to_sums(self, which: Ints, rules: Ints, changes: Ints, count: int) -> Floats:
         sums = np.array([np.bincount(which, changes * row[rules], count) for row in self._factors], np.float64)
         sums[0, which[(changes > 0) & self._is_hard[rules]]] = np.inf
         return sums
-
-
-def _to_values(forms: Ints, counters: Ints) -> Ints:
-    bound, counted = counters
-    values: Ints = bound * np.maximum(counted, 0)
-    if forms.any():
-        squares = counted * counted
-        values = np.choose(forms, (values, bound * (counted > 0), bound * (counted < 0), squares, -squares))
-    return values
 
 
 class LocalSearchState:
