@@ -33,8 +33,9 @@ from swarmlab.laboratory.traces import (
 )
 from swarmlab.laboratory.traces.formats import pbs, slurm_conf_text
 from swarmlab.own_cluster.docker_api import server as docker_server
-from swarmlab.plugin.hosting import hook_calls, measure_names
-from swarmlab.plugin.hosting.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting import hook_calls
+from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting.hooks import measure_names
 from swarmlab.plugin.hosting.processes import process_connection
 from swarmlab.scheduling.rebalancer import pauses
 from swarmlab.sim.scenarios import scenario_loader

@@ -93,7 +93,7 @@ def _complain(error: Exception, words: list[str]) -> int:
         raise error
     print(printable_lines(hide_logins(f"Error: {error}")), file=sys.stderr)
     if isinstance(error, api.PluginError):
-        from swarmlab.plugin.hosting.tracebacks import format_traceback
+        from swarmlab.plugin.hosting.calls.tracebacks import format_traceback
 
         if traceback := format_traceback(error):
             print(printable_lines(hide_logins(traceback)), file=sys.stderr)

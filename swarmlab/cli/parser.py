@@ -84,7 +84,9 @@ class Parser(argparse.ArgumentParser):
         options = self.parse_intermixed_args(arguments) if mixed else self.parse_args(arguments)
         for action in self._actions:
             if str(action.metavar).startswith(_CODE) and (given := getattr(options, action.dest, None)):
-                from swarmlab.plugin.hosting.module_names import resolve_module_name as resolve  # A slow import.
+                from swarmlab.plugin.hosting.discovery.module_names import (
+                    resolve_module_name as resolve,  # A slow import.
+                )
 
                 setattr(options, action.dest, [*map(resolve, given)] if isinstance(given, list) else resolve(given))
         for check in self.checks:

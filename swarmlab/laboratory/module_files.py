@@ -13,7 +13,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.laboratory.object_digests import find_variables, hash_object
-from swarmlab.plugin.hosting.file_import import INIT, read_sources
+from swarmlab.plugin.hosting.discovery.file_import import INIT, read_sources
 
 #: Their modules have no state, and as files their names would be taken.
 _BUILT_IN_STRATEGIES = "swarmlab_strategies."

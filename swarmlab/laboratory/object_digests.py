@@ -17,8 +17,8 @@ import numpy as np
 
 from swarmlab.laboratory.ab.chance import list_code_names
 from swarmlab.laboratory.experiment.execution.run_keys import has_changed_since_import
-from swarmlab.plugin.hosting.frozen_code import is_library, list_imported_modules, read_module_code
-from swarmlab.plugin.hosting.loading import SHIPPED
+from swarmlab.plugin.hosting.discovery.frozen_code import is_library, list_imported_modules, read_module_code
+from swarmlab.plugin.hosting.discovery.loading import SHIPPED
 
 _PLAIN = (type(None), bool, int, float, complex, str, bytes)
 _IMPORT_FUNCTIONS = frozenset({"import_module", "__import__", "spec_from_file_location"})

@@ -49,9 +49,9 @@ from swarmlab.laboratory.reports.report_text import (
     to_plain_lines,
 )
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
-from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, load_installed
-from swarmlab.plugin.hosting.python_arguments import (
+from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
+from swarmlab.plugin.hosting.discovery.loading import QUEUE_PREFIX, Catalog, load_installed
+from swarmlab.plugin.hosting.discovery.python_arguments import (
     PathArgument,
     StrategyArgument,
     find_free_name,

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Catalog, ClusterView, Group, Host, Move
-from swarmlab.plugin.hosting.hook_implementations import require_hooks
-from swarmlab.plugin.hosting.loading import load_plugin, load_strategy_class, with_offers
-from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.plugin.hosting.discovery.loading import load_plugin, load_strategy_class, with_offers
+from swarmlab.plugin.hosting.discovery.registry import MoveProposer
+from swarmlab.plugin.hosting.hooks.hook_implementations import require_hooks
 from swarmlab.scheduling.facts.data_nodes import find_lasting_data
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.columns.demand import to_group

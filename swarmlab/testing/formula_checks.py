@@ -5,12 +5,12 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from swarmlab.plugin import ClusterView, Group, Host, Refusals
+from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
+from swarmlab.plugin.hosting.calls.result_forms import to_refusals
 from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer
 from swarmlab.plugin.hosting.hook_calls import find_own_score
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.plugin_options import PluginOptions
-from swarmlab.plugin.hosting.result_forms import to_refusals
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
 
 
 class _Subject(NamedTuple):

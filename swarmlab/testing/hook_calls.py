@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Catalog, Group, Host, Moves, Plan, Refusals, Scores, Strategy, Trigger
-from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
+from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
 from swarmlab.scheduling.facts.service_health import slot_name
 from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing.cases import Case, Machine, ServiceCase

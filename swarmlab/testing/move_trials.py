@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Host, Move, MoveRules, Strategy, Trigger
-from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.plugin.hosting.discovery.registry import MoveProposer
 from swarmlab.plugin.move_rules import split_list
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.orchestrator.slots import ServiceContext

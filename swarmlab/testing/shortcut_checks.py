@@ -7,7 +7,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.plugin import ClusterView, Group, Host, Moves, Placement, Plan, Strategy
-from swarmlab.plugin.hosting import shortcuts
+from swarmlab.plugin.hosting.hooks import shortcuts
 from swarmlab.plugin.strategy import is_node_local
 from swarmlab.testing.formula_checks import find_wrong_formulas
 

@@ -31,7 +31,7 @@ from swarmlab.plugin import (
     hookimpl,
     place_in_turn,
 )
-from swarmlab.plugin.hosting.round_pause import LONGEST_ROUND
+from swarmlab.plugin.hosting.calls.round_pause import LONGEST_ROUND
 from swarmlab.scheduling.rebalancer import room_targets
 from swarmlab.sim import run_scenario
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, conformance, plan_rebalance, tasks_of

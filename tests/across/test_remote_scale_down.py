@@ -9,7 +9,7 @@ from test_scale_down import on_nodes
 
 from swarmlab import api
 from swarmlab.plugin import FaultPolicy, Host
-from swarmlab.plugin.hosting.ladders import score_node
+from swarmlab.plugin.hosting.placement.ladders import score_node
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler import scale_down

@@ -7,7 +7,7 @@ from command_line import run_command
 
 from swarmlab.control_plane.recording.frames import PluginHostConfig
 from swarmlab.plugin import POOL_LABELS, STRATEGY_LABEL, choices_of
-from swarmlab.plugin.hosting.registry import upgrade_choice
+from swarmlab.plugin.hosting.discovery.registry import upgrade_choice
 
 
 @pytest.mark.parametrize(

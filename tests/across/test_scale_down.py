@@ -20,8 +20,8 @@ from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Catalog, Group, Host, Limit, PluginError, Scores, Strategy, hookimpl
-from swarmlab.plugin.hosting.loading import load_installed, with_offers
-from swarmlab.plugin.hosting.round_pause import REST
+from swarmlab.plugin.hosting.calls.round_pause import REST
+from swarmlab.plugin.hosting.discovery.loading import load_installed, with_offers
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler import Scheduler, scale_down
 from swarmlab.sim import SimCluster, SimClusterConfig

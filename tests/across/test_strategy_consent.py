@@ -22,7 +22,7 @@ from test_scale_down_rules import (
 
 from swarmlab import api
 from swarmlab.plugin import Host, Placement, Plan, Trigger, fill, hookimpl, level
-from swarmlab.plugin.hosting.correction import PlacementCorrection, to_counts
+from swarmlab.plugin.hosting.placement.correction import PlacementCorrection, to_counts
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
 from swarmlab.scheduling.scheduler import view as scheduler_view

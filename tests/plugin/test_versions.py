@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from swarmlab.plugin import API, Host, PluginError, Strategy, hookimpl
-from swarmlab.plugin.hosting.hook_implementations import HOOK_SPECS
-from swarmlab.plugin.hosting.validation import check_api, source_location
+from swarmlab.plugin.hosting.hooks.hook_implementations import HOOK_SPECS
+from swarmlab.plugin.hosting.hooks.validation import check_api, source_location
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 
 from swarmlab.plugin import Host, PluginError, UnknownPlugin
-from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.testing import (
     CHECKS,
     CORNERS,

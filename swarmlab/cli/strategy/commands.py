@@ -100,7 +100,7 @@ def _show_chosen(found: Sequence[api.ChosenStrategy], output: str, *, is_brief: 
 def show_installed(options: argparse.Namespace) -> None:
     """Show one installed strategy, or one of a file."""
     from swarmlab.plugin import Host
-    from swarmlab.plugin.hosting.loading import is_file
+    from swarmlab.plugin.hosting.discovery.loading import is_file
 
     if not is_file(options.name):
         found = sorted(one.name for one in installed(options.plugin))

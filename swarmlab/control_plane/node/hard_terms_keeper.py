@@ -8,8 +8,8 @@ from swarmlab import api
 from swarmlab.framework.component import RETRY_TIMER, Effect, Event, ProposalQueue, Proposed, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.hard_terms import HardTermHistory
-from swarmlab.plugin.hosting.hook_implementations import is_shipped
+from swarmlab.plugin.hosting.calls.hard_terms import HardTermHistory
+from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, load_plugin_state, save_plugin_state
 
 

@@ -13,8 +13,8 @@ from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.framework.component.virtual_time import EventQueue
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
-from swarmlab.plugin.hosting.registry import check_rebalance_strategy
-from swarmlab.plugin.hosting.validation import require_decisions
+from swarmlab.plugin.hosting.discovery.registry import check_rebalance_strategy
+from swarmlab.plugin.hosting.hooks.validation import require_decisions
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.view import SchedulerView
 

@@ -10,7 +10,7 @@ from typing import Self
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import AnyFrame, SnapshotStart, decode_frames
 from swarmlab.framework.process.message_socket import LENGTH
-from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
+from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
 
 #: zlib's `wbits` for a stream with a gzip header, which common tools can read.
 _GZIP = 31

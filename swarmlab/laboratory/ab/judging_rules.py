@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
 from swarmlab.laboratory.experiment.meters.measures import ESTIMATES, parse_measures
 from swarmlab.laboratory.experiment.runs import WITHOUT_ESTIMATES
-from swarmlab.plugin.hosting.loading import is_file, load_installed, to_plugin_name
+from swarmlab.plugin.hosting.discovery.loading import is_file, load_installed, to_plugin_name
 
 
 def with_rules(plan: TrialPlan, request: TrialRequest, arms: Sequence[LoadedArm]) -> TrialPlan:

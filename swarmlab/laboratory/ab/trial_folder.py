@@ -27,7 +27,7 @@ from swarmlab.laboratory.experiment.execution.results import (
 from swarmlab.laboratory.experiment.meters.reason_recorder import RecordedPlacement, read_placements
 from swarmlab.laboratory.experiment.runs import RunReasons, RunResult
 from swarmlab.plugin import JobResult
-from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
+from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
 
 RUNS, JOBS = "runs.csv", "jobs.csv"
 _PLACEMENTS = "placements.csv"

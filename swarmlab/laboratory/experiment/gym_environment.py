@@ -33,7 +33,7 @@ from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate_trace
 from swarmlab.laboratory.traces.sources import open_machines, open_trace, with_cluster
 from swarmlab.plugin import CallCancelled, Flags, Host, with_default_plugins
-from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed
 
 
 class SteppedPolicy(PlacementPolicy):

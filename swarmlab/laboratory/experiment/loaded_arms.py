@@ -20,11 +20,11 @@ from swarmlab.laboratory.experiment.run_host import open_host, read_host_code
 from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run, name_arms
 from swarmlab.laboratory.traces.sources import open_machines
 from swarmlab.plugin import Catalog, Host, Strategy
-from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
-from swarmlab.plugin.hosting.hook_implementations import is_site_model
-from swarmlab.plugin.hosting.loading import is_file, load_installed, load_plugin, queue_specs, to_plugin_name
+from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
+from swarmlab.plugin.hosting.discovery.loading import is_file, load_installed, load_plugin, queue_specs, to_plugin_name
+from swarmlab.plugin.hosting.discovery.registry import MOVER
+from swarmlab.plugin.hosting.hooks.hook_implementations import is_site_model
 from swarmlab.plugin.hosting.processes.checkout import Checkout
-from swarmlab.plugin.hosting.registry import MOVER
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.execution.versions import CodeVersion

@@ -8,8 +8,8 @@ from swarmlab import api
 from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in
 from swarmlab.laboratory.traces.trace import Trace
 from swarmlab.plugin import STRATEGY_LABEL, Host, parse_choice
-from swarmlab.plugin.hosting.loading import is_file
-from swarmlab.plugin.hosting.registry import upgrade_choice
+from swarmlab.plugin.hosting.discovery.loading import is_file
+from swarmlab.plugin.hosting.discovery.registry import upgrade_choice
 
 
 def list_trace_strategies(trace: Trace) -> tuple[str, ...]:

@@ -13,10 +13,10 @@ from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin import Host, Strategy, with_default_plugins
-from swarmlab.plugin.hosting.frozen_code import read_code
-from swarmlab.plugin.hosting.loading import Catalog, queue_specs, with_offers
+from swarmlab.plugin.hosting.discovery.frozen_code import read_code
+from swarmlab.plugin.hosting.discovery.loading import Catalog, queue_specs, with_offers
+from swarmlab.plugin.hosting.notes.slow_hooks import SlowHooks
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
-from swarmlab.plugin.hosting.slow_hooks import SlowHooks
 
 
 def list_specs(run: Run) -> list[str]:

@@ -20,7 +20,7 @@ from swarmlab.laboratory.experiment.run_notes import list_move_notes, list_plugi
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
 
 if TYPE_CHECKING:
     from swarmlab.sim import ScenarioResult, SimCluster

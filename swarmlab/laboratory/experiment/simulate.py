@@ -22,7 +22,7 @@ from swarmlab.laboratory.traces.log_beginning import earlier_period
 from swarmlab.laboratory.traces.sources import as_pool, is_scenario, open_trace, with_cluster
 from swarmlab.laboratory.traces.trace import report_notes, to_input_notes
 from swarmlab.plugin import Host, Strategy
-from swarmlab.plugin.hosting.loading import Catalog
+from swarmlab.plugin.hosting.discovery.loading import Catalog
 
 
 def simulate(

@@ -18,20 +18,11 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin.decisions import DeferredGroups, Floats, Ints, Moves, Placement, Plan, Trigger
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.caller import PluginCaller
-from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner, FaultPolicy, InvalidResult
-from swarmlab.plugin.hosting.hook_calls import HookCalls
-from swarmlab.plugin.hosting.hook_implementations import (
-    HookFunction,
-    check_missing_prefix,
-    check_power_plugins,
-    check_simulation_plugins,
-    collect_hook_implementations,
-    hooks_of,
-    is_shipped,
-)
-from swarmlab.plugin.hosting.listing import list_plugins, list_strategies
-from swarmlab.plugin.hosting.loading import (
+from swarmlab.plugin.hosting.calls.caller import PluginCaller
+from swarmlab.plugin.hosting.calls.circuit_breaker import DeadlineRunner, FaultPolicy, InvalidResult
+from swarmlab.plugin.hosting.calls.result_forms import check_type
+from swarmlab.plugin.hosting.discovery.listing import list_plugins, list_strategies
+from swarmlab.plugin.hosting.discovery.loading import (
     Catalog,
     PluginLoader,
     begin_loading,
@@ -41,11 +32,7 @@ from swarmlab.plugin.hosting.loading import (
     load_strategy_class,
     split_spec,
 )
-from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
-from swarmlab.plugin.hosting.plugin_notes import PluginNote
-from swarmlab.plugin.hosting.queues.job_placer import RunFacts
-from swarmlab.plugin.hosting.queues.queue_runner import MOST_QUICK_TURNS
-from swarmlab.plugin.hosting.registry import (
+from swarmlab.plugin.hosting.discovery.registry import (
     MOVER,
     NO_SOURCES,
     MoveProposer,
@@ -55,13 +42,18 @@ from swarmlab.plugin.hosting.registry import (
     create_strategy,
     reset_strategy,
 )
-from swarmlab.plugin.hosting.result_forms import check_type
-from swarmlab.plugin.hosting.scale_down_notes import warn_of_movers
-from swarmlab.plugin.hosting.shortcuts import PlanShortcuts, StrategyTraits
-from swarmlab.plugin.hosting.stepwise import StepwisePlanner
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
-from swarmlab.plugin.hosting.usage_history import UsageHistory
-from swarmlab.plugin.hosting.validation import (
+from swarmlab.plugin.hosting.hook_calls import HookCalls
+from swarmlab.plugin.hosting.hooks.hook_implementations import (
+    HookFunction,
+    check_missing_prefix,
+    check_power_plugins,
+    check_simulation_plugins,
+    collect_hook_implementations,
+    hooks_of,
+    is_shipped,
+)
+from swarmlab.plugin.hosting.hooks.shortcuts import PlanShortcuts, StrategyTraits
+from swarmlab.plugin.hosting.hooks.validation import (
     call_located,
     constructor_parameters,
     read_aim,
@@ -71,6 +63,14 @@ from swarmlab.plugin.hosting.validation import (
     validate_standing,
     validate_thinking,
 )
+from swarmlab.plugin.hosting.notes.plugin_notes import PluginNote
+from swarmlab.plugin.hosting.notes.scale_down_notes import warn_of_movers
+from swarmlab.plugin.hosting.placement.stepwise import StepwisePlanner
+from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
+from swarmlab.plugin.hosting.queues.job_placer import RunFacts
+from swarmlab.plugin.hosting.queues.queue_runner import MOST_QUICK_TURNS
+from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.run_times import RunTimeHistory
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView

@@ -7,10 +7,10 @@ from typing import Any
 from swarmlab import api
 from swarmlab.plugin.decisions import PendingEvaluation, Plan, Proof
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.caller import PluginCaller
-from swarmlab.plugin.hosting.loading import Catalog, load_strategy_class
-from swarmlab.plugin.hosting.registry import create_strategy
-from swarmlab.plugin.hosting.validation import constructor_parameters, validate_proof
+from swarmlab.plugin.hosting.calls.caller import PluginCaller
+from swarmlab.plugin.hosting.discovery.loading import Catalog, load_strategy_class
+from swarmlab.plugin.hosting.discovery.registry import create_strategy
+from swarmlab.plugin.hosting.hooks.validation import constructor_parameters, validate_proof
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 

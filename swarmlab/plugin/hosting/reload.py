@@ -11,11 +11,9 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.circuit_breaker import PluginTimeout
-from swarmlab.plugin.hosting.file_import import read_source, read_sources
-from swarmlab.plugin.hosting.hook_calls import FailedImport
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.loading import (
+from swarmlab.plugin.hosting.calls.circuit_breaker import PluginTimeout
+from swarmlab.plugin.hosting.discovery.file_import import read_source, read_sources
+from swarmlab.plugin.hosting.discovery.loading import (
     Catalog,
     begin_loading,
     is_file,
@@ -23,7 +21,9 @@ from swarmlab.plugin.hosting.loading import (
     load_strategy_class,
     split_spec,
 )
-from swarmlab.plugin.hosting.registry import check_rebalance_strategy, create_strategy
+from swarmlab.plugin.hosting.discovery.registry import check_rebalance_strategy, create_strategy
+from swarmlab.plugin.hosting.hook_calls import FailedImport
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 

@@ -15,7 +15,7 @@ from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin.hosting.loading import SHIPPED
+from swarmlab.plugin.hosting.discovery.loading import SHIPPED
 
 #: Most values in the record of one strategy or plugin. That takes a fraction of a second.
 MOST_VALUES = 200_000

@@ -4,9 +4,9 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Protocol, runtime_checkable
 
+from swarmlab.plugin.hosting.discovery.loading import SHIPPED
+from swarmlab.plugin.hosting.discovery.registry import MoveProposer
 from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.loading import SHIPPED
-from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.hosting.state_record import StateRecord
 from swarmlab.plugin.strategy import Strategy
 

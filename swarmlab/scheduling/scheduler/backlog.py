@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
+from swarmlab.plugin.hosting.hooks.shortcuts import PlanShortcuts
 from swarmlab.scheduling.facts.task_states import age_key
 from swarmlab.scheduling.scheduler.arrival_order import has_several_arrivals, order_by_arrival, split_by_arrival
 from swarmlab.scheduling.scheduler.columns.demand import Key, group_key, job_of, to_group

@@ -14,10 +14,10 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Floats, Group, Host, Scores
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.ladders import score_node
-from swarmlab.plugin.hosting.result_forms import fill_undefined, raise_apart
-from swarmlab.plugin.hosting.validation import LARGEST_SCORE
+from swarmlab.plugin.hosting.calls.result_forms import fill_undefined, raise_apart
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin.hosting.placement.ladders import score_node
 from swarmlab.scheduling.scheduler.view import SchedulerView
 
 #: Up to so many nodes are each scored by themselves. Of more nodes that seem alike, so many stand for the rest.

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Host, Ints, Placement, Refusals, Strategy, StrategyPlan, read_only
-from swarmlab.plugin.hosting.round_pause import RoundPause
+from swarmlab.plugin.hosting.calls.round_pause import RoundPause
 from swarmlab.scheduling.facts.data_nodes import is_disposable, name_on_node
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.service_data import ServiceData

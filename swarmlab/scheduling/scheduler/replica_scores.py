@@ -17,13 +17,13 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Floats, Group, Host, Ints, Placement, ResolvedTerm, Scores, format_term, merge_scores
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.ladders import compute_ladder
-from swarmlab.plugin.hosting.look_ahead import MOST_ENTRIES
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
+from swarmlab.plugin.hosting.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin.hosting.placement.ladders import compute_ladder
+from swarmlab.plugin.hosting.placement.look_ahead import MOST_ENTRIES
+from swarmlab.plugin.hosting.placement.stepwise import LEAST_AHEAD
 from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
-from swarmlab.plugin.hosting.shortcuts import find_changing
-from swarmlab.plugin.hosting.stepwise import LEAST_AHEAD
-from swarmlab.plugin.hosting.validation import LARGEST_SCORE
 from swarmlab.plugin.placing import rank_nodes
 from swarmlab.plugin.running_problem import count_followers
 from swarmlab.scheduling.orchestrator.removal_order import NamedColumn, ReplicaScores, count_ahead

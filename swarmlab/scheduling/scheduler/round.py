@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.plain_form import has_plain_form
+from swarmlab.plugin.hosting.plain.plain_form import has_plain_form
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.arrival_order import has_several_arrivals, order_by_arrival
 from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog

@@ -7,8 +7,8 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Group, Host, Ints
-from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner
-from swarmlab.plugin.hosting.round_pause import LONGEST_ROUND, REST
+from swarmlab.plugin.hosting.calls.circuit_breaker import DeadlineRunner
+from swarmlab.plugin.hosting.calls.round_pause import LONGEST_ROUND, REST
 from swarmlab.scheduling.orchestrator.removal_order import (
     ReplicaScores,
     ReplicaTable,

@@ -29,10 +29,10 @@ from swarmlab.plugin import (
     by_label,
     choices_of,
 )
+from swarmlab.plugin.hosting.notes.scale_down_notes import warn_of_movers
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
 from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
 from swarmlab.plugin.hosting.queues.pool import NEVER
-from swarmlab.plugin.hosting.scale_down_notes import warn_of_movers
 from swarmlab.scheduling.facts.data_nodes import is_attached
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.replica_data import DATA_KIND

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import ClusterView, Group, Host, Placement, Plan, Strategy
-from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.file_import import import_file
+from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.discovery.file_import import import_file
 from swarmlab.studies.reproduce.prism import PrismInstance, pressure
 
 FUNCTION = "compute_model_placement"

@@ -9,7 +9,7 @@ from swarmlab.api import PluginError
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import build_call
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.file_import import import_file
+from swarmlab.plugin.hosting.discovery.file_import import import_file
 from swarmlab.testing import assert_conforms
 
 SMALL = ["--workload", "poisson:tasks=1", "--cluster", "2x4cpu/8GiB"]

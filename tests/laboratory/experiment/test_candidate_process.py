@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from swarmlab.api import MILLISECOND, Duration, PluginError
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
 from swarmlab.studies.bench import polling
 
 STRATEGY = """

@@ -21,7 +21,7 @@ from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
 from swarmlab.laboratory.traces.cluster_objects import task_kind
 from swarmlab.laboratory.traces.sources import open_trace, with_cluster
 from swarmlab.plugin import SECOND, Host, PowerPlan, hookimpl
-from swarmlab.plugin.hosting.loading import Offers, load_installed, raw_offers
+from swarmlab.plugin.hosting.discovery.loading import Offers, load_installed, raw_offers
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.testing import a_service
 from swarmlab.testing.job_conformance import job_conformance

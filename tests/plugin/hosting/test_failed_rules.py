@@ -18,7 +18,7 @@ from swarmlab.plugin import (
     apart,
     hookimpl,
 )
-from swarmlab.plugin.hosting.caller import PluginCaller
+from swarmlab.plugin.hosting.calls.caller import PluginCaller
 from swarmlab.scheduling.facts.task_states import UNCHECKED, is_excluded
 from swarmlab.scheduling.scheduler.plugin_state import PluginState, save_plugin_state
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of

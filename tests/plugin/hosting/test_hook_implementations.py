@@ -9,8 +9,8 @@ import pytest
 
 from swarmlab import api
 from swarmlab.plugin import MINUTE, Host, Move, PluginError, TaskState, Trigger, reload_plugins
-from swarmlab.plugin.hosting.hook_implementations import CALLED_HOOKS
-from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.hooks.hook_implementations import CALLED_HOOKS
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, plan_rebalance, tasks_of
 

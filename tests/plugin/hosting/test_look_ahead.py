@@ -11,9 +11,9 @@ from swarmlab_plugins import affinity
 
 from swarmlab import api
 from swarmlab.plugin import Host, Placement, Refusals, Strategy, hookimpl
-from swarmlab.plugin.hosting import jumps, ladders, look_ahead, stepwise
+from swarmlab.plugin.hosting.discovery.registry import create_strategy
+from swarmlab.plugin.hosting.placement import jumps, ladders, look_ahead, stepwise
 from swarmlab.plugin.hosting.plain import plain_calls
-from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.scheduling.scheduler.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place

@@ -8,7 +8,7 @@ from plugin.hosting.test_plugin_faults import CallRunner, plugin
 
 from swarmlab import api
 from swarmlab.plugin import FaultPolicy, Host, Refusals, Scores, Term
-from swarmlab.plugin.hosting.lost_time import LostTime
+from swarmlab.plugin.hosting.calls.lost_time import LostTime
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 

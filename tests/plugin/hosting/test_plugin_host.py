@@ -39,7 +39,7 @@ from swarmlab.plugin import (
     hookspecs,
     merge_scores,
 )
-from swarmlab.plugin.hosting.loading import Catalog, load_installed
+from swarmlab.plugin.hosting.discovery.loading import Catalog, load_installed
 from swarmlab.plugin.hosting.queues.job_placer import TurnUpdate
 from swarmlab.testing import ManualProposer, SchedulerHarness, a_node, a_task, tasks_of
 

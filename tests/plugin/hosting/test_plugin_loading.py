@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from swarmlab.plugin import API, Catalog, Host, PluginError, Strategy, UnknownPlugin, hookimpl
-from swarmlab.plugin.hosting import loading
-from swarmlab.plugin.hosting.loading import build_catalog, load_installed
+from swarmlab.plugin.hosting.discovery import loading
+from swarmlab.plugin.hosting.discovery.loading import build_catalog, load_installed
 
 GOOD = '''
 from swarmlab.plugin import Option, Refusals, Strategy, hookimpl

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from swarmlab.plugin.hosting.named_values import list_keys, list_real_inputs
-from swarmlab.plugin.hosting.purity import find_doubt
+from swarmlab.plugin.hosting.inspection.named_values import list_keys, list_real_inputs
+from swarmlab.plugin.hosting.inspection.purity import find_doubt
 
 MODULE = """
 import collections, datetime, fnmatch, functools, itertools, math, random, re, time, types

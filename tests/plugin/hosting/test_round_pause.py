@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
 from swarmlab.plugin import Host, apart, hookimpl, together
-from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place

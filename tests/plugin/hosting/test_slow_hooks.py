@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from command_line import run_command
 
-from swarmlab.plugin.hosting import slow_hooks
+from swarmlab.plugin.hosting.notes import slow_hooks
 
 pytestmark = pytest.mark.slow
 HEAD = "import logging\nfrom swarmlab.plugin import Strategy, hookimpl\nlog = logging.getLogger()\n"

@@ -12,8 +12,8 @@ from command_line import run_command
 from swarmlab import api
 from swarmlab.edges.log_output import ConsoleFormatter, StructuredMessage
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.calls.tracebacks import format_traceback, list_locations
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
-from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations
 from swarmlab.scheduling.scheduler.scheduler import fault_records
 
 HELPER = """import json

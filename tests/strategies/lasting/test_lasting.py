@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
 from swarmlab.plugin import Host, Moves, PluginError, Scores, Trigger, hookimpl
-from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.scheduling.moves import MOVE_SINCE
 from swarmlab.testing import START, SchedulerHarness, a_history, a_node, a_service, a_task, tasks_of
 

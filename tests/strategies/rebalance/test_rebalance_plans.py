@@ -14,7 +14,7 @@ from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import Delete, Service, Task, TaskId, TaskStatus
 from swarmlab.plugin import Host, Moves, TaskState, Trigger
-from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.testing import Case, SchedulerHarness, random_case
 
 MANUAL = Trigger("manual")

@@ -137,7 +137,7 @@ def new(options: argparse.Namespace) -> None:
 
 def check(options: argparse.Namespace) -> int:
     """Run the conformance suite; exit code 1 if a check fails."""
-    from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+    from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
     from swarmlab.testing import Report, Result
 
     with _open_catalog(options, limits_of(options)) as catalog:
@@ -273,7 +273,7 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "Abst
     from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in, open_catalog
     from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
     from swarmlab.laboratory.experiment.runs import Run
-    from swarmlab.plugin.hosting.loading import queue_specs
+    from swarmlab.plugin.hosting.discovery.loading import queue_specs
 
     names = [name for name in (options.subject, options.strategy, *queue_specs(options.queue or "")) if name]
     if (workload := options.scenario or options.workload) and are_built_in(names):  # Other catalogs are complete.
@@ -283,8 +283,8 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "Abst
 
 def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...], str]:
     """Return the strategy, the plugins and the queue to check. The argument may be any of them."""
-    from swarmlab.plugin.hosting.hook_implementations import hooks_of
-    from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
+    from swarmlab.plugin.hosting.discovery.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
+    from swarmlab.plugin.hosting.hooks.hook_implementations import hooks_of
 
     subject, strategy, queue = options.subject, options.strategy or "spread", options.queue or ""
     if not subject:
@@ -304,8 +304,8 @@ def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tupl
 
 def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...]]:
     """Return the strategy and the plugins to use."""
-    from swarmlab.plugin.hosting.loading import is_strategy, load_strategy_class
-    from swarmlab.plugin.hosting.uncalled_hooks import inspect_hooks
+    from swarmlab.plugin.hosting.discovery.loading import is_strategy, load_strategy_class
+    from swarmlab.plugin.hosting.discovery.uncalled_hooks import inspect_hooks
 
     if is_strategy(options.subject, catalog):
         with suppress(api.PluginError):  # The check "loads" reports it.
@@ -333,7 +333,7 @@ async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
             if named:
                 raise
             print(f"Warning: {error}; the list shows what is installed on this machine", file=sys.stderr)
-    from swarmlab.plugin.hosting.listing import list_plugins
-    from swarmlab.plugin.hosting.loading import load_installed
+    from swarmlab.plugin.hosting.discovery.listing import list_plugins
+    from swarmlab.plugin.hosting.discovery.loading import load_installed
 
     return list_plugins(load_installed())

@@ -15,7 +15,7 @@ from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.reports.report_text import format_mean
-from swarmlab.plugin.hosting.frozen_code import read_code
+from swarmlab.plugin.hosting.discovery.frozen_code import read_code
 from swarmlab.studies.reproduce.frontier import (
     FRONTIER,
     FrontierRow,

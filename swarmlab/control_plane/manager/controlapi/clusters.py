@@ -13,7 +13,7 @@ from swarmlab.control_plane.manager.controlapi.lookup import EVERYTHING, filter_
 from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import by_label, choices_of, parse_choice, with_choice
-from swarmlab.plugin.hosting.registry import upgrade_choice
+from swarmlab.plugin.hosting.discovery.registry import upgrade_choice
 
 _POOL = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 #: Shortest validity of a node certificate. Source: SwarmKit `ca.MinNodeCertExpiration`.

@@ -22,9 +22,9 @@ from swarmlab.laboratory.experiment.execution.candidate_process import share_lib
 from swarmlab.laboratory.experiment.execution.fixed_inputs import FixedInputs, require_inputs
 from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.laboratory.traces.sources import is_scenario
-from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.frozen_code import use_frozen_sources
-from swarmlab.plugin.hosting.tracebacks import format_traceback
+from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.calls.tracebacks import format_traceback
+from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized

@@ -22,8 +22,8 @@ from swarmlab.framework.process.owned_process import OwnedProcess, Program, Star
 from swarmlab.framework.process.system_calls import memfd_create
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 from swarmlab.plugin import Catalog
-from swarmlab.plugin.hosting.file_import import FROZEN_SOURCES
-from swarmlab.plugin.hosting.loading import (
+from swarmlab.plugin.hosting.discovery.file_import import FROZEN_SOURCES
+from swarmlab.plugin.hosting.discovery.loading import (
     SHIPPED,
     has_other_packages,
     is_file,

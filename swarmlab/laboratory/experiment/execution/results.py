@@ -40,9 +40,9 @@ from swarmlab.laboratory.traces.notes import Note
 from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.laboratory.traces.text_files import expand_glob, is_glob
 from swarmlab.plugin import JobPeriod, JobResult
-from swarmlab.plugin.hosting.file_import import read_sources
-from swarmlab.plugin.hosting.loading import is_file, split_spec
-from swarmlab.plugin.hosting.python_arguments import PathArgument, to_path
+from swarmlab.plugin.hosting.discovery.file_import import read_sources
+from swarmlab.plugin.hosting.discovery.loading import is_file, split_spec
+from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
 #: Not "nodes.csv": users keep their cluster under that name, also beside the results of earlier versions.

@@ -12,10 +12,10 @@ from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.run_notes import list_plugin_notes
 from swarmlab.laboratory.experiment.runs import ArmAims, Run, RunReasons, RunResult
 from swarmlab.plugin import Host, NodePeriod
-from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.file_import import read_sources
-from swarmlab.plugin.hosting.loading import is_file, split_spec, to_plugin_name
-from swarmlab.plugin.hosting.validation import read_aim
+from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.discovery.file_import import read_sources
+from swarmlab.plugin.hosting.discovery.loading import is_file, split_spec, to_plugin_name
+from swarmlab.plugin.hosting.hooks.validation import read_aim
 
 #: The shipped plugin, whose metrics count as built-in.
 _POWER = "power"

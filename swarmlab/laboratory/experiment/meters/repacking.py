@@ -20,8 +20,8 @@ from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.laboratory.traces.start_nodes import ROLE
 from swarmlab.plugin import Group, Host, Ints
-from swarmlab.plugin.hosting.muting import call_muted
-from swarmlab.plugin.hosting.shortcuts import find_shortcuts, follows_order, is_stateless
+from swarmlab.plugin.hosting.calls.muting import call_muted
+from swarmlab.plugin.hosting.hooks.shortcuts import find_shortcuts, follows_order, is_stateless
 from swarmlab.scheduling.facts.constraint import NODE_LABELS, Constraint, Constraints
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns.demand import (

@@ -10,7 +10,7 @@ from swarmlab.laboratory.experiment.move_settings import list_placing_plugins
 from swarmlab.laboratory.experiment.runs import Placer, Run
 from swarmlab.laboratory.traces.trace import Trace
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
+from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
 
 
 class PlatformProfile(NamedTuple):

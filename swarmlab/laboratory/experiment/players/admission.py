@@ -32,7 +32,7 @@ from swarmlab.laboratory.traces.trace import (
 )
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.hook_implementations import is_shipped
+from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.view import SchedulerView
 

@@ -15,7 +15,7 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.formulas.operations import COMPARISONS, OPERATORS
 from swarmlab.plugin.names import NameKind
 

@@ -19,7 +19,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.formulas.arguments import TracedNode, TracedTask
 from swarmlab.plugin.hosting.formulas.formula import (
     NO_VERDICT,
@@ -37,11 +38,10 @@ from swarmlab.plugin.hosting.formulas.formula import (
 )
 from swarmlab.plugin.hosting.formulas.substitutes import substituting
 from swarmlab.plugin.hosting.formulas.symbols import Opaque, RunEnded, TraceRun
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.inspection.purity import prove_purity
 from swarmlab.plugin.hosting.plain.node_probe import NodeCases, SharedResults
 from swarmlab.plugin.hosting.plain.plain_calls import PlainCalls
-from swarmlab.plugin.hosting.plugin_options import PluginOptions
-from swarmlab.plugin.hosting.purity import prove_purity
 from swarmlab.plugin.names import USED_NAMES, NameKind
 from swarmlab.plugin.strategy import is_node_local
 from swarmlab.plugin.views import ClusterView

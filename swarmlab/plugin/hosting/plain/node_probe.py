@@ -13,8 +13,8 @@ import numpy.typing as npt
 
 from swarmlab.plugin.decisions import Ints
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.inspection.purity import split_words
 from swarmlab.plugin.hosting.plain.view_reader import ViewReader
-from swarmlab.plugin.hosting.purity import split_words
 from swarmlab.plugin.names import ServiceName, record_name
 from swarmlab.plugin.objects import CORE, GIB, ServiceView, TaskView
 

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.plugin import CallCancelled
-from swarmlab.plugin.hosting.caller import PluginCaller
+from swarmlab.plugin.hosting.calls.caller import PluginCaller
 
 T = TypeVar("T")
 

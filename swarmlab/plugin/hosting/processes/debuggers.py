@@ -7,7 +7,7 @@ import sys
 from contextlib import AbstractContextManager, nullcontext
 from functools import cache
 
-from swarmlab.plugin.hosting.debugger_search import is_debugged
+from swarmlab.plugin.hosting.calls.debugger_search import is_debugged
 
 _log = logging.getLogger(__name__)
 

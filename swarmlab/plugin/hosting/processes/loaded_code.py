@@ -13,9 +13,9 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.file_import import FileImport, is_loaded_file
+from swarmlab.plugin.hosting.discovery.file_import import FileImport, is_loaded_file
 from swarmlab.plugin.hosting.formulas import FormulaTracer
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.processes.process_exit import collect_garbage
 
 _log = logging.getLogger(__name__)

@@ -28,7 +28,7 @@ import numpy as np
 from swarmlab.framework.process.message_socket import connect_owner
 from swarmlab.framework.process.resources import limit_memory
 from swarmlab.plugin import Group, NodeView, Placement, ServiceView, Strategy, TaskView
-from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.plugin.hosting.processes.confinement import confine, keep_apart, prepare_confinement
 from swarmlab.plugin.hosting.processes.plugin_server import PluginServer
 from swarmlab.plugin.hosting.processes.plugin_wire import (

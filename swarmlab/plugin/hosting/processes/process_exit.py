@@ -14,7 +14,7 @@ from functools import cache
 from types import ModuleType
 from typing import NoReturn
 
-from swarmlab.plugin.hosting.file_import import forget_imports
+from swarmlab.plugin.hosting.discovery.file_import import forget_imports
 
 #: Time for the threads, exit handlers and finalizers of plugins.
 EXIT_SECONDS = 5.0

@@ -12,7 +12,7 @@ from importlib import import_module
 import numpy as np
 
 from swarmlab.framework.process.resources import can_fork
-from swarmlab.plugin.hosting.frozen_code import list_imported_modules
+from swarmlab.plugin.hosting.discovery.frozen_code import list_imported_modules
 from swarmlab.plugin.hosting.processes.plugin_wire import LibraryImports
 
 SHARED_LIBRARIES = ("numpy", "pandas", "scipy", "sklearn")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.plugin.decisions import Flags, Ints
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits
 from swarmlab.plugin.nodes import NodeTable
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Flags, Ints, read_only
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.queues.job_placer import (
     JobPlacer,
     JobState,

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.plugin.hosting.plugin_options import PluginOptions
+from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.queues.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
 from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
 from swarmlab.plugin.hosting.queues.job_placer import JobPlacer, JobState, TurnUpdate

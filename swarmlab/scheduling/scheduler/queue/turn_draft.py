@@ -21,7 +21,8 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Host, Ints, NodeTable, Refusals, Reservation
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.hooks.shortcuts import PlanShortcuts
 from swarmlab.plugin.hosting.queues.job_placer import (
     ClusterPlacer,
     JobAttempts,
@@ -31,7 +32,6 @@ from swarmlab.plugin.hosting.queues.job_placer import (
     check_resize,
     spare_victims,
 )
-from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
 from swarmlab.scheduling.facts.job_labels import preemption_times
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of
 from swarmlab.scheduling.scheduler.filters import allowed_nodes, suitable_nodes

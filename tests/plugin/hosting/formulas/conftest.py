@@ -7,8 +7,8 @@ from contextlib import closing
 import pytest
 
 from swarmlab import api
+from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.plugin.hosting.formulas import tracing
-from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 
 

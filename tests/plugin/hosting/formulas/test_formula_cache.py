@@ -8,7 +8,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.plugin import Group, Host, reload_plugins
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.formulas import FormulaCache, cache
 from swarmlab.plugin.hosting.formulas.formula import (
     Block,

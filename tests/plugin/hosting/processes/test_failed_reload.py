@@ -14,7 +14,7 @@ from swarmlab.control_plane.node.policy_keeper import PolicyKeeper
 from swarmlab.framework.component import TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader
 from swarmlab.plugin import Host, PluginError
-from swarmlab.plugin.hosting.circuit_breaker import PluginTimeout
+from swarmlab.plugin.hosting.calls.circuit_breaker import PluginTimeout
 from swarmlab.plugin.hosting.hook_calls import FailedImport
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.reload import restore_unloaded

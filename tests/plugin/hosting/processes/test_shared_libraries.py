@@ -23,7 +23,7 @@ PROBE = """
 import gc, importlib, json, os, pkgutil, random, sys, tempfile
 import numpy as np
 from swarmlab.framework.process.resources import can_fork
-from swarmlab.plugin.hosting.frozen_code import list_imported_modules
+from swarmlab.plugin.hosting.discovery.frozen_code import list_imported_modules
 from swarmlab.plugin.hosting.processes.shared_libraries import SHARED_LIBRARIES, import_generators
 
 import_generators()

@@ -14,11 +14,11 @@ import numpy as np
 
 from swarmlab.plugin.decisions import Floats, Ints, Placement
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hooks.validation import call_located, validate_refusals, validate_scores
+from swarmlab.plugin.hosting.inspection.purity import find_doubt
 from swarmlab.plugin.hosting.plain.plain_calls import LONGEST_LADDER, PlainCalls, ResultLadder
-from swarmlab.plugin.hosting.plugin_options import PluginOptions
-from swarmlab.plugin.hosting.purity import find_doubt
-from swarmlab.plugin.hosting.validation import call_located, validate_refusals, validate_scores
 from swarmlab.plugin.views import ClusterView
 
 _UNEVEN = "it is slow, fails for some nodes, depends on time, or the tasks need devices"

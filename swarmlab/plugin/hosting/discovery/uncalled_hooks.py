@@ -7,10 +7,10 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from swarmlab.plugin.hosting.file_import import find_import
-from swarmlab.plugin.hosting.hook_implementations import HOOK_SPECS, is_shipped
-from swarmlab.plugin.hosting.loading import split_spec
-from swarmlab.plugin.hosting.named_values import list_real_inputs
+from swarmlab.plugin.hosting.discovery.file_import import find_import
+from swarmlab.plugin.hosting.discovery.loading import split_spec
+from swarmlab.plugin.hosting.hooks.hook_implementations import HOOK_SPECS, is_shipped
+from swarmlab.plugin.hosting.inspection.named_values import list_real_inputs
 from swarmlab.plugin.sorting_strategy import SortingStrategy
 from swarmlab.plugin.strategy import Strategy
 

@@ -15,15 +15,21 @@ from swarmlab.api import PluginError, summarize_exception
 from swarmlab.api.errors import RAISED
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
-from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, has_plain_form, is_plain, list_arguments, to_column_hook
-from swarmlab.plugin.hosting.queues.queue_runner import QueueRunner
-from swarmlab.plugin.hosting.queues.queue_state import NEEDS_DECLARATION
-from swarmlab.plugin.hosting.validation import (
+from swarmlab.plugin.hosting.hooks.validation import (
     check_api,
     source_location,
     validate_options,
     validate_rebalance_interval,
 )
+from swarmlab.plugin.hosting.plain.plain_form import (
+    PLAIN_ARGUMENTS,
+    has_plain_form,
+    is_plain,
+    list_arguments,
+    to_column_hook,
+)
+from swarmlab.plugin.hosting.queues.queue_runner import QueueRunner
+from swarmlab.plugin.hosting.queues.queue_state import NEEDS_DECLARATION
 
 #: Attribute that pluggy sets on functions marked with `hookimpl`.
 _MARK = "swarmlab_impl"

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 
 from swarmlab import api
-from swarmlab.plugin.hosting.plugin_notes import PluginNote
-from swarmlab.plugin.hosting.registry import PluginRegistry
+from swarmlab.plugin.hosting.discovery.registry import PluginRegistry
+from swarmlab.plugin.hosting.notes.plugin_notes import PluginNote
 
 _REMEDY = "write a rule about nodes as swarmlab_score, which also holds in moves"
 

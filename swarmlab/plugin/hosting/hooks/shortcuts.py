@@ -7,8 +7,8 @@ if the code that it would run declares that it does neither.
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from swarmlab.plugin.hosting.hook_implementations import HookFunction, HookImplementations
-from swarmlab.plugin.hosting.plain_form import has_plain_form
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, HookImplementations
+from swarmlab.plugin.hosting.plain.plain_form import has_plain_form
 from swarmlab.plugin.sorting_strategy import SortingStrategy
 from swarmlab.plugin.strategy import Strategy, is_node_local
 

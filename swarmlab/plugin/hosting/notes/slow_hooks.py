@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TypeVar
 
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
 
 _T = TypeVar("_T")
 #: The hooks that have shortcuts.

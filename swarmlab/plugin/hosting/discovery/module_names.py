@@ -6,7 +6,7 @@ from importlib.metadata import entry_points
 from importlib.util import find_spec
 from pathlib import Path
 
-from swarmlab.plugin.hosting.loading import GROUP, QUEUE_PREFIX, is_file, load_installed
+from swarmlab.plugin.hosting.discovery.loading import GROUP, QUEUE_PREFIX, is_file, load_installed
 
 
 def resolve_module_name(spec: str) -> str:

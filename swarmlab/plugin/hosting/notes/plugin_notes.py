@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.api.label_keys import to_label_key
 from swarmlab.plugin.decisions import Floats, Ints, Placement, Scores, Term
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.hook_implementations import HookFunction, HookImplementations, is_shipped
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, HookImplementations, is_shipped
 from swarmlab.plugin.names import USED_NAMES, NameKind
 from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.strategy import Strategy

@@ -16,15 +16,15 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab.api import PluginError, UnknownPlugin, Value, did_you_mean, summarize_exception
-from swarmlab.plugin.hosting.file_import import INIT, forget_shared_modules, import_file, suggest_files
-from swarmlab.plugin.hosting.hook_implementations import (
+from swarmlab.plugin.hosting.discovery.file_import import INIT, forget_shared_modules, import_file, suggest_files
+from swarmlab.plugin.hosting.hooks.hook_implementations import (
     CALLED_HOOKS,
     call_registration_hook,
     create_manager,
     hooks_of,
     require_hooks,
 )
-from swarmlab.plugin.hosting.validation import validate_strategy_class
+from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
 from swarmlab.plugin.strategy import Strategy
 
 if TYPE_CHECKING:

@@ -29,9 +29,8 @@ from swarmlab.plugin.decisions import (
     read_only,
 )
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.plain_form import PLAIN_ARGUMENTS, adapt_method, has_plain_form
-from swarmlab.plugin.hosting.result_forms import (
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.result_forms import (
     check_type,
     describe_type,
     resolve_moves,
@@ -42,6 +41,7 @@ from swarmlab.plugin.hosting.result_forms import (
     to_scores,
     to_terms,
 )
+from swarmlab.plugin.hosting.plain.plain_form import PLAIN_ARGUMENTS, adapt_method, has_plain_form
 from swarmlab.plugin.nodes import NodeTable, Sample, Samples
 from swarmlab.plugin.power import NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import FASTEST, LONGEST_DELAY, SLOWEST

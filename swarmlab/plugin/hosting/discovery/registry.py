@@ -9,10 +9,10 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.hook_implementations import HookFunction, HookImplementations
-from swarmlab.plugin.hosting.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
-from swarmlab.plugin.hosting.uncalled_hooks import find_real_inputs, inspect_hooks, merge_uncalled
-from swarmlab.plugin.hosting.validation import (
+from swarmlab.plugin.hosting.discovery.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
+from swarmlab.plugin.hosting.discovery.uncalled_hooks import find_real_inputs, inspect_hooks, merge_uncalled
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, HookImplementations
+from swarmlab.plugin.hosting.hooks.validation import (
     coerce_parameter,
     constructor_parameters,
     validate_rebalance_interval,

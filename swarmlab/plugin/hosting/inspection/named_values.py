@@ -13,7 +13,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from swarmlab.plugin.hosting.purity import find_value, read_code
+from swarmlab.plugin.hosting.inspection.purity import find_value, read_code
 
 _CLOCKS = (
     *(getattr(time, f"{name}{unit}") for name in ("time", "monotonic", "perf_counter") for unit in ("", "_ns")),
@@ -33,7 +33,7 @@ _CLOCK = (
 )
 _RANDOM = "does not follow the seed in the Python API, --debug and replay; use cluster.rng or view.rng"
 #: Folders of code that is not the author's, unless the hook itself is there.
-_LIBRARIES = (*(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")), str(Path(__file__).parents[2]))
+_LIBRARIES = (*(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")), str(Path(__file__).parents[3]))
 
 
 class _NamedValue(NamedTuple):

@@ -14,19 +14,19 @@ import numpy as np
 
 from swarmlab.plugin.decisions import Floats, Ints, Refusals, Scores
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.calls.result_forms import fill_undefined, find_refused
 from swarmlab.plugin.hosting.hook_calls import HookCalls, find_own_score
-from swarmlab.plugin.hosting.hook_implementations import HookFunction, is_shipped
-from swarmlab.plugin.hosting.ladders import compute_ladder
-from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
-from swarmlab.plugin.hosting.result_forms import fill_undefined, find_refused
-from swarmlab.plugin.hosting.shortcuts import (
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, is_shipped
+from swarmlab.plugin.hosting.hooks.shortcuts import (
     find_changing,
     is_stateless,
     is_stateless_plugin,
     places_in_order,
     sorts_once,
 )
-from swarmlab.plugin.hosting.validation import LARGEST_SCORE, validate_refusals, validate_scores
+from swarmlab.plugin.hosting.hooks.validation import LARGEST_SCORE, validate_refusals, validate_scores
+from swarmlab.plugin.hosting.placement.ladders import compute_ladder
+from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 

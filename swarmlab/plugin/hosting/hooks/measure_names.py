@@ -1,8 +1,8 @@
 """Validates the results of `swarmlab_measure`, and keeps the names that they have had."""
 
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.result_forms import check_type
-from swarmlab.plugin.hosting.validation import validate_metrics
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.result_forms import check_type
+from swarmlab.plugin.hosting.hooks.validation import validate_metrics
 
 #: Most names of one plugin over time. Each is a series in Prometheus and a row in reports.
 MOST_MEASURES = 32

@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from swarmlab import api
-from swarmlab.plugin.hosting.circuit_breaker import CircuitBreaker
-from swarmlab.plugin.hosting.hook_implementations import hooks_of
-from swarmlab.plugin.hosting.loading import Catalog, is_file, load_offers
-from swarmlab.plugin.hosting.registry import PluginRegistry
-from swarmlab.plugin.hosting.validation import constructor_parameters, format_version
+from swarmlab.plugin.hosting.calls.circuit_breaker import CircuitBreaker
+from swarmlab.plugin.hosting.discovery.loading import Catalog, is_file, load_offers
+from swarmlab.plugin.hosting.discovery.registry import PluginRegistry
+from swarmlab.plugin.hosting.hooks.hook_implementations import hooks_of
+from swarmlab.plugin.hosting.hooks.validation import constructor_parameters, format_version
 from swarmlab.plugin.strategy import API, Strategy
 
 #: Methods of a strategy that count as its hooks.

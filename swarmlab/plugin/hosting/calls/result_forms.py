@@ -26,7 +26,7 @@ from swarmlab.plugin.decisions import (
     UnmovedService,
 )
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.objects import NodeView, TaskView
 from swarmlab.plugin.terms import parse_term, to_node_key, to_service_text
 from swarmlab.plugin.views import ClusterView

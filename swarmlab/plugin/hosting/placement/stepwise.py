@@ -21,13 +21,13 @@ from msgspec.structs import replace
 from swarmlab.framework.reductions import has_room
 from swarmlab.plugin.decisions import Flags, Floats, Ints, Placement, Plan, Refusals
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.correction import NOT_PREFERRED, PlacementCorrection, join_placements, to_counts
+from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.hook_calls import HookCalls
-from swarmlab.plugin.hosting.jumps import GroupJumps
-from swarmlab.plugin.hosting.look_ahead import GroupLadders
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
-from swarmlab.plugin.hosting.validation import call_located, validate_plan
+from swarmlab.plugin.hosting.hooks.validation import call_located, validate_plan
+from swarmlab.plugin.hosting.placement.correction import NOT_PREFERRED, PlacementCorrection, join_placements, to_counts
+from swarmlab.plugin.hosting.placement.jumps import GroupJumps
+from swarmlab.plugin.hosting.placement.look_ahead import GroupLadders
+from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
 from swarmlab.plugin.placing import place_on_first_node, place_on_node
 from swarmlab.plugin.precedence import keep_best, may_improve
 from swarmlab.plugin.strategy import Strategy

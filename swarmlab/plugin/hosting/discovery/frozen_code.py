@@ -11,7 +11,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType, ModuleType
 
-from swarmlab.plugin.hosting.file_import import (
+from swarmlab.plugin.hosting.discovery.file_import import (
     FROZEN_SOURCES,
     INIT,
     is_loaded_file,
@@ -19,7 +19,7 @@ from swarmlab.plugin.hosting.file_import import (
     read_source,
     read_sources,
 )
-from swarmlab.plugin.hosting.loading import SHIPPED, is_file, split_spec
+from swarmlab.plugin.hosting.discovery.loading import SHIPPED, is_file, split_spec
 
 _NOT_OF_USERS = frozenset({"swarmlab", "__main__", *SHIPPED, *sys.stdlib_module_names})
 _COMPUTED_IMPORT = re.compile(rb"\b(import_module|__import__|spec_from_file_location)\(")
@@ -50,7 +50,9 @@ def freeze_process(sources: Mapping[str, bytes]) -> None:
 
 def _list_own_files(specs: Sequence[str]) -> list[Path]:
     """Return the files of strategies and plugins, with their neighbors or their installed packages."""
-    from swarmlab.plugin.hosting.module_names import list_installed_files  # Most plugin processes can save this.
+    from swarmlab.plugin.hosting.discovery.module_names import (
+        list_installed_files,  # Most plugin processes can save this.
+    )
 
     files = list(list_installed_files([spec for spec in specs if not is_file(spec)]))
     for spec in filter(is_file, specs):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api import summarize_exception
 from swarmlab.api.errors import RAISED
-from swarmlab.plugin.hosting.circuit_breaker import (
+from swarmlab.plugin.hosting.calls.circuit_breaker import (
     BreakerChange,
     CallCancelled,
     CallStack,
@@ -20,9 +20,9 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     InvalidResult,
     PluginTimeout,
 )
-from swarmlab.plugin.hosting.lost_time import LostTime
-from swarmlab.plugin.hosting.tracebacks import format_traceback, list_locations, with_traceback
-from swarmlab.plugin.hosting.trial_turns import TrialTurns
+from swarmlab.plugin.hosting.calls.lost_time import LostTime
+from swarmlab.plugin.hosting.calls.tracebacks import format_traceback, list_locations, with_traceback
+from swarmlab.plugin.hosting.calls.trial_turns import TrialTurns
 from swarmlab.plugin.strategy import Strategy
 
 _T = TypeVar("_T")

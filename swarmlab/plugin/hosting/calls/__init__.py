@@ -1,0 +1,1 @@
+"""Calls one function of a plugin within its deadline, and handles its faults. Begin with `caller`."""

@@ -1,0 +1,1 @@
+"""Collects the hooks that plugins implement, and validates their signatures and results."""
