@@ -19,7 +19,7 @@ from swarmlab.laboratory.traces.trace import is_service
 from swarmlab.plugin import Group, Host
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_task
 
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"

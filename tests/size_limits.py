@@ -30,15 +30,15 @@ SHORTCUTS = {
     f"{_HOSTING}.queues.node_profile": {"_MOST_SIZES": (1, 2)},
     f"{_HOSTING}.queues.queue_nodes": {"_SPARE_DEMANDS": (0,), "_MOST_ORDERS": (1,)},
     f"{_HOSTING}.placement.stepwise": {"LEAST_AHEAD": (2,)},
-    f"{_SCHEDULER}.backlog": {"LEAST_BACKLOG": (1, 2), "FEW_ENTRIES": (0, 1)},
-    f"{_SCHEDULER}.branches": {"LIMIT": (1, 5)},
+    f"{_SCHEDULER}.pending.backlog": {"LEAST_BACKLOG": (1, 2), "FEW_ENTRIES": (0, 1)},
+    f"{_SCHEDULER}.views.branches": {"LIMIT": (1, 5)},
     f"{_SCHEDULER}.columns.devices": {"FEW": (0, 1)},
     f"{_SCHEDULER}.columns.node_columns": {"MAX_CACHED": (1, 2), "FEW_TASKS": (0, 1)},
     f"{_SCHEDULER}.columns.node_table": {"FEW": (1, 2)},
     f"{_SCHEDULER}.columns.node_traits": {"MAX_VALUES": (1, 2), "MAX_TAINTS": (1,)},
     f"{_SCHEDULER}.columns.task_counts": {"MOST_COLUMNS": (1, 2), "MOST_TOUCHED": (1, 3)},
-    f"{_SCHEDULER}.decision_history": {"FEW": (1, 3)},
-    f"{_SCHEDULER}.object_views": {"MOST_READERS": (1,)},
+    f"{_SCHEDULER}.views.decision_history": {"FEW": (1, 3)},
+    f"{_SCHEDULER}.views.object_views": {"MOST_READERS": (1,)},
     f"{_SCHEDULER}.queue.turn_draft": {"_MOST_BRANCHES": (1, 2)},
     "swarmlab_strategies.best_fit": {"FEW": (0, 1)},
     "swarmlab_strategies.gpu.fgd": {"MEMORY": (1, 2)},
@@ -85,7 +85,7 @@ CUTS = {
     f"{_REBALANCER}.target_search": {"MAX_BACKTRACKS": (1, 2), "MAX_TARGETS": (1,)},
     f"{_SCHEDULER}.pods.pod_batches": {"MAX_SINGLE_RECORDS": (1,)},
     f"{_SCHEDULER}.queue.job_index": {"MOST_WAITING": (1, 2), "MOST_ENDS": (1,)},
-    f"{_SCHEDULER}.round_changes": {"MOST_TOGETHER": (2,)},
+    f"{_SCHEDULER}.rounds.round_changes": {"MOST_TOGETHER": (2,)},
 }
 #: Chance that a constant gets a tiny value. One path may hide another.
 CHANCE = 0.8

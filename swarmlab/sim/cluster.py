@@ -32,7 +32,7 @@ from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.task_states import is_pending
 from swarmlab.scheduling.moves import MOVED
 from swarmlab.scheduling.scheduler import SchedulerColumns
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.sim.checkers import check_commit, check_proposal
 from swarmlab.sim.executor import ExecutorModel, SimExecutor
 from swarmlab.sim.worker_network import NetworkModel, SimManager, WorkerConnections, WorkerNetwork

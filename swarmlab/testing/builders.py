@@ -6,7 +6,7 @@ from typing import Any
 from swarmlab import api
 from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.plugin import RunTimeHistory
-from swarmlab.scheduling.scheduler.run_times import save_run_times, to_ended_run, with_runs
+from swarmlab.scheduling.scheduler.views.run_times import save_run_times, to_ended_run, with_runs
 from swarmlab.testing.clock import START
 
 #: Nano-CPUs of one core.

@@ -17,9 +17,9 @@ from swarmlab.plugin.hosting.hooks.hook_implementations import require_hooks
 from swarmlab.scheduling.facts.data_nodes import find_lasting_data
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.gangs import plan_with_gangs
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks
+from swarmlab.scheduling.scheduler.rounds.gangs import plan_with_gangs
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing.check_report import UNUSUAL
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.move_trials import (

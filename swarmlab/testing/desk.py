@@ -22,8 +22,8 @@ from swarmlab.framework.store import (
 )
 from swarmlab.plugin import Host
 from swarmlab.scheduling.scheduler import Scheduler, SchedulerColumns
-from swarmlab.scheduling.scheduler.run_times import RunTimeCounter
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.run_times import RunTimeCounter
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing.clock import START
 
 

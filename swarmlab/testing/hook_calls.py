@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.plugin import Catalog, Group, Host, Moves, Plan, Refusals, Scores, Strategy, Trigger
 from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
 from swarmlab.scheduling.facts.service_health import slot_name
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing.cases import Case, Machine, ServiceCase
 from swarmlab.testing.move_trials import AGE, propose_moves, run_placed_tasks, trace_scale_downs
 from swarmlab.testing.random_clusters import random_case

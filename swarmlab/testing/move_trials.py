@@ -15,7 +15,7 @@ from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
-from swarmlab.scheduling.scheduler.scale_down import choose_removals
+from swarmlab.scheduling.scheduler.removal.scale_down import choose_removals
 from swarmlab.testing.cases import Case, Machine, ServiceCase, service_name
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.sampled_case import AnyCase

@@ -13,7 +13,7 @@ from swarmlab.framework.store import Snapshot, apply, decode_snapshot, encode_sn
 from swarmlab.plugin import ClusterView, Group, Host
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
+from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks
 from swarmlab.testing.cases import Case
 from swarmlab.testing.desk import SchedulerHarness
 

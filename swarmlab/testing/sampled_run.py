@@ -19,7 +19,7 @@ from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing.sampled_case import SampledCase
 from swarmlab.testing.variations import MOST_PENDING, SETTLE
 

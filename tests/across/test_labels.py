@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from swarmlab.scheduling.scheduler.run_times import load_run_times
+from swarmlab.scheduling.scheduler.views.run_times import load_run_times
 
 SPREAD = {"w1": 1, "w2": 1, "w3": 1}
 

@@ -12,7 +12,7 @@ from swarmlab.plugin import FaultPolicy, Host
 from swarmlab.plugin.hosting.placement.ladders import score_node
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
-from swarmlab.scheduling.scheduler import scale_down
+from swarmlab.scheduling.scheduler.removal import scale_down
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 SIZES = {"a1": 16, "a2": 12, "b1": 10, "b2": 6, "c1": 2}

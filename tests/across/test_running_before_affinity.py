@@ -13,8 +13,8 @@ from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host
 from swarmlab.scheduling.scheduler import Scheduler
-from swarmlab.scheduling.scheduler.avoided_tasks import find_held_back
-from swarmlab.scheduling.scheduler.tied_groups import find_smaller_rivals
+from swarmlab.scheduling.scheduler.pending.avoided_tasks import find_held_back
+from swarmlab.scheduling.scheduler.rules.tied_groups import find_smaller_rivals
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.sim.cluster import CommitModel
 from swarmlab.sim.executor import TaskModel

@@ -23,7 +23,8 @@ from swarmlab.plugin import Catalog, Group, Host, Limit, PluginError, Scores, St
 from swarmlab.plugin.hosting.calls.round_pause import REST
 from swarmlab.plugin.hosting.discovery.loading import load_installed, with_offers
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
-from swarmlab.scheduling.scheduler import Scheduler, scale_down
+from swarmlab.scheduling.scheduler import Scheduler
+from swarmlab.scheduling.scheduler.removal import scale_down
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.sim.cluster import CommitModel
 from swarmlab.sim.executor import TaskModel

@@ -18,7 +18,7 @@ from swarmlab.plugin.hosting.placement import ladders
 from swarmlab.plugin.hosting.plain import plain_calls
 from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator, choose_slots_to_keep
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
-from swarmlab.scheduling.scheduler import replica_scores, scale_down
+from swarmlab.scheduling.scheduler.removal import replica_scores, scale_down
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 BUILT_IN = Host.load("spread", ["affinity", "zone"]).hooks.plugins

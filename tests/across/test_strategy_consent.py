@@ -25,10 +25,10 @@ from swarmlab.plugin import Host, Placement, Plan, Trigger, fill, hookimpl, leve
 from swarmlab.plugin.hosting.placement.correction import PlacementCorrection, to_counts
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
-from swarmlab.scheduling.scheduler import view as scheduler_view
-from swarmlab.scheduling.scheduler.holder_scores import MOST_SCORED
-from swarmlab.scheduling.scheduler.replica_scores import ReplicaScorer
-from swarmlab.scheduling.scheduler.scale_down import choose_removals
+from swarmlab.scheduling.scheduler.removal.holder_scores import MOST_SCORED
+from swarmlab.scheduling.scheduler.removal.replica_scores import ReplicaScorer
+from swarmlab.scheduling.scheduler.removal.scale_down import choose_removals
+from swarmlab.scheduling.scheduler.views import view as scheduler_view
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 

@@ -26,8 +26,8 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 from swarmlab.scheduling.rebalancer.guards.rules import why_closed
 from swarmlab.scheduling.rebalancer.state import load_state
-from swarmlab.scheduling.scheduler import filters
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules import filters
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Pause between two attempts to move a failed pod back, and for how long they are made.
 RETURN_BACKOFF, RETURN_TIME = api.Duration(10 * api.SECOND), api.Duration(10 * api.MINUTE)

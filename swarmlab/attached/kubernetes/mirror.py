@@ -31,7 +31,7 @@ from swarmlab.plugin import WHOLE, split_device_request
 from swarmlab.plugin.nodes import families
 from swarmlab.scheduling.facts.pending_causes import GATES
 from swarmlab.scheduling.scheduler.columns.demand import COUNTED, generic_supplies, held_units, reservation_of
-from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
+from swarmlab.scheduling.scheduler.pending.pending_tasks import OBSERVED
 from swarmlab.serving.followed_changes import follow_in_steps, to_change
 
 _NEW, _PENDING, _ASSIGNED = api.TaskState.NEW, api.TaskState.PENDING, api.TaskState.ASSIGNED

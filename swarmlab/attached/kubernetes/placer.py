@@ -53,7 +53,7 @@ from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.gangs import GANG
+from swarmlab.scheduling.scheduler.rounds.gangs import GANG
 from swarmlab.scheduling.scheduler.scheduler import fault_records
 
 WAITING, OFFERED, DECIDED, OPENING, WRITTEN, CLAIMED, REFUSED, PAUSED = PlacingStep

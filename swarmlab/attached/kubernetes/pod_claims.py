@@ -24,8 +24,8 @@ from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.framework.component import Effect, PostEvent
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move, Placement, Refusals
-from swarmlab.scheduling.scheduler import filters
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules import filters
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Returns the cluster at a commit, as the scheduler sees it.
 ViewFunction: TypeAlias = Callable[[Snapshot, api.Instant], SchedulerView]

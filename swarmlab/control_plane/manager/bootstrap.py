@@ -20,7 +20,7 @@ from swarmlab.scheduling.orchestrator import (
     TaskReaper,
 )
 from swarmlab.scheduling.scheduler import Scheduler
-from swarmlab.scheduling.scheduler.run_times import RunTimeCounter
+from swarmlab.scheduling.scheduler.views.run_times import RunTimeCounter
 
 
 def control_plane_components(

@@ -14,7 +14,7 @@ from swarmlab.scheduling.facts.mounts import redact_mount
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import PROMISE_KIND, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE
-from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
+from swarmlab.scheduling.scheduler.views.run_times import RUN_TIMES_KIND
 
 T = TypeVar("T", bound=api.StoreObject)
 

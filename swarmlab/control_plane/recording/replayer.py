@@ -21,7 +21,7 @@ from swarmlab.framework.component import derived_rng
 from swarmlab.framework.store import Snapshot, apply_entry
 from swarmlab.plugin import Host, Samples
 from swarmlab.scheduling.moves import MOVE_TO
-from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
+from swarmlab.scheduling.scheduler.pending.pending_tasks import OBSERVED
 
 #: Creates {name: plugin host of a shadow scheduler} from the start of a snapshot.
 ShadowFactory = Callable[[SnapshotStart], Mapping[str, Host]]

@@ -13,14 +13,14 @@ from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
-from swarmlab.scheduling.scheduler.decision_history import DecisionHistory
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
+from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, follow_plugin_state
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
-from swarmlab.scheduling.scheduler.round import SchedulingRound
-from swarmlab.scheduling.scheduler.run_times import find_runs, is_counting, with_runs
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
+from swarmlab.scheduling.scheduler.views.decision_history import DecisionHistory
+from swarmlab.scheduling.scheduler.views.run_times import find_runs, is_counting, with_runs
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class StrategyCall(NamedTuple):

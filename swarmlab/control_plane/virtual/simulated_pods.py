@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.service_health import is_pod
-from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
+from swarmlab.scheduling.scheduler.pending.pending_tasks import OBSERVED
 
 
 def take_over_pods(view: Snapshot) -> api.Changes:

@@ -16,7 +16,7 @@ from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.discovery.registry import check_rebalance_strategy
 from swarmlab.plugin.hosting.hooks.validation import require_decisions
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class ObservedCluster(Protocol):

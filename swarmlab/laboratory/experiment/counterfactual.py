@@ -23,7 +23,7 @@ from swarmlab.scheduling.facts.replica_data import DATA_KIND, load_replica_data,
 from swarmlab.scheduling.facts.task_states import created_at, is_excluded, is_pending, reservations
 from swarmlab.scheduling.moves import MOVE_FROM, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.scheduling.scheduler.run_times import RUN_TIMES_KIND
+from swarmlab.scheduling.scheduler.views.run_times import RUN_TIMES_KIND
 
 #: Number of samples of each cluster.
 MOMENTS = 200

@@ -31,7 +31,7 @@ from swarmlab.scheduling.facts.constraint import (
 from swarmlab.scheduling.facts.mounts import SLOT_TEMPLATE
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
-from swarmlab.scheduling.scheduler.filters import lacks_driver, lacks_platform
+from swarmlab.scheduling.scheduler.rules.filters import lacks_driver, lacks_platform
 
 #: {label of the machines: function that returns its value for a node; "" if it has none}
 NodeLabels = dict[str, Callable[[api.Node], str]]

@@ -30,7 +30,7 @@ from swarmlab.scheduling.rebalancer.target_hints import propose_targets
 from swarmlab.scheduling.rebalancer.target_search import TargetChoice, TargetSearch
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: For so many `TargetSearch.steps`, the search for spare nodes chooses all targets again for each set of nodes.
 THOROUGH_STEPS = 3_000

@@ -34,7 +34,7 @@ from swarmlab.scheduling.rebalancer.settings import AUTO, show_settings
 from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS
 from swarmlab.scheduling.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
-from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
 
 #: Shown plans that are kept, by check index.
 MAX_SHOWN_PLANS = 32

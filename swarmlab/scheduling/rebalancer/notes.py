@@ -10,8 +10,8 @@ from swarmlab.plugin.move_rules import is_below
 from swarmlab.scheduling.facts.mounts import find_mounted_data, find_shared_writes
 from swarmlab.scheduling.moves import STOP_FIRST, load_promise
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, find_image, has_health_check, runs_containers
-from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: A note names at most so many services.
 MOST_NAMES = 20

@@ -29,7 +29,7 @@ from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS, ShortNodes, T
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most calls of one proposer for a plan. It is called again if all its moves are refused, or a part of a chain.
 MOST_CALLS = 8

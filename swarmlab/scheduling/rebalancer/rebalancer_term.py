@@ -15,7 +15,7 @@ from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state
 from swarmlab.scheduling.rebalancer.triggers import PendingTriggers
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
 
 
 class RebalancerTerm:

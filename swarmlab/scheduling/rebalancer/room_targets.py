@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.plugin import Move, Moves, Placement, fill
 from swarmlab.plugin.running_problem import rank_targets
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_targets, index_of
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 def redirect_moves(view: SchedulerView, moves: Sequence[Move], waiting: Mapping[api.ServiceId, int]) -> list[Move]:

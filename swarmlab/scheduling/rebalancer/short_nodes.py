@@ -28,8 +28,8 @@ from swarmlab.scheduling.moves import ORDER, takes_service_down
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.notes import NoteParts, format_names, join_parts, to_set_flags
 from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope
-from swarmlab.scheduling.scheduler.object_views import to_service_view
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.object_views import to_service_view
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: A node is short if it has at most this part of its target load.
 SHORT = 0.75

@@ -7,7 +7,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Flags, LocalSearch, Move, RunningProblem
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Budget of a search, and the further steps for each task.
 STEPS, STEPS_EACH = 3000, 2

@@ -23,7 +23,7 @@ from swarmlab.scheduling.rebalancer.guards.rules import SlotRules
 from swarmlab.scheduling.rebalancer.target_hints import propose_targets
 from swarmlab.scheduling.scheduler.pods.pod_filter import filter_of
 from swarmlab.scheduling.scheduler.pods.preference_costs import preference_costs
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: One packing takes back at most so many choices.
 MAX_BACKTRACKS = 200

@@ -7,11 +7,11 @@ evaluate placements.
 Never: changes a task that has a node unless a queue stops it, contacts a node, or keeps state that the store does not
 hold, except recent failures.
 
-Begin with `scheduler`, the component. It runs a `round` on a `view`, which applies the `filters`. Imports point from
-`scheduler` to `queue/`, `explain/`, the modules without a folder, `pods/` and `columns/`, in this order.
+Begin with `scheduler`, the component. It runs one of the `rounds/` for the `pending/` tasks. A round reads the cluster
+through `views/`, which apply the `rules/` to the `columns/` of all nodes. `removal/` chooses what a scale-down removes.
 """
 
 from swarmlab.scheduling.scheduler.scheduler import Scheduler
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
 
 __all__ = ["Scheduler", "SchedulerColumns"]

@@ -39,8 +39,6 @@ from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.orchestrator.services import PolicyChoice
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
-from swarmlab.scheduling.scheduler.awaited_tasks import weigh_replicas
-from swarmlab.scheduling.scheduler.backlog import Backlog
 from swarmlab.scheduling.scheduler.columns.demand import (
     group_of_service,
     has_only_started,
@@ -50,17 +48,19 @@ from swarmlab.scheduling.scheduler.columns.demand import (
     to_group,
 )
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory, NodeColumns
-from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.explain import explain_observed_task, explain_service, explain_task
-from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED, PendingTasks
+from swarmlab.scheduling.scheduler.pending.awaited_tasks import weigh_replicas
+from swarmlab.scheduling.scheduler.pending.backlog import Backlog
+from swarmlab.scheduling.scheduler.pending.pending_tasks import OBSERVED, PendingTasks
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, follow_plugin_state
 from swarmlab.scheduling.scheduler.queue.job_plans import reserved_nodes
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
-from swarmlab.scheduling.scheduler.replica_scores import ReplicaScorer
-from swarmlab.scheduling.scheduler.round import SchedulingRound
-from swarmlab.scheduling.scheduler.scale_down import RemovalPace, choose_removals
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.removal.replica_scores import ReplicaScorer
+from swarmlab.scheduling.scheduler.removal.scale_down import RemovalPace, choose_removals
+from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
+from swarmlab.scheduling.scheduler.views.decision_history import DecisionHistory, DecisionRecord
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: {state of a circuit breaker: its event}
 _EVENTS = {"open": "plugin-left-out", "half-open": "plugin-tried", "closed": "plugin-back"}

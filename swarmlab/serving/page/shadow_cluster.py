@@ -28,7 +28,7 @@ from swarmlab.framework.store.codec import count_objects
 from swarmlab.plugin import parse_choice
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.rebalancer.state import EXTENSION_ID
-from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes
 
 #: Longest time between two looks at the clock.
 _PERIOD_SECONDS = 0.25

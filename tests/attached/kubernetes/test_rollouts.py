@@ -35,7 +35,7 @@ def test_another_deployment_counts_unless_it_is_rolled_out(monkeypatch):
     old, new = replica("api", "a", nodeName="n1"), replica("api", "b", memory="64Mi", nodeName="n2")
     assert roll([old], [replica("web", "b")]) == ["n2"]
     assert roll([old, new], [replica("web", "b")]) == ["n2"], "the pods of the harness are years old: it is stuck"
-    monkeypatch.setattr("swarmlab.scheduling.scheduler.rollouts._PROGRESS_DEADLINE", 10**19)
+    monkeypatch.setattr("swarmlab.scheduling.scheduler.rounds.rollouts._PROGRESS_DEADLINE", 10**19)
     assert roll([old, new], [replica("web", "b")]) == ["n1"]
 
 

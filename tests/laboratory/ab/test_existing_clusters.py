@@ -16,7 +16,7 @@ from swarmlab.laboratory.traces.formats.docker_swarm import trace_from_api
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
-from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 DIGEST = f"sha256:{'0' * 64}"

@@ -10,10 +10,10 @@ from size_limits import SHORTCUTS, with_tiny
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Host, Scores, Strategy
 from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
-from swarmlab.scheduling.scheduler import arrival_order, backlog
-from swarmlab.scheduling.scheduler import round as scheduling_round
-from swarmlab.scheduling.scheduler.room import find_small_enough
-from swarmlab.scheduling.scheduler.round_changes import RoundChanges
+from swarmlab.scheduling.scheduler.pending import arrival_order, backlog
+from swarmlab.scheduling.scheduler.rounds import round as scheduling_round
+from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
+from swarmlab.scheduling.scheduler.rules.room import find_small_enough
 
 HEAD = "job,arrival,lifetime,requested,count,cpus,gpus,max_replicas,priority,user"
 CLUSTER = "4x8cpu/32GiB/gpu=2"

@@ -15,7 +15,7 @@ from swarmlab.control_plane.recording.replayer import FrameReplayer
 from swarmlab.edges.disk.recording import frames_of, is_recording
 from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.plugin import RunTimeHistory
-from swarmlab.scheduling.scheduler.run_times import load_run_times
+from swarmlab.scheduling.scheduler.views.run_times import load_run_times
 
 #: {repository: (seconds of a job, jobs of one push, labels)}
 REPOSITORIES = {"docs": (0.1, 4, {}), "web": (0.5, 3, {}), "kernel": (1.2, 2, {"swarmlab.runtime": "1200ms"})}

@@ -14,7 +14,7 @@ from swarmlab.plugin import Host, Placement, Refusals, Strategy, hookimpl
 from swarmlab.plugin.hosting.discovery.registry import create_strategy
 from swarmlab.plugin.hosting.placement import jumps, ladders, look_ahead, stepwise
 from swarmlab.plugin.hosting.plain import plain_calls
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place
 

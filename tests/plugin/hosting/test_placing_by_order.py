@@ -8,7 +8,7 @@ from swarmlab import api
 from swarmlab.plugin import SortingStrategy, Strategy, rank_nodes
 from swarmlab.plugin.hosting.discovery.loading import load_installed, load_strategy_class
 from swarmlab.plugin.hosting.hooks import shortcuts
-from swarmlab.scheduling.scheduler import decision_history
+from swarmlab.scheduling.scheduler.views import decision_history
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 from tests.plugin.hook_builders import a_host
 from tests.plugin.hosting.test_look_ahead import RULES, draw_needs, draw_node

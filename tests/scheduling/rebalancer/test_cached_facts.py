@@ -22,7 +22,7 @@ from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.scheduling.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
 from swarmlab.testing import START, a_node, a_service, a_task, a_view, an_endpoint
 
 ALLOW = "swarmlab.rebalance.allow"

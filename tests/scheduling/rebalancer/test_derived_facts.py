@@ -13,7 +13,7 @@ from swarmlab.scheduling.rebalancer import automatic_plans
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.planner import plan_moves
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, plan_rebalance, tasks_of
 
 

@@ -10,8 +10,8 @@ from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveCh
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.state import RebalancerState
-from swarmlab.scheduling.scheduler.object_views import to_task_view
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.object_views import to_task_view
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
 from swarmlab.testing import START, a_node, a_service, a_task, a_view
 
 NOW = START + api.HOUR

@@ -22,7 +22,7 @@ from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.rules import JUST_DEPLOYED, SlotRules
 from swarmlab.scheduling.rebalancer.late_failures import has_ended_by_itself
 from swarmlab.scheduling.rebalancer.planner import find_advice
-from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
 from swarmlab.testing import a_node, a_service
 from tests.plugin.hook_builders import a_host, place
 

@@ -9,7 +9,7 @@ from size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import NodeId, NodeState, Service, Task, TaskId, TaskState
 from swarmlab.plugin import Group, Host, NodeTable, Refusals, hookimpl, with_default_plugins
-from swarmlab.scheduling.scheduler.decision_history import (
+from swarmlab.scheduling.scheduler.views.decision_history import (
     AS_A_WHOLE,
     BY_ORDER,
     LEVELS,

@@ -10,9 +10,9 @@ from swarmlab.api import Annotations, Endpoint, Instant, Meta, NodeId, PortConfi
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL
 from swarmlab.scheduling.facts.task_states import age_key
 from swarmlab.scheduling.moves import MOVE_TO
-from swarmlab.scheduling.scheduler.arrival_order import has_several_arrivals
 from swarmlab.scheduling.scheduler.columns.demand import group_key
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch, group_tasks
+from swarmlab.scheduling.scheduler.pending.arrival_order import has_several_arrivals
+from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks, TaskBatch, group_tasks
 from swarmlab.testing import a_service, a_task
 
 

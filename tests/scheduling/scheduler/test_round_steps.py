@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin import Host, Limit, Plan, Strategy, apart
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_RELEASES, MOVE_TO, REPLACES
-from swarmlab.scheduling.scheduler.arrival_order import split_by_arrival
-from swarmlab.scheduling.scheduler.backlog import LEAST_BACKLOG, Backlog
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks
-from swarmlab.scheduling.scheduler.round import SchedulingRound
+from swarmlab.scheduling.scheduler.pending.arrival_order import split_by_arrival
+from swarmlab.scheduling.scheduler.pending.backlog import LEAST_BACKLOG, Backlog
+from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks
+from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
 from swarmlab.testing import CPU, MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 from tests.plugin.hook_builders import a_host, place
 from tests.scheduling.scheduler.round_builders import DRAINED, HIGH, Patient, nodes_of, replaced, with_plugins
@@ -281,7 +281,7 @@ def test_only_a_filter_with_a_state_has_all_entries_with_room_split_before_a_pla
         found.append(batch.tasks[0].id)
         return split_by_arrival(batch, view)
 
-    monkeypatch.setattr("swarmlab.scheduling.scheduler.backlog.split_by_arrival", note_split)
+    monkeypatch.setattr("swarmlab.scheduling.scheduler.pending.backlog.split_by_arrival", note_split)
     harness.columns.reset(harness.view)
     shortcuts = harness.host.shortcuts._replace(has_filters=True, is_stateless=is_stateless)
     [first] = next(backlog.offer(shortcuts, harness.seen))

@@ -12,7 +12,7 @@ from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import AGE_CLASSES, Move, Moves, Reservation, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_SINCE
-from swarmlab.scheduling.scheduler.run_times import (
+from swarmlab.scheduling.scheduler.views.run_times import (
     MAX_ENDED,
     MAX_SERVICES,
     MAX_SIZES,

@@ -26,9 +26,9 @@ from swarmlab.api import (
     VolumeOptions,
 )
 from swarmlab.plugin import Host, Refusals
-from swarmlab.scheduling.scheduler import filters
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.filters import count_shortages, format_shortage, pending_reason
+from swarmlab.scheduling.scheduler.rules import filters
+from swarmlab.scheduling.scheduler.rules.filters import count_shortages, format_shortage, pending_reason
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_spec, a_task
 
 HOST = Host.load("spread", strict=True)

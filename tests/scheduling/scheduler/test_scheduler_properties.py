@@ -17,7 +17,7 @@ from swarmlab.api import Availability, Node, NodeState, Platform, Service, Task,
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Host, Move, Moves, Placement, Plan
 from swarmlab.scheduling.facts.constraint import Constraints
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_spec, a_task, tasks_of
 
 NAMES = (

@@ -16,8 +16,8 @@ from swarmlab.scheduling.moves import MovesRequested
 from swarmlab.scheduling.orchestrator.data_keeper import DataKeeper
 from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator
 from swarmlab.scheduling.scheduler.columns.demand import has_only_started, to_group
-from swarmlab.scheduling.scheduler.filters import lacks_only_resources, needs_only_resources
 from swarmlab.scheduling.scheduler.pods import group_rules
+from swarmlab.scheduling.scheduler.rules.filters import lacks_only_resources, needs_only_resources
 from swarmlab.testing import START, SchedulerHarness, a_node, a_service, a_spec, a_task
 
 

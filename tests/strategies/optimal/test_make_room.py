@@ -10,7 +10,7 @@ from size_limits import CUTS, SAMPLES, SHORTCUTS, set_limit, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Host, Move, Moves, Placement, Trigger
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 HOST = Host.load("make-room", strict=True)

@@ -10,7 +10,7 @@ from size_limits import SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import TaskState
 from swarmlab.plugin import Host, Moves, PluginError, Proof, Trigger
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 MANUAL = Trigger("manual")

@@ -20,7 +20,7 @@ from swarmlab.scheduling.facts.task_states import is_excluded
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.scheduler import Scheduler
-from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes
 
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
 _COMPLETE = api.TaskState.COMPLETE

@@ -15,7 +15,7 @@ from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.framework.metrics.registry import Labels, LazyGauge, MetricRegistry
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.scheduler.columns.node_columns import CopyOnWriteArray, NodeColumns
-from swarmlab.scheduling.scheduler.usable_nodes import to_usable_flags
+from swarmlab.scheduling.scheduler.views.usable_nodes import to_usable_flags
 
 #: Most nodes and services in the sample of an arm. More do not fit on a dashboard.
 ARM_NODES, ARM_SERVICES = 200, 12

@@ -11,7 +11,7 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster, SampleTim
 from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes
 
 #: Samples of a run: more than a dashboard has columns.
 SAMPLES = 240

@@ -18,8 +18,8 @@ from swarmlab.plugin import AFFINITY_LABEL, OWN, parse_term
 from swarmlab.scheduling.facts.constraint import NODE_LABELS
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
-from swarmlab.scheduling.scheduler.usable_nodes import find_usable_nodes
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_usable_nodes
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 _NODE_KEYS = frozenset({"node.id", "node.hostname", NODE_LABELS + to_label_key(HOSTNAME)})
 #: {metric: the topology keys whose domains fail as a whole}

@@ -25,7 +25,7 @@ from swarmlab.plugin.hosting.discovery.loading import is_file
 from swarmlab.plugin.hosting.hook_calls import HookCalls
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, is_shipped
 from swarmlab.plugin.names import to_short_name
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class _HookSamples:

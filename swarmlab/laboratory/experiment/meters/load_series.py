@@ -18,9 +18,9 @@ from swarmlab.laboratory.experiment.meters.measures import DENSITY
 from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, split_device_request
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
-from swarmlab.scheduling.scheduler.filters import fits_one, needs_only_resources
-from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules.filters import fits_one, needs_only_resources
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes, to_usable_flags
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Samples are computed as soon as their columns have this many values. It limits their memory.
 BLOCK_VALUES = 200_000

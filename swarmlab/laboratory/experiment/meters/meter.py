@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class Meter:

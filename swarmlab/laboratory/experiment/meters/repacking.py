@@ -32,8 +32,8 @@ from swarmlab.scheduling.scheduler.columns.demand import (
     occupies_node,
     to_group,
 )
-from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules.filters import count_shortages, pending_reason
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Share of tasks that may stay unplaced, because some have special requirements. Source: the Borg paper, section 5.1.
 MAX_UNPLACED = 0.002

@@ -8,7 +8,7 @@ from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.usage_meter import measure_balance, to_fractions, to_metrics
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import Floats
-from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes, to_usable_flags
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes, to_usable_flags
 from swarmlab.sim import Scenario, SimCluster
 from swarmlab.sim.scenarios.scenario_usage import ScenarioUsage
 

@@ -29,8 +29,8 @@ from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
-from swarmlab.scheduling.scheduler.usable_nodes import find_unusable_nodes
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Curves with longer steps are not the samples of a collector, and are sampled each minute.
 _LONGEST_STEP = 5 * api.MINUTE

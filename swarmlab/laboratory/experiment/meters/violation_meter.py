@@ -18,7 +18,7 @@ from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import Placement, Reservation
 from swarmlab.scheduling.moves import is_move, predecessor_of
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class _RecentMove(NamedTuple):

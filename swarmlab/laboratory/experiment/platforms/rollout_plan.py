@@ -20,7 +20,7 @@ from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, with_settings
 from swarmlab.scheduling.rebalancer.state import RebalancerState
-from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
 
 WHY_NO_GATE = (
     "its pods are not all ready and movable, or a rollout may lose data (as in an emptyDir) or cause downtime, is "

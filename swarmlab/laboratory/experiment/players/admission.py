@@ -34,7 +34,7 @@ from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Plugins do not decide on the admission of jobs if that would need more services and replicas than this.
 _MOST_OBJECTS = 30_000

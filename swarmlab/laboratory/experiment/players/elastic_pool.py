@@ -17,7 +17,7 @@ from swarmlab.plugin import Placement
 from swarmlab.plugin.hosting.queues.job_placer import JobState, TaskDemand, Units, check_resize, with_size
 from swarmlab.plugin.hosting.queues.pool import PoolLoop, TurnFunction
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class ElasticPoolLoop(PoolLoop):

@@ -33,7 +33,7 @@ from swarmlab.plugin.hosting.hooks.shortcuts import follows_order, queue_needs_r
 from swarmlab.plugin.hosting.queues.job_placer import GPU, JobState, Units
 from swarmlab.plugin.hosting.queues.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
 from swarmlab.scheduling.scheduler import SchedulerColumns
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most arrivals of one request, apart from those of the same instant.
 _MOST_ARRIVALS = 2000

@@ -20,7 +20,7 @@ from swarmlab.plugin.run_times import RUN_TIME_LABEL
 from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
 from swarmlab.scheduling.scheduler.columns.demand import to_group
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 _PENDING = api.TaskStatus(state=api.TaskState.PENDING)
 

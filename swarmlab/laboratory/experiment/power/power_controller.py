@@ -25,9 +25,9 @@ from swarmlab.plugin import Flags, Group, Ints, NodePower, Placement, PowerPlan,
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, StartAttempt
 from swarmlab.scheduling.moves import MOVE_TO
 from swarmlab.scheduling.scheduler.columns.demand import group_key, is_active, occupies_node, to_group
-from swarmlab.scheduling.scheduler.filters import resource_capacity
-from swarmlab.scheduling.scheduler.room import shape_of
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules.filters import resource_capacity
+from swarmlab.scheduling.scheduler.rules.room import shape_of
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Limit on the calls in a row between which no task takes or leaves a node. After so many, timers and boots no longer
 #: prolong the run. If each came less than a millisecond after the last, the run fails.

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Move, Moves
-from swarmlab.scheduling.scheduler.pod_violations import find_pod_violations
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules.pod_violations import find_pod_violations
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most nodes of partners that are tried for a task that has lost its own.
 MOST_PARTNERS = 4

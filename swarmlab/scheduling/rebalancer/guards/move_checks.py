@@ -15,7 +15,7 @@ from swarmlab.scheduling.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.scheduling.orchestrator.slots import ServiceContexts
 from swarmlab.scheduling.rebalancer.guards.bystanders import constraints_of
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, VettingContext
-from swarmlab.scheduling.scheduler.object_views import to_task_view
+from swarmlab.scheduling.scheduler.views.object_views import to_task_view
 
 _NONE_UNAVAILABLE = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
 ASLEEP = api.Reason("target", "the target has to boot first")

@@ -10,7 +10,7 @@ from swarmlab.plugin import Group, Move, Refusals, read_only
 from swarmlab.scheduling.scheduler.pods.default_spread import is_less_spread
 from swarmlab.scheduling.scheduler.pods.pod_filter import PodFilter, filter_of
 from swarmlab.scheduling.scheduler.pods.preference_costs import find_worsened, steady_costs
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class PreferenceGuard:

@@ -21,8 +21,8 @@ from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.preference_guard import PreferenceGuard
 from swarmlab.scheduling.rebalancer.guards.rules import ExcludedTasks, SlotRules, VettingContext
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 def create_view(context: VettingContext, host: Host, rules: SlotRules) -> SchedulerView:

@@ -71,8 +71,8 @@ from swarmlab.scheduling.rebalancer.guards.bystanders import (
 from swarmlab.scheduling.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
-from swarmlab.scheduling.scheduler.object_views import to_service_view, to_task_view
-from swarmlab.scheduling.scheduler.scheduler_columns import SchedulerColumns
+from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
+from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
 
 #: A service that waits this long before each restart is a periodic job.
 JOB_RESTART_DELAY = api.Duration(15 * api.MINUTE)

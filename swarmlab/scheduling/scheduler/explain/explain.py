@@ -19,20 +19,20 @@ from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_exclud
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
 from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, room_of, to_group
-from swarmlab.scheduling.scheduler.decision_history import (
+from swarmlab.scheduling.scheduler.explain.suggestions import suggest_changes
+from swarmlab.scheduling.scheduler.pending.pending_tasks import OBSERVED
+from swarmlab.scheduling.scheduler.rounds.gangs import GANG
+from swarmlab.scheduling.scheduler.rounds.steps import RETURN_GROUP
+from swarmlab.scheduling.scheduler.rules.filters import count_shortages, pending_reason, refusal_texts
+from swarmlab.scheduling.scheduler.views.decision_history import (
     DecisionRecord,
     NodeEvaluation,
     RefusalCount,
     count_refusals,
     refused_rows,
 )
-from swarmlab.scheduling.scheduler.explain.suggestions import suggest_changes
-from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason, refusal_texts
-from swarmlab.scheduling.scheduler.gangs import GANG
-from swarmlab.scheduling.scheduler.object_views import to_service_view
-from swarmlab.scheduling.scheduler.pending_tasks import OBSERVED
-from swarmlab.scheduling.scheduler.steps import RETURN_GROUP
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.object_views import to_service_view
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most nodes that an explanation lists.
 NODES = 50

@@ -15,9 +15,9 @@ from swarmlab.scheduling.facts.constraint import (
     node_attribute,
     unmet_constraints,
 )
-from swarmlab.scheduling.scheduler import filters
 from swarmlab.scheduling.scheduler.pods.pod_filter import RULE_FILTERS
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules import filters
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: {unit: name of the resource}; other units are kinds of generic resources.
 _RESERVED = {"nano-CPUs": "CPU", "bytes": "memory"}

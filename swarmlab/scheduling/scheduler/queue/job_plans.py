@@ -11,9 +11,9 @@ from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, to_group
-from swarmlab.scheduling.scheduler.filters import count_shortages, pending_reason
 from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rules.filters import count_shortages, pending_reason
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class JobPlan(NamedTuple):

@@ -28,7 +28,7 @@ from swarmlab.scheduling.facts.job_labels import (
     successor_labels,
 )
 from swarmlab.scheduling.facts.task_states import node_is_lost
-from swarmlab.scheduling.scheduler.pending_tasks import PendingTasks, TaskBatch
+from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
 from swarmlab.scheduling.scheduler.queue.job_plans import (
     JobPlan,
@@ -41,9 +41,9 @@ from swarmlab.scheduling.scheduler.queue.job_plans import (
 from swarmlab.scheduling.scheduler.queue.node_units import free_units, sum_units, total_units
 from swarmlab.scheduling.scheduler.queue.queue_places import describe_places
 from swarmlab.scheduling.scheduler.queue.turn_draft import BUDGET_WINDOW, JOB_BUDGET, TurnDraft
-from swarmlab.scheduling.scheduler.round import SchedulingRound
-from swarmlab.scheduling.scheduler.round_changes import RoundChanges
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
+from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
 _MOST_DELAY = api.Duration(5 * api.SECOND)

@@ -16,7 +16,7 @@ from swarmlab.scheduling.scheduler.queue.job_plans import (
     why_no_room,
 )
 from swarmlab.scheduling.scheduler.queue.turn_draft import TurnDraft
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 def describe_places(

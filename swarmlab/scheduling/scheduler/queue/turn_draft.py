@@ -34,8 +34,6 @@ from swarmlab.plugin.hosting.queues.job_placer import (
 )
 from swarmlab.scheduling.facts.job_labels import preemption_times
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of
-from swarmlab.scheduling.scheduler.filters import allowed_nodes, suitable_nodes
-from swarmlab.scheduling.scheduler.gangs import plan_with_gangs
 from swarmlab.scheduling.scheduler.queue.job_index import JobIndex
 from swarmlab.scheduling.scheduler.queue.job_plans import (
     JobPlan,
@@ -45,8 +43,10 @@ from swarmlab.scheduling.scheduler.queue.job_plans import (
     tasks_on_nodes,
 )
 from swarmlab.scheduling.scheduler.queue.node_units import free_units, to_held_units, to_node_units
-from swarmlab.scheduling.scheduler.room import ShapeRefusals, must_displace
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.rounds.gangs import plan_with_gangs
+from swarmlab.scheduling.scheduler.rules.filters import allowed_nodes, suitable_nodes
+from swarmlab.scheduling.scheduler.rules.room import ShapeRefusals, must_displace
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)

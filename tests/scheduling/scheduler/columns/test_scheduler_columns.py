@@ -25,7 +25,7 @@ from swarmlab.api import (
 from swarmlab.plugin import Host, Placement
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns.node_columns import CopyOnWriteCounters
-from swarmlab.scheduling.scheduler.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, an_endpoint
 
 HOST = Host.load("spread", strict=True)

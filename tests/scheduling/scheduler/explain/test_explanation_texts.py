@@ -24,7 +24,7 @@ from swarmlab.api import (
 )
 from swarmlab.cli.diagnosis.explain import explanation_text, service_text
 from swarmlab.plugin import ClusterView, Host, Plan, Strategy, with_default_plugins
-from swarmlab.scheduling.scheduler.filters import REASONS
+from swarmlab.scheduling.scheduler.rules.filters import REASONS
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_spec, a_task, an_endpoint, tasks_of
 
 GOLDEN = SCENARIOS / "explain"

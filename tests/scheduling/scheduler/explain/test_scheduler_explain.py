@@ -25,8 +25,8 @@ from swarmlab.api import (
     parse_cpus,
 )
 from swarmlab.plugin import Host, Scores, Strategy
-from swarmlab.scheduling.scheduler.decision_history import DecisionHistory, DecisionRecord, LazyDecisionRecord
 from swarmlab.scheduling.scheduler.explain.suggestions import format_bytes_rounded_down
+from swarmlab.scheduling.scheduler.views.decision_history import DecisionHistory, DecisionRecord, LazyDecisionRecord
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_spec, a_task, an_endpoint, tasks_of
 
 
@@ -345,8 +345,8 @@ def test_an_explanation_changes_no_later_decision() -> None:
 
 
 def test_the_history_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("swarmlab.scheduling.scheduler.decision_history.MAX_TASKS", 5)
-    monkeypatch.setattr("swarmlab.scheduling.scheduler.decision_history.MAX_RECORDS", 2)
+    monkeypatch.setattr("swarmlab.scheduling.scheduler.views.decision_history.MAX_TASKS", 5)
+    monkeypatch.setattr("swarmlab.scheduling.scheduler.views.decision_history.MAX_RECORDS", 2)
     history = DecisionHistory()
     made = [DecisionRecord(version=number, at=0, strategy="s", group="g") for number in range(4)]  # type: ignore[arg-type]
     for number, decision in enumerate(made):

@@ -1,0 +1,203 @@
+"""Finds the tasks of a step that running tasks lack as their partners, such as the replacement of their database.
+
+Each is offered first, and only the nodes that suit these followers. If that fails, it is placed like any other task.
+A scale-down keeps the replicas that would be awaited in this way.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.plugin import (
+    FAILURES,
+    Counts,
+    Group,
+    Ints,
+    Placement,
+    Refusals,
+    Reservation,
+    ResolvedTerm,
+    format_term,
+    read_only,
+)
+from swarmlab.scheduling.facts.service_health import LOOP
+from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
+from swarmlab.scheduling.moves import predecessor_of
+from swarmlab.scheduling.scheduler.columns.demand import list_stopping
+from swarmlab.scheduling.scheduler.pending.pending_tasks import TaskBatch
+from swarmlab.scheduling.scheduler.rules import affinity
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
+
+#: How long a task waits for its former node to have room, or to be connected again.
+LONGEST_WAIT = api.MINUTE
+
+
+class AwaitedTask(NamedTuple):
+    """A task, and the nodes that it must avoid. Without any, it waits for a later round."""
+
+    batch: TaskBatch
+    task: api.Task
+    refusals: Sequence[Refusals]
+
+
+class _UnmetTerm(NamedTuple):
+    """A hard term of another service that a new task can satisfy."""
+
+    choice: ResolvedTerm
+    #: For each node: its domain, and the number of followers in that domain that lack a partner.
+    domains: Ints | Counts
+    followers: Ints
+
+
+def find_awaited(batches: Sequence[TaskBatch], view: SchedulerView) -> tuple[list[AwaitedTask], list[TaskBatch]]:
+    """Return one task for each domain that lacks one and has room, and the batches that may not come after these."""
+    groups = {batch.id: view.register_group(batch.to_group(view.snapshot)) for batch in batches}
+    batches = sorted(batches, key=lambda batch: -groups[batch.id].priority)
+    awaited, after = list[AwaitedTask](), view
+    for batch in batches:
+        after = _add_awaited(batch, replace(groups[batch.id], count=1), after, awaited)
+    if not awaited:
+        return [], []
+    gangs = {view.gang_of(groups[each.batch.id]) for each in awaited} - {""}
+    lowest = groups[awaited[-1].batch.id].priority
+    higher = [groups[batch.id] for batch in batches if groups[batch.id].priority > lowest]
+    first = {group.id for group in groups.values() if view.gang_of(group) in gangs}
+    if _count_fitting(higher, after) < _count_fitting(higher, view):
+        first.update(group.id for group in higher)
+    return awaited, [batch for batch in batches if batch.id in first]
+
+
+def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: list[AwaitedTask]) -> SchedulerView:
+    """Give each task its former domain, or else that with most followers. Return the branch with these tasks."""
+    for task in batch.tasks:
+        if not (unmet := [*_find_unmet(group.service, view)]):
+            break
+        followers = np.sum([each.followers for each in unmet], axis=0)
+        is_reliable = view.nodes.failures_of(group) < FAILURES
+        if (abandoned := _find_abandoned_place(task, view)) is not None:
+            is_reliable[abandoned] = False
+        faulty = []
+        if followers[~is_reliable].any() and view.capacity(group)[is_reliable].any():
+            followers = followers * is_reliable  # They gain nothing from a partner that does not run.
+            faulty.append(Refusals(read_only(~is_reliable), "it has failed repeatedly", plugin=unmet[0].choice.plugin))
+        reached = followers * view.capacity(group)
+        place, former = int(reached.argmax()), find_former_place(task, view)
+        if former is not None and reached[former]:
+            place = former
+        elif former is not None and followers[former] > reached[place] and _may_wait(task, group, former, view):
+            awaited.append(AwaitedTask(batch, task, ()))
+            continue
+        if reached[place]:
+            refusals = [_refuse_others(each, place, view) for each in unmet if each.followers[place]]
+            awaited.append(AwaitedTask(batch, task, [*refusals, *faulty]))
+            view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
+        elif faulty:
+            awaited.append(AwaitedTask(batch, task, faulty))  # The score of the followers would draw it back.
+    return view
+
+
+def _find_abandoned_place(task: api.Task, view: SchedulerView) -> int | None:
+    """Return the node that the slot has left after a crash loop, unless it has failed elsewhere since.
+
+    The recent failures of a node do not show that, because they count only for one version.
+    """
+    earlier = [each for each in tasks_at(view.snapshot, SlotKey(task.service_id, task.slot)) if each.node_id]
+    failed = [each.node_id for each in earlier if each.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)]
+    if not failed or failed[-1] == earlier[-1].node_id:
+        return None
+    return view.nodes.index(failed[-1]) if failed.count(failed[-1]) >= LOOP else None
+
+
+def weigh_replicas(service: api.ServiceId, nodes: Mapping[int, api.NodeId], view: SchedulerView) -> dict[int, int]:
+    """Return {slot: the number of followers that need it}, or -1 if it has none and violates a hard term itself.
+
+    `nodes`: {slot: its node}. Of several slots that serve the same followers, only the first is needed.
+    """
+    places = {slot: place for slot, node in nodes.items() if (place := view.nodes.index(node)) is not None}
+    weights: dict[int, int] = {}
+    for resolved in view.hard_terms(service):
+        if service not in resolved.aims:  # Else the scale-down itself may end the violation.
+            holds = affinity.keep_mask_any(resolved, view.table)
+            weights |= {slot: -1 for slot, place in places.items() if not holds[place]}
+    group = replace(view.group_of(service), id=f"kept:{service}", reservation=Reservation(), host_ports=())
+    group, counts = view.register_group(group), view.table.tasks_of(service).astype(np.int64)
+    view = view.after(Placement(group.id, np.flatnonzero(counts), -counts[counts > 0]))
+    slots, candidates = list(places), np.array([*places.values()], np.int64)
+    unmet = [*_find_unmet(service, view)]
+    while unmet:
+        followers = np.sum([each.followers[candidates] for each in unmet], axis=0)
+        if not followers.any():
+            break
+        best = int(followers.argmax())
+        weights[slots[best]] = int(followers[best])
+        for each in unmet:
+            each.followers[each.domains == each.domains[candidates[best]]] = 0
+    return weights
+
+
+def _count_fitting(groups: Sequence[Group], view: SchedulerView) -> int:
+    """Return how many tasks get a node by first fit."""
+    total = 0
+    for group in groups:
+        counts = np.diff(np.minimum(view.capacity(group).cumsum(), group.count), prepend=0)
+        view = view.after(Placement.of(group.id, counts))
+        total += int(counts.sum())
+    return total
+
+
+def _find_unmet(service: api.ServiceId, view: SchedulerView) -> Iterator[_UnmetTerm]:
+    for owner in view.dependents.get(service, ()):
+        for resolved in view.hard_terms(owner) if owner != service else ():
+            for choice in resolved.choices or (resolved,):
+                if choice.term.avoid or service not in choice.aims or not choice.term.symmetric:
+                    continue
+                stranded = _count_stranded(resolved, view)
+                if stranded.any():
+                    _, domains = affinity.tasks_per_domain((), choice.term, view.table)
+                    yield _UnmetTerm(choice, domains, np.bincount(domains, stranded).astype(np.int64)[domains])
+
+
+def _count_stranded(resolved: ResolvedTerm, view: SchedulerView) -> Counts:
+    """Return, for each node that keeps its tasks, how many of them violate the term."""
+    stranded: Counts = view.table.tasks_of(resolved.owner) * ~affinity.keep_mask_any(resolved, view.table)
+    for place in np.flatnonzero(stranded).tolist():
+        if not api.hosts_tasks(view.snapshot.node(view.nodes.ids[place])):
+            stranded[place] = 0
+    return stranded
+
+
+def find_former_place(task: api.Task, view: SchedulerView) -> int | None:
+    """Return the place of its predecessor, or else of the last task of its slot that had a node."""
+    slot = tasks_at(view.snapshot, SlotKey(task.service_id, task.slot))
+    for old in (view.snapshot.task(predecessor_of(task)), *reversed(slot)):
+        if old is not None and old.node_id:
+            return view.nodes.index(old.node_id)
+    return None
+
+
+def _may_wait(task: api.Task, group: Group, place: int, view: SchedulerView) -> bool:
+    return view.now < api.after(created_at(task), LONGEST_WAIT) and will_take(view, group, place)
+
+
+def _refuse_others(unmet: _UnmetTerm, place: int, view: SchedulerView) -> Refusals:
+    choice = unmet.choice
+    reason = f"{view.services[choice.owner].name} needs it elsewhere ({format_term(choice.term)})"
+    return Refusals(read_only(unmet.domains != unmet.domains[place]), reason, plugin=choice.plugin)
+
+
+def will_take(view: SchedulerView, group: Group, place: int) -> bool:
+    """Return whether a refusing node takes the group once its stopping tasks have ended, or it is connected again."""
+    node = view.snapshot.node(view.nodes.ids[place])
+    assert node is not None, "every place of the table is a node of the view"
+    stopping = list_stopping(view.snapshot.tasks_on(node.id))
+    is_away = node.status.state in (api.NodeState.UNKNOWN, api.NodeState.DISCONNECTED)
+    may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
+    if not (stopping or may_be_ready):
+        return False
+    # A stopping task holds its resources and ports, but no longer counts. So its removal is only about those.
+    lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
+    passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
+    return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])

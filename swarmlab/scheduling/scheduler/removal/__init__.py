@@ -1,0 +1,1 @@
+"""Chooses the replicas that a scale-down removes. Begin with `scale_down`."""

@@ -1,0 +1,232 @@
+"""What follows for tasks that a step has left without a node. The results are values, and the round applies them."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.api.defaults import is_one_shot
+from swarmlab.plugin import Group, Placement, Refusals
+from swarmlab.scheduling.facts.data_nodes import describe_unready, find_longest_wait
+from swarmlab.scheduling.facts.pending_causes import DATA, DATA_BLOCKED, PREDECESSOR, VOLUME_TAKEN
+from swarmlab.scheduling.facts.task_states import EXCLUDED, created_at, is_updating
+from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_of
+from swarmlab.scheduling.scheduler.columns.demand import is_active, list_stopping, occupies_node
+from swarmlab.scheduling.scheduler.pending import awaited_tasks
+from swarmlab.scheduling.scheduler.rounds.claims import REPLACING, Claim, is_large_enough, to_held_group
+from swarmlab.scheduling.scheduler.rounds.excluded_nodes import find_excluded, is_passed_over
+from swarmlab.scheduling.scheduler.rounds.gangs import GANG, job_shortage
+from swarmlab.scheduling.scheduler.rounds.placer import UnplacedTasks
+from swarmlab.scheduling.scheduler.rounds.round_changes import StaysPending
+from swarmlab.scheduling.scheduler.rounds.steps import DataReturn, RoundStep, Stage
+from swarmlab.scheduling.scheduler.rules.filters import (
+    CONSTRAINTS,
+    DRIVER,
+    MAX_REPLICAS,
+    NETWORK,
+    count_shortages,
+    pending_reason,
+    refusal_reason,
+    refusal_texts,
+)
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
+
+#: A move whose old task stopped first waits so long for the next move to begin, which makes room for it.
+RELEASE_TIMEOUT = api.Duration(30 * api.SECOND)
+
+
+class TriesLater(NamedTuple):
+    """Another round is needed at this time; None: soon."""
+
+    at: api.Instant | None
+
+
+class GivesUp(NamedTuple):
+    """The task no longer waits for its given node: a move is dropped, and a replica leaves its data."""
+
+    task: api.Task
+    why: str
+
+
+class MissedTurn(NamedTuple):
+    """The node of a successor is no longer excluded. It ends, and the orchestrator updates its slot as a late one."""
+
+    task: api.Task
+
+
+class NeedsStop(NamedTuple):
+    """No node takes a stop-first successor while `old` runs. `place`: the only one that it may get."""
+
+    old: api.Task
+    group: Group
+    place: int | None
+
+
+#: A `DataReturn` goes on to `Stage.JOINT`.
+RefusalOutcome = StaysPending | Claim | DataReturn | TriesLater | GivesUp | MissedTurn | NeedsStop
+
+
+class RefusalRules(NamedTuple):
+    """The state after a step. `closed` is the view before it, with all claims."""
+
+    step: RoundStep
+    view: SchedulerView
+    closed: SchedulerView
+    predecessors: Mapping[api.TaskId, api.Task]
+    #: As in `RoundChanges`.
+    displaced: Mapping[api.TaskId, tuple[api.NodeId, str]]
+
+    def judge(self, unplaced: UnplacedTasks) -> Iterator[RefusalOutcome]:
+        """Yield what follows for these tasks."""
+        group, first, bound = unplaced.group, unplaced.batch.tasks[0], self.step.returns.get(unplaced.batch.names[0])
+        if bound and self.step.stage is Stage.DATA:
+            yield from self._judge_return(group, bound)
+        elif bound and bound.reason:
+            yield _waits_for_data(bound.to_batch().to_group(self.view.snapshot), first, bound.reason)
+        elif unplaced.shortage and unplaced.shortage.filter == DATA:
+            yield _waits_for_data(
+                group, first, f"it waits for a node without the {unplaced.shortage.text}", VOLUME_TAKEN
+            )
+        elif self.step.stage is Stage.MOVES:
+            yield self._judge_move(group, first)
+        elif self.step.nodes:
+            yield from self._judge_preassigned(group, unplaced.batch.tasks)
+        else:
+            yield from self._judge_plan(unplaced)
+
+    def _judge_plan(self, unplaced: UnplacedTasks) -> Iterator[RefusalOutcome]:
+        (group, batch, strategy, shortage), view = unplaced, self.view
+        shortages = count_shortages(view.refusals(group))
+        if shortage is None and group.job and 0 < (room := view.total_room(group)) < group.count:
+            shortage = job_shortage(group.job, room, group.count)
+        code: api.PendingCode | None = GANG if shortage else None
+        if shortage is None and strategy and view.capacity(group).any():
+            shortage, code = api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), "strategy"
+        shortages = (shortage, *shortages) if shortage else shortages
+        yield StaysPending(group, batch.tasks, [pending_reason(shortages, code)], shortages, strategy)
+        if self.step.stage in REPLACING and not view.capacity(group).any():
+            yield from (stop for task in batch.tasks for stop in self._find_stop(task, group, None))
+
+    def _judge_preassigned(self, group: Group, tasks: Sequence[api.Task]) -> Iterator[RefusalOutcome]:
+        view = self.view
+        # Without its node, a task is gone soon, too.
+        placed = [(task, at) for task in tasks if (at := view.nodes.index(task.node_id)) is not None]
+        refusals, excluded = view.refusals(group), find_excluded(group, placed, view) if group.service else {}
+        by_cause: dict[str, list[tuple[api.Task, api.Reason]]] = {}
+        for task, place in placed:
+            cause = EXCLUDED if task.id in excluded else ""
+            if not cause and is_passed_over(task, view):
+                yield MissedTurn(task)
+                continue
+            by_cause.setdefault(cause, []).append(
+                (task, excluded[task.id] if cause else refusal_reason(refusals, place))
+            )
+            if not cause:
+                yield from self._find_stop(task, group, place)
+        for cause, pairs in by_cause.items():
+            waiting, reasons = zip(*pairs, strict=True)
+            yield StaysPending(group, waiting, reasons, count_shortages(refusals), cause=cause)
+
+    def _judge_move(self, group: Group, new: api.Task) -> RefusalOutcome:
+        view, to = self.view, self.step.nodes[new.id]
+        if (place := view.nodes.index(to)) is None:
+            return GivesUp(new, "the node is gone")
+        if MOVE_RELEASES in new.annotations.labels:  # It waits for others to leave its target; see `Move.releases`.
+            old = view.snapshot.task(predecessor_of(new))  # With a short history, it is removed once it has stopped.
+            since = (new.meta.created_at if old is None else old.meta.updated_at) or api.Instant(0)
+            present = filter(occupies_node, view.snapshot.tasks_on(to))
+            is_freed = any(task.id in view.replaced_tasks or not is_active(task) for task in present)
+            if is_freed or (old is not None and occupies_node(old)) or view.now < api.after(since, RELEASE_TIMEOUT):
+                return TriesLater(None)
+        return GivesUp(new, str(refusal_reason(view.refusals(group), place)))
+
+    def _judge_return(self, group: Group, bound: DataReturn) -> Iterator[RefusalOutcome]:
+        view, task, home, old = self.view, bound.task, bound.home, self.predecessors.get(bound.task.id)
+        node, place = view.snapshot.node(home.node), view.nodes.index(home.node)
+        if node is None or place is None:
+            yield GivesUp(task, "its data was given up")
+            return
+        refusals = [each for each in view.refusals(group) if each.mask[place]]
+        will_take = awaited_tasks.will_take(self.closed, group, place)
+        texts = "; ".join(refusal_texts(group, view.table, refusals, place).values())
+        state = f"is {unready}" if (unready := describe_unready(node)) else f"refuses it ({texts})"
+        text = f"it waits for its {home.text} on {api.node_name(node)}, which {state}"
+        longest, is_there = None, old is None or old.node_id == home.node
+        # A replica that the operator has sent to this node runs on until that takes it.
+        if refusals and (is_there or home.is_optional):
+            if old and is_there and not (is_stop_first(task) or will_take) and _takes_after(view, group, old, place):
+                yield _waits_for_data(group, task, "it waits for the place of the task that it replaces", PREDECESSOR)
+                return
+            longest = find_longest_wait(group.labels, home, node, is_excluded=self._is_excluded(bound, refusals))
+            if longest is not None and view.now < (end := api.after(created_at(task), longest)):
+                yield TriesLater(end)
+                text += f", for at most {api.format_duration(longest)}"
+            elif longest is not None and not will_take:
+                yield GivesUp(task, str(refusal_reason(refusals, place)))
+                return
+        if all(each.kind == "partner" for each in refusals) and (bound.needs_gang or old is None):
+            yield bound._replace(reason=text if refusals else "")
+            yield Claim(task, to_held_group(view, group), place, "joint")
+            return
+        is_blocked = longest is None and not will_take and _needs_operator(view, task, node, refusals)
+        yield _waits_for_data(group, task, text, DATA_BLOCKED if is_blocked else DATA)
+        yield from self._find_stop(task, group, place)
+        if old is None and is_large_enough(view, place, [task]) and all(each.kind != "node" for each in refusals):
+            # The node may take it one day, so the room that other tasks free is kept for it.
+            yield Claim(task, to_held_group(view, group), place, "held", is_borrowable=not will_take)
+
+    def _is_excluded(self, bound: DataReturn, refusals: Sequence[Refusals]) -> bool:
+        """Return whether the constraints or the replica limit of its service exclude the node with its data."""
+        filters = {each.plugin for each in refusals}
+        if CONSTRAINTS in filters or MAX_REPLICAS not in filters:
+            return CONSTRAINTS in filters
+        # Replicas leave a node one by one, so that as many stay as the limit allows.
+        others = (task for task in self.view.snapshot.tasks_of(bound.task.service_id) if task.id != bound.task.id)
+        return not any(self.displaced[task.id][0] == bound.home.node for task in others if task.id in self.displaced)
+
+    def _find_stop(self, task: api.Task, group: Group, place: int | None) -> Iterator[NeedsStop]:
+        if task.id in self.predecessors and is_stop_first(task):
+            yield NeedsStop(self.predecessors[task.id], group, place)
+
+
+def find_tasks_to_stop(view: SchedulerView, blocked: Sequence[NeedsStop]) -> list[api.Task]:
+    """Return the predecessors whose successors all fit afterwards: they need their devices, or exchange nodes."""
+    while blocked:
+        branch, fitting = view.without_tasks(each.old.id for each in blocked), []
+        for each in blocked:
+            room = branch.capacity(branch.register_group(each.group))
+            place = int(room.argmax()) if each.place is None else each.place
+            if room[place] > 0:
+                branch = branch.after(Placement(each.group.id, np.array([place]), np.ones(1, np.int64)))
+                fitting.append(each)
+        if len(fitting) == len(blocked):
+            break
+        blocked = fitting
+    return [each.old for each in blocked]
+
+
+def _waits_for_data(group: Group, task: api.Task, text: str, cause: str = DATA) -> StaysPending:
+    return StaysPending(group, [task], [api.Reason(DATA, text)], (api.Shortage(DATA, text, 0),), cause=cause)
+
+
+def _needs_operator(view: SchedulerView, task: api.Task, node: api.Node, refusals: Sequence[Refusals]) -> bool:
+    """Return whether the node will refuse the task until somebody changes the node or a service."""
+    is_unsuitable = any(each.kind == "node" and each.plugin not in (DRIVER, NETWORK) for each in refusals)
+    if is_unsuitable or node.spec.availability is not api.Availability.ACTIVE:
+        return True
+    if not any(each.kind in ("room", "apart") or each.plugin == MAX_REPLICAS for each in refusals):
+        return False
+    for other in filter(occupies_node, view.snapshot.tasks_on(node.id)):
+        service = view.snapshot.service(other.service_id)
+        if service is None or not is_active(other):
+            return False
+        if is_one_shot(other) or (service.id != task.service_id and is_updating(service)):
+            return False
+    return True
+
+
+def _takes_after(view: SchedulerView, group: Group, old: api.Task, place: int) -> bool:
+    """Return whether the node takes the group once this task has stopped."""
+    gone = [old.id, *list_stopping(view.snapshot.tasks_on(old.node_id))]
+    return not any(each.mask[place] for each in view.without_tasks(gone).refusals(group))

@@ -1,0 +1,57 @@
+"""Plans the new pods of a rollout for the cluster after it.
+
+The old pods of a Deployment run until the new ones are ready. If they counted as load, each new pod would avoid the
+nodes that are about to become free. So strategies get a branch without them. The old pods still hold their capacity,
+and count for each hard rule: a plan is used only if it also fits the real view.
+"""
+
+from collections.abc import Sequence
+
+from swarmlab import api
+from swarmlab.plugin import Group, Host, Plan, Refusals, Strategy, StrategyPlan, read_only
+from swarmlab.scheduling.facts.task_states import reservations
+from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, is_active, occupies_node
+from swarmlab.scheduling.scheduler.pods.default_spread import read_pod_spreading
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
+
+#: A rollout of other pods that takes longer may be stuck. Source: the default of `progressDeadlineSeconds`.
+_PROGRESS_DEADLINE = 10 * api.MINUTE
+
+
+def list_outgoing(groups: Sequence[Group], view: SchedulerView, host: Host) -> list[api.Task]:
+    """Return the old pods of rollouts that do not count as load for these groups."""
+    successors, snapshot = view.table.base.pod_services.successors, view.snapshot
+    if not successors or any(_needs_real_view(host.registry.select(group).strategy) for group in groups):
+        return []
+    placed, found = {group.service for group in groups}, list[api.Task]()
+    for old, new in sorted(successors.items()):
+        service = snapshot.service(new)
+        if new in placed or (service and view.now - (service.meta.created_at or 0) < _PROGRESS_DEADLINE):
+            found += filter(occupies_node, snapshot.tasks_of(old))
+    return [task for task in found if view.nodes.index(task.node_id) is not None]
+
+
+def _needs_real_view(strategy: Strategy) -> bool:
+    """A strategy with its own rules for pods, such as `kube`, counts old pods. So does a background search."""
+    return read_pod_spreading(strategy) == "own" or type(strategy).plan_in_background is not Strategy.plan_in_background
+
+
+def without_load(view: SchedulerView, outgoing: Sequence[api.Task]) -> SchedulerView:
+    """Return the branch without the CPUs, the memory and the number of these pods. They keep ports and devices."""
+    for task in filter(is_active, outgoing):
+        view = view.with_replaced(task.id)
+    return view.with_rooms([NodeRoom(task.node_id, reservations(task.spec)) for task in outgoing], 1)
+
+
+def find_full_nodes(groups: Sequence[Group], view: SchedulerView) -> dict[str, list[Refusals]]:
+    """Return {group: the nodes that lack the CPUs or the memory for one of its pods in the real view}."""
+    nodes, found = view.nodes, {}
+    for group in groups:
+        mask = (nodes.cpu_free < group.reservation.nano_cpus) | (nodes.memory_free < group.reservation.memory_bytes)
+        found[group.id] = [Refusals(read_only(mask), "no free capacity beside the old pods", plugin="rollout")]
+    return found
+
+
+def join_plans(parts: Sequence[StrategyPlan]) -> Plan:
+    """Return the placements of all strategies as one plan."""
+    return Plan(tuple(placement for part in parts for placement in part.plan.placements))

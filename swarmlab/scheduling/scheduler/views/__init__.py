@@ -1,0 +1,1 @@
+"""The cluster as strategies and plugins see it, and its what-if branches. Begin with `view`."""

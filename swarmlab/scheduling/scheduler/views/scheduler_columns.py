@@ -1,0 +1,64 @@
+"""The columns that a component keeps between commits, and from which it gets its views."""
+
+import random
+from collections.abc import Iterable
+
+from swarmlab import api
+from swarmlab.framework.store import Snapshot, diff_snapshots
+from swarmlab.plugin import Host
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
+from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns, RepeatedFailure
+from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
+from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
+from swarmlab.scheduling.scheduler.rules.affinity_index import AffinityIndex
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
+from swarmlab.scheduling.scheduler.views.view_state import SharedViewState
+
+
+class SchedulerColumns(NodeColumns):
+    """Node columns that create views. Each component that decides has its own, and applies every commit to it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        #: Terms of the services. `cluster_view` updates them, so a view is valid until the next one is created.
+        self.affinity_index = AffinityIndex()
+        self._followed: Snapshot | None = None
+
+    @property
+    def has_attraction(self) -> bool:
+        """Whether a pending task may fit after another one got its node."""
+        return self.affinity_index.has_attraction or self.pod_services.has_attraction
+
+    def reset(self, view: Snapshot) -> None:
+        super().reset(view)
+        self.affinity_index.clear()
+
+    def apply_commit(
+        self, view: Snapshot, changes: Iterable[api.Change], formerly_pending: Iterable[api.Task] = ()
+    ) -> tuple[RepeatedFailure, ...]:
+        changes = tuple(changes)
+        self.affinity_index.apply_commit(changes)
+        for kind in (NodeTaskLists, TaskCounts):
+            if kind in self._node_cache:
+                formerly_pending = tuple(formerly_pending)
+                states: list[object] = [*formerly_pending]
+                for change in changes:
+                    states += change.old, change.object
+                self._node_cache[kind].apply_commit(self.version, view.version, states)
+        return super().apply_commit(view, changes, formerly_pending)
+
+    def follow(self, view: Snapshot) -> None:
+        """Apply all changes since the last call, in place of each commit. Failures and losses are then incomplete."""
+        before, self._followed = self._followed, view
+        if before is None or before.table(api.Node) is not view.table(api.Node):
+            super().reset(view)
+            self.affinity_index.apply_commit(diff_snapshots(before, view) if before else ())
+        elif before is not view:
+            self.apply_commit(view, diff_snapshots(before, view))
+
+    def cluster_view(self, view: Snapshot, now: api.Instant, rng: random.Random, host: Host) -> SchedulerView:
+        """Return the cluster at `view`, the last applied commit, with the filters and plugins of `host`."""
+        result = SchedulerView(SharedViewState(BaseColumns(self, view, now), rng, host, self.affinity_index))
+        self.affinity_index.refresh(view, host, result)
+        host.plugin_notes.on_nodes(self._node_cache, result.nodes)
+        return result

@@ -1,0 +1,198 @@
+"""The root of a view: its inputs, and the caches that hold for all of its branches."""
+
+import itertools
+import random
+from collections.abc import Callable, Mapping, Sequence, Set
+from functools import cached_property
+from typing import Generic
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import (
+    Group,
+    Host,
+    MoveRules,
+    Placement,
+    Refusals,
+    ResolvedTerm,
+    RunTimeHistory,
+    ServiceView,
+    TaskView,
+)
+from swarmlab.plugin.views import EqualTargets
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
+from swarmlab.scheduling.scheduler.columns.demand import occupies_node
+from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
+from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
+from swarmlab.scheduling.scheduler.rules.affinity_index import AffinityIndex
+from swarmlab.scheduling.scheduler.rules.tied_groups import FollowingGroup
+from swarmlab.scheduling.scheduler.rules.unchecked_tasks import list_unchecked
+from swarmlab.scheduling.scheduler.views.branches import BranchCache, View
+from swarmlab.scheduling.scheduler.views.object_views import ServiceViewCache, TaskViewCache
+from swarmlab.scheduling.scheduler.views.run_times import load_run_times
+from swarmlab.scheduling.scheduler.views.usage import BranchUsage, TaskColumns, add_up_usage, measure_usage
+
+_SERIALS = itertools.count(1)
+
+
+class SharedViewState(Generic[View]):
+    """State that all branches of one view share."""
+
+    #: Whether the view is that of a scheduling round. Moves and explanations also need filters for full nodes.
+    is_of_round = False
+    #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
+    closed_nodes: Callable[[Group], list[Refusals]] | None = None
+    #: Set during `why_overbooked`.
+    skips_filters = False
+    lasting_measures = 0
+    move_rules = MoveRules()
+    #: No node takes a group for which the rule of a plugin fails: a move can wait.
+    needs_all_rules = False
+    find_targets: Callable[[View, TaskView], EqualTargets] | None = None
+    batched: tuple[Group, ...] = ()
+
+    def __init__(
+        self,
+        base: BaseColumns,
+        rng: random.Random,
+        host: Host,
+        affinity_index: AffinityIndex,
+    ) -> None:
+        self.base, self.serial = base, next(_SERIALS)
+        self.rng = rng
+        self.host = host
+        self.affinity_index = affinity_index
+        #: {group id: group} of all requested groups.
+        self.groups: dict[str, Group] = {}
+        #: {group id: the group of one of its tasks} of the groups that are placed one by one.
+        self.singles: dict[str, Group] = {}
+        self.stepwise: set[Placement] = set()
+        #: {group id: the groups of the batch that must be with it}
+        self.followers: dict[str, list[FollowingGroup]] = {}
+        self.task_views: dict[api.TaskId, TaskView] = {}
+        self.node_tasks: dict[api.NodeId, tuple[api.Task, ...]] = {}
+        #: {group id: (group, terms that apply to it)}
+        self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
+        self.counting_rules: dict[api.ServiceId, bool] = {}
+        self.branches: BranchCache[View] = BranchCache()
+        #: The nodes before any branch.
+        self.table = BranchNodeTable.of(base)
+        #: {(percentile, window): usage computed from the samples}
+        self.measured: dict[tuple[float, api.Duration], BranchUsage] = {}
+        self.missing_services: list[str] = []
+        hooks = host.registry.hooks
+        #: Stored here, since every branch reads them.
+        self.has_limits, self.has_affinity = hooks.limits, hooks.affinities
+        self.has_usage = bool(hooks.usages or (host.usage_history and host.usage_history.samples))
+        self.has_filters = bool(hooks.filters)
+        #: A strict host ends at a fault instead.
+        self.may_lack_rules = not host.caller.strict
+        #: {group id: (`PluginCaller.blocks`, the refusals of its failed rules then)}
+        self.failed_rules: dict[str, tuple[int, Sequence[Refusals]]] = {}
+        #: {(group id, its tasks): its gang}
+        self.gangs: dict[tuple[str, int], str] = {}
+        #: Whether a group without labels is known to have no terms of its own.
+        self.terms_need_labels = hooks.terms_need_labels and host.caller.on_call is None
+
+    @cached_property
+    def serials(self) -> tuple[int, int, int]:
+        """As `ClusterView._serials`."""
+        base, draw = self.base, _SERIALS.__next__
+        return self.serial, base.cached("serial", draw), base.facts.get("serial", draw, base.view.table(api.Service))
+
+    @cached_property
+    def task_lists(self) -> NodeTaskLists:
+        return self.base.cached(NodeTaskLists, lambda: NodeTaskLists(self.base.node_rows.index, self.snapshot.version))
+
+    @cached_property
+    def task_counts(self) -> TaskCounts:
+        return self.base.cached(TaskCounts, lambda: TaskCounts(self.base.node_rows.index))
+
+    @property
+    def snapshot(self) -> Snapshot:
+        return self.base.view
+
+    @property
+    def now(self) -> api.Instant:
+        return self.base.now
+
+    @property
+    def replaced(self) -> Mapping[api.TaskId, api.TaskId]:
+        return self.base.replaced
+
+    def convert_task(self, task: api.Task) -> TaskView:
+        """Return a stored task as strategies see it, and add it to `task_views`."""
+        seen = self.task_cache.convert(task, self.base.now)
+        seen = self.task_views[task.id] = replace(seen, replaced=True) if task.id in self.base.replaced else seen
+        return seen
+
+    @cached_property
+    def services(self) -> Mapping[api.ServiceId, ServiceView]:
+        table = self.base.view.table(api.Service)
+        return self.base.facts.get("services", lambda: self.service_cache.convert(table.rows()), table)
+
+    @property
+    def service_cache(self) -> ServiceViewCache:
+        return self.base.facts.get("service views", ServiceViewCache)
+
+    @cached_property
+    def service_groups(self) -> dict[api.ServiceId, Group]:
+        """Cache of the group of one more task of each service."""
+        view = self.base.view
+        return self.base.facts.get("groups", dict, view.table(api.Service), view.table(api.Network))
+
+    @cached_property
+    def task_cache(self) -> TaskViewCache:
+        return self.base.facts.get("tasks", TaskViewCache, self.base.view.table(api.Service))
+
+    @cached_property
+    def placed_tasks(self) -> list[api.Task]:
+        """The tasks from ASSIGNED to RUNNING."""
+        table = self.base.view.table(api.Task)
+        return self.base.facts.get("placed tasks", lambda: [*filter(occupies_node, table.rows())], table)
+
+    @cached_property
+    def run_times(self) -> RunTimeHistory:
+        self.host.reads_run_times = True
+        return self.host.preset_run_times or load_run_times(self.base.view)
+
+    @cached_property
+    def depended_services(self) -> tuple[api.ServiceId, ...]:
+        dependents = self.affinity_index.find_dependents()
+        by_terms = (service for service, owners in dependents.items() if owners != (service,))
+        return tuple(sorted({*self.base.pod_services.depended_services(), *by_terms}))
+
+    @cached_property
+    def constrained_services(self) -> Set[api.ServiceId]:
+        """Ids of the services with placement constraints."""
+        return {
+            service.id
+            for service in self.base.view.services()
+            if service.spec.task.placement is not None and service.spec.task.placement.constraints
+        }
+
+    @cached_property
+    def unchecked_tasks(self) -> list[api.Task]:
+        """As `list_unchecked`. A strict host ends at a fault, and so has none."""
+        hooks = self.host.hooks
+        return list_unchecked(self.base.view) if (hooks.filters or hooks.limits) and not self.host.caller.strict else []
+
+    def read_usage(self, percentile: float, window: api.Duration) -> BranchUsage | None:
+        """Return the usage by the samples of plugins, or else of the cluster; None without samples."""
+        host, snapshot, now = self.host, self.base.view, self.base.now
+        host.usage_reads += 1
+        if self.has_usage and (percentile, window) not in self.measured:
+            if not percentile <= 1:
+                raise api.InvalidSpec(f"percentile is {percentile:g}, wanted: at most 1, such as 0.5 for the median")
+            if not host.hooks.usages and host.usage_history is not None:
+                columns = self.base.facts.get("usage", lambda: TaskColumns(self.placed_tasks, self.table), snapshot)
+                measured = add_up_usage(host.usage_history, self.table, columns, now, percentile, window)
+            elif (samples := host.usage(now)) is not None:
+                measured = measure_usage(samples, self.table, snapshot, now, percentile, window)
+            else:
+                return None
+            self.measured[percentile, window] = BranchUsage(measured, self.table, snapshot, self.placed_tasks)
+        return self.measured.get((percentile, window))
