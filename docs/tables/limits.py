@@ -20,18 +20,13 @@ from swarmlab.formats.kubernetes import resources
 from swarmlab.formats.notation import ports
 from swarmlab.laboratory.experiment.meters import scene_observer
 from swarmlab.laboratory.experiment.runs import OWN_FILES
-from swarmlab.laboratory.traces import (
-    generators,
-    job_groups,
-    jobs,
-    machines,
-    tables,
-    text_files,
-    trace,
-    transforms,
-    usage_generator,
-)
+from swarmlab.laboratory.traces import jobs, trace
+from swarmlab.laboratory.traces.files import text_files
 from swarmlab.laboratory.traces.formats import pbs, slurm_conf_text
+from swarmlab.laboratory.traces.generation import generators, usage_generator
+from swarmlab.laboratory.traces.nodes import machines
+from swarmlab.laboratory.traces.steps import job_groups, transforms
+from swarmlab.laboratory.traces.tables import tables
 from swarmlab.own_cluster.docker_api import server as docker_server
 from swarmlab.plugin.hosting import hook_calls
 from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 
-from swarmlab.laboratory.traces.distributions import Setting
-from swarmlab.laboratory.traces.generators import ARRIVALS, GENERATORS
-from swarmlab.laboratory.traces.transforms import STEPS
+from swarmlab.laboratory.traces.generation.distributions import Setting
+from swarmlab.laboratory.traces.generation.generators import ARRIVALS, GENERATORS
+from swarmlab.laboratory.traces.steps.transforms import STEPS
 from tables.markdown import code_list, table
 
 _HEAD = ("setting", "default", "meaning")

@@ -22,7 +22,7 @@ from swarmlab.api.label_keys import to_label_key, with_label_keys
 from swarmlab.formats.kubernetes.objects import KubernetesNode
 from swarmlab.formats.kubernetes.workloads import to_node
 from swarmlab.laboratory.python_run import run_workload
-from swarmlab.laboratory.traces.machines import parse_machines, to_node_labels
+from swarmlab.laboratory.traces.nodes.machines import parse_machines, to_node_labels
 from swarmlab.laboratory.traces.sources import open_trace, with_cluster
 from swarmlab.sim.scenarios.scenario_runner import run_scenario
 

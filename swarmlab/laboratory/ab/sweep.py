@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.traces.csv_cells import write_csv_rows
+from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
 
 
 class SweepReport(api.Value, frozen=True, kw_only=True):

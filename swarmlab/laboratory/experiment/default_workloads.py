@@ -10,7 +10,7 @@ from swarmlab.laboratory.experiment.instances import to_first_instance
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
 from swarmlab.laboratory.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD
 from swarmlab.laboratory.traces.sources import as_pool, open_trace
-from swarmlab.laboratory.traces.task_jobs import TO_JOBS, is_task_list
+from swarmlab.laboratory.traces.steps.task_jobs import TO_JOBS, is_task_list
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes, which reserve two thirds of the CPUs.
 #: On a full cluster, chance moves the pending times so much that most comparisons stay inconclusive.

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.edges.disk.recording import is_recording
 from swarmlab.laboratory.experiment.runs import SEED, fill_seed
-from swarmlab.laboratory.traces.generators import GENERATORS
+from swarmlab.laboratory.traces.files.text_files import open_content
+from swarmlab.laboratory.traces.generation.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import path_of, split_workload
-from swarmlab.laboratory.traces.text_files import open_content
 
 _SHAPE = re.compile(rf"(\d|{SEED.pattern})+x[^/]*cpu")
 

@@ -8,7 +8,7 @@ from swarmlab.laboratory.experiment.platforms.profiles import choose_profile
 from swarmlab.laboratory.experiment.power.machine_labels import check_machines, needs_meter
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.machines import read_own_labels
+from swarmlab.laboratory.traces.nodes.machines import read_own_labels
 from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, STACK_SERVICES, is_service
 from swarmlab.plugin import Host
 from swarmlab.scheduling.moves import MOVE_TIMEOUT

@@ -18,7 +18,7 @@ from swarmlab.laboratory.experiment.scenario_run import simulate_scenario
 from swarmlab.laboratory.experiment.trace_preparation import prepare_trace
 from swarmlab.laboratory.experiment.trace_run import RunCallbacks, TraceRun
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.log_beginning import earlier_period
+from swarmlab.laboratory.traces.job_logs.log_beginning import earlier_period
 from swarmlab.laboratory.traces.sources import as_pool, is_scenario, open_trace, with_cluster
 from swarmlab.laboratory.traces.trace import report_notes, to_input_notes
 from swarmlab.plugin import Host, Strategy

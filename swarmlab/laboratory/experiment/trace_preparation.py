@@ -37,13 +37,13 @@ from swarmlab.laboratory.experiment.run_start import (
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.laboratory.traces.cluster_fit import fit_to_machines
-from swarmlab.laboratory.traces.elastic_jobs import find_elastic_jobs
+from swarmlab.laboratory.traces.job_logs.elastic_jobs import find_elastic_jobs
 from swarmlab.laboratory.traces.job_shapes import shape_for_machines
-from swarmlab.laboratory.traces.machines import SLURM_SITE
+from swarmlab.laboratory.traces.nodes.machines import SLURM_SITE
+from swarmlab.laboratory.traces.nodes.start_nodes import redeploy
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.sources import apply_transform
-from swarmlab.laboratory.traces.start_nodes import redeploy
-from swarmlab.laboratory.traces.task_jobs import AS_JOBS, TO_JOBS, is_task_list
+from swarmlab.laboratory.traces.steps.task_jobs import AS_JOBS, TO_JOBS, is_task_list
 from swarmlab.laboratory.traces.trace import NO_JOB, SkippedRows, describe_late_start, report_notes
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.node_availability import NOT_ADDED

@@ -24,7 +24,7 @@ from swarmlab.laboratory.experiment.run_start import describe_end, describe_plac
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.cluster_fit import describe_missing_load
-from swarmlab.laboratory.traces.machines import read_own_labels
+from swarmlab.laboratory.traces.nodes.machines import read_own_labels
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.trace import NO_JOB, is_service
 from swarmlab.plugin import Host

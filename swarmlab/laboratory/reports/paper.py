@@ -31,7 +31,7 @@ from swarmlab.laboratory.reports.mean_charts import (
 from swarmlab.laboratory.reports.overview import choose_table_metrics
 from swarmlab.laboratory.reports.report_text import describe_method, describe_reuse, format_difference, format_number
 from swarmlab.laboratory.reports.sweep_charts import list_slices
-from swarmlab.laboratory.traces.csv_cells import write_csv_rows
+from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
 
 #: Width of a figure in inches: one column of two.
 _WIDTH = 3.4

@@ -4,8 +4,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.api.service_labels import STACK_LABEL
-from swarmlab.laboratory.traces.machines import read_own_labels, suits_machine
-from swarmlab.laboratory.traces.start_nodes import ROLE, bind_start
+from swarmlab.laboratory.traces.nodes.machines import read_own_labels, suits_machine
+from swarmlab.laboratory.traces.nodes.start_nodes import ROLE, bind_start
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     NO_NODE,

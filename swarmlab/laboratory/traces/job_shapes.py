@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
 from swarmlab.laboratory.traces.jobs import NODES, PROCESSOR, PROCESSORS, split_job
 from swarmlab.laboratory.traces.trace import Trace, TraceJob, amounts, deduplicate_names, job_bounds, with_columns
 

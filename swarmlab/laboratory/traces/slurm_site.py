@@ -22,7 +22,7 @@ from swarmlab.laboratory.traces.formats.slurm_conf import FEATURES, GPU_KINDS, P
 from swarmlab.laboratory.traces.formats.slurm_conf_text import expand_hosts
 from swarmlab.laboratory.traces.job_shapes import NodeOffer, shape_jobs, to_size_row
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
-from swarmlab.laboratory.traces.machines import SLURM_SITE
+from swarmlab.laboratory.traces.nodes.machines import SLURM_SITE
 from swarmlab.laboratory.traces.notes import (
     Note,
     NoteCode,

@@ -18,12 +18,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.formats.notation.file_reads import report_read
-from swarmlab.laboratory.traces.dependencies import join_jobs
-from swarmlab.laboratory.traces.distributions import PortableRandom, read_settings, suggest_names
-from swarmlab.laboratory.traces.generators import GENERATORS, check_task_limit
-from swarmlab.laboratory.traces.machines import describe_label_conflicts, parse_machines
-from swarmlab.laboratory.traces.node_columns import with_named_columns
-from swarmlab.laboratory.traces.start_nodes import join_starts
+from swarmlab.laboratory.traces.generation.distributions import PortableRandom, read_settings, suggest_names
+from swarmlab.laboratory.traces.generation.generators import GENERATORS, check_task_limit
+from swarmlab.laboratory.traces.job_logs.dependencies import join_jobs
+from swarmlab.laboratory.traces.nodes.machines import describe_label_conflicts, parse_machines
+from swarmlab.laboratory.traces.nodes.node_columns import with_named_columns
+from swarmlab.laboratory.traces.nodes.start_nodes import join_starts
 from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     NOTE_CODES,
@@ -92,7 +92,7 @@ def _refusing_excess(text: str) -> Iterator[None]:
 
 def _describe_excess(text: str) -> str:
     """Return the error for a workload that does not fit into memory, with its largest file."""
-    from swarmlab.laboratory.traces.text_files import advise_first_rows
+    from swarmlab.laboratory.traces.files.text_files import advise_first_rows
 
     words = [piece.partition("?")[0] for joint, piece in split_workload(text) if joint == "+" and piece]
     paths = filter(None, (path_of(word) or path_of(word.partition(":")[2] or word) for word in words))
@@ -248,7 +248,7 @@ def with_cluster(trace: Trace, text: str, seed: int, *, is_inspected: bool = Fal
 def _with_daemon_nodes(trace: Trace) -> Trace:
     if not any(map(is_global, trace.kinds)):
         return trace
-    from swarmlab.laboratory.traces.daemon_sets import with_daemon_nodes  # Most runs can save this import.
+    from swarmlab.laboratory.traces.nodes.daemon_sets import with_daemon_nodes  # Most runs can save this import.
 
     return with_daemon_nodes(trace)
 
@@ -274,9 +274,9 @@ def is_scenario(workload: str) -> bool:
         return False
     if not path_of(workload):
         return len(split_workload(workload)) == 1 and not re.search(r"[?*\[]", workload)
-    from swarmlab.laboratory.traces.documents import is_kubernetes, is_stack
+    from swarmlab.laboratory.traces.files.documents import is_kubernetes, is_stack
+    from swarmlab.laboratory.traces.files.text_files import read_text
     from swarmlab.laboratory.traces.formats.detection import START
-    from swarmlab.laboratory.traces.text_files import read_text
 
     return not (path.is_file() and (is_kubernetes(start := read_text(path, START)) or is_stack(start)))
 
@@ -316,8 +316,8 @@ def may_have_platform(workload: str) -> bool:
 
 
 def _may_have_platform(form: str, path: Path) -> bool:
+    from swarmlab.laboratory.traces.files.text_files import read_text
     from swarmlab.laboratory.traces.formats.detection import GENERAL, START
-    from swarmlab.laboratory.traces.text_files import read_text
 
     if form == GENERAL:  # Only its labels can name a platform, and a table may be large.
         return not path.is_file() or "labels" in read_text(path, START).lower()
@@ -409,7 +409,7 @@ def _read_source(
     rng = _derive_rng(seed, place, name)
     trace = read_file(path, name, settings, rng, is_cluster=is_cluster, is_inspected=is_inspected)
     if name != "stack" and (given := path_of(text)) and given.is_dir():
-        from swarmlab.laboratory.traces.documents import find_stacks
+        from swarmlab.laboratory.traces.files.documents import find_stacks
 
         if find_stacks(given):
             return with_note(trace, f"{text} is read as {name}; for its stack files, write 'stack:{text}'")
@@ -418,8 +418,8 @@ def _read_source(
 
 def _locate(text: str) -> tuple[str, Path, str]:
     """Return the format, the path and the settings of a source that is a file, folder or glob."""
+    from swarmlab.laboratory.traces.files.text_files import is_glob
     from swarmlab.laboratory.traces.formats.detection import FORMATS, GENERAL, USAGE, locate_trace
-    from swarmlab.laboratory.traces.text_files import is_glob
 
     path = path_of(text)
     word, sign, rest = text.partition(":")
@@ -446,7 +446,7 @@ def _locate(text: str) -> tuple[str, Path, str]:
 
 def apply_transform(trace: Trace, text: str, seed: int = 0, place: int = 0) -> Trace:
     """Return the trace after one transform. `seed` and its `place` in the workload determine random choices."""
-    from swarmlab.laboratory.traces.transforms import STEPS
+    from swarmlab.laboratory.traces.steps.transforms import STEPS
 
     word, _, rest = text.partition(":")
     if word not in STEPS:

@@ -23,7 +23,7 @@ from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.sources import open_machines, open_trace
-from swarmlab.laboratory.traces.transforms import TASK_SERVICE
+from swarmlab.laboratory.traces.steps.transforms import TASK_SERVICE
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.discovery.loading import load_strategy_class
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node

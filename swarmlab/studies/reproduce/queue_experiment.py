@@ -19,10 +19,10 @@ from swarmlab import api
 from swarmlab.laboratory.experiment.runs import Run, RunResult, parse_preemption_cost
 from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
 from swarmlab.laboratory.traces import ENDLESS
-from swarmlab.laboratory.traces.csv_cells import unescape_cell
-from swarmlab.laboratory.traces.machines import parse_machines
+from swarmlab.laboratory.traces.files.csv_cells import unescape_cell
+from swarmlab.laboratory.traces.files.text_files import read_text
+from swarmlab.laboratory.traces.nodes.machines import parse_machines
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.laboratory.traces.text_files import read_text
 from swarmlab.laboratory.traces.trace import NO_JOB, job_bounds, report_notes, with_columns
 from swarmlab.plugin import ClusterView, Group, Host, NodeTable, Scores, Strategy
 from swarmlab.plugin.hosting.discovery.loading import load_installed

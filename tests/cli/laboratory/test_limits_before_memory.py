@@ -8,8 +8,9 @@ from swarmlab import api
 from swarmlab.cli.laboratory.ab import sweeps
 from swarmlab.cli.main import build_call, main
 from swarmlab.formats.notation.errors import UsageError
-from swarmlab.laboratory.traces import generators, job_groups
+from swarmlab.laboratory.traces.generation import generators
 from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.laboratory.traces.steps import job_groups
 from swarmlab.sim import load_scenario
 
 MIB = 1 << 20

@@ -18,7 +18,7 @@ from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.power import power_controller
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
-from swarmlab.laboratory.traces.cluster_objects import task_kind
+from swarmlab.laboratory.traces.nodes.cluster_objects import task_kind
 from swarmlab.laboratory.traces.sources import open_trace, with_cluster
 from swarmlab.plugin import SECOND, Host, PowerPlan, hookimpl
 from swarmlab.plugin.hosting.discovery.loading import Offers, load_installed, raw_offers

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from swarmlab.cli.main import main
 from swarmlab.laboratory.ab.trial_folder import load_runs
-from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
+from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.sources import open_trace
 
 

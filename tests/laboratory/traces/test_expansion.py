@@ -12,7 +12,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.edges.disk.recording import frames_of
-from swarmlab.laboratory.traces import text_files
+from swarmlab.laboratory.traces.files import text_files
 from swarmlab.laboratory.traces.sources import open_trace
 
 TABLE = b"arrival,lifetime,cpus\n" + b"0,30,1\n" * 1000

@@ -8,9 +8,9 @@ from swarmlab.api import SECOND, InvalidSpec
 from swarmlab.api.job_details import JobDetails
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.traces.dependencies import format_dependencies
 from swarmlab.laboratory.traces.formats.csv_format import write_csv
 from swarmlab.laboratory.traces.formats.json_format import write_json
+from swarmlab.laboratory.traces.job_logs.dependencies import format_dependencies
 from swarmlab.laboratory.traces.sources import open_trace
 
 DATE = 1_772_438_400

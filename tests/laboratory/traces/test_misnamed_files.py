@@ -13,8 +13,8 @@ import pytest
 from command_line import run_command
 
 from swarmlab.api import InvalidSpec
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.laboratory.traces.text_files import read_text
 
 TABLE = "arrival,lifetime,cpus,name\n0,60,1,café\n".encode()
 POD = "apiVersion: v1\nkind: Pod\nmetadata: {name: %s}\nspec: {containers: [{name: c, image: nginx}]}\n"

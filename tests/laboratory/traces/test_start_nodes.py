@@ -11,9 +11,9 @@ from laboratory.measured_clusters import T0, replicas, to_node, to_pod, write_an
 from swarmlab import api
 from swarmlab.laboratory.traces.cluster_fit import fit_to_machines
 from swarmlab.laboratory.traces.formats.json_format import read_json, write_json
-from swarmlab.laboratory.traces.node_names import match_names
+from swarmlab.laboratory.traces.nodes.node_names import match_names
+from swarmlab.laboratory.traces.nodes.start_nodes import count_on_nodes
 from swarmlab.laboratory.traces.sources import is_recorded, open_trace, with_cluster
-from swarmlab.laboratory.traces.start_nodes import count_on_nodes
 from swarmlab.laboratory.traces.trace import SkippedRows
 
 THREE = "3x2cpu/4GiB"

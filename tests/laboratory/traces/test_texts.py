@@ -15,13 +15,13 @@ from hypothesis import strategies as st
 
 from swarmlab.api import HOUR, MINUTE, SECOND, InvalidSpec, Resources, generic_amount
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceMachine
-from swarmlab.laboratory.traces.distributions import LAWS
 from swarmlab.laboratory.traces.formats.csv_format import write_csv
 from swarmlab.laboratory.traces.formats.detection import FORMATS
 from swarmlab.laboratory.traces.formats.json_format import write_json
-from swarmlab.laboratory.traces.generators import GENERATORS
+from swarmlab.laboratory.traces.generation.distributions import LAWS
+from swarmlab.laboratory.traces.generation.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import open_machines, open_trace
-from swarmlab.laboratory.traces.transforms import STEPS
+from swarmlab.laboratory.traces.steps.transforms import STEPS
 
 
 def digest(trace: Trace) -> str:

@@ -14,7 +14,7 @@ from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.experiment.execution.results import make_results_directory
 from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.laboratory.traces.csv_cells import write_csv_rows
+from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
 from swarmlab.laboratory.traces.formats.detection import locate_trace
 from swarmlab.studies.reproduce.queue_experiment import (
     BATCH_RULES,

@@ -71,8 +71,8 @@ def place(options: argparse.Namespace) -> int:
 
 def _find_present(trace: "Trace", options: argparse.Namespace) -> Mapping[str, Mapping[str, int]] | None:
     """Return {service: {node: tasks}} as the input shows it, if it does for the machines of the run."""
+    from swarmlab.laboratory.traces.nodes.start_nodes import bind_start, count_on_nodes
     from swarmlab.laboratory.traces.sources import with_cluster
-    from swarmlab.laboratory.traces.start_nodes import bind_start, count_on_nodes
     from swarmlab.laboratory.traces.trace import SkippedRows
 
     reported: Mapping[str, Mapping[str, int]] | None = trace.about.get("running")

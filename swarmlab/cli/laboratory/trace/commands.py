@@ -15,8 +15,8 @@ from swarmlab.formats.notation.file_reads import watch_reads
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.traces import Trace
-    from swarmlab.laboratory.traces.distributions import Setting
     from swarmlab.laboratory.traces.formats.detection import TraceReader
+    from swarmlab.laboratory.traces.generation.distributions import Setting
     from swarmlab.laboratory.traces.summary import CommonKind, ResourceDemand, Shape, Summary
 
 #: Maximum number of unreadable rows to list.
@@ -82,8 +82,8 @@ def import_(options: argparse.Namespace) -> int:
 
 def generate(options: argparse.Namespace) -> int:
     """Write a generated workload to the file; without arguments, list generators and transforms."""
-    from swarmlab.laboratory.traces.generators import GENERATORS
-    from swarmlab.laboratory.traces.transforms import STEPS
+    from swarmlab.laboratory.traces.generation.generators import GENERATORS
+    from swarmlab.laboratory.traces.steps.transforms import STEPS
 
     if not options.workload:
         for title, known in (("generators", GENERATORS), ("transforms", STEPS)):

@@ -14,7 +14,7 @@ from swarmlab import api
 from swarmlab.formats.notation.file_reads import watch_reads
 from swarmlab.laboratory.experiment.named_strategies import list_scenario_strategies, list_trace_strategies
 from swarmlab.laboratory.experiment.runs import Run
-from swarmlab.laboratory.traces.generators import GENERATORS
+from swarmlab.laboratory.traces.generation.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import SWARM, is_scenario, open_cluster, open_trace, path_of, split_workload
 from swarmlab.laboratory.traces.trace import Trace
 

@@ -35,10 +35,10 @@ from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.formats.notation.json_text import decode_names
 from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
-from swarmlab.laboratory.traces.csv_cells import unescape_cell, write_csv_rows
+from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
+from swarmlab.laboratory.traces.files.text_files import expand_glob, is_glob
 from swarmlab.laboratory.traces.notes import Note
 from swarmlab.laboratory.traces.sources import path_of
-from swarmlab.laboratory.traces.text_files import expand_glob, is_glob
 from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.hosting.discovery.file_import import read_sources
 from swarmlab.plugin.hosting.discovery.loading import is_file, split_spec

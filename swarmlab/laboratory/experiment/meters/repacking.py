@@ -18,7 +18,7 @@ from swarmlab.formats.kubernetes.rules import HOSTNAME, POD_LABEL, PodRules, pod
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD, is_node_bound
 from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import EMPTY, Snapshot, apply
-from swarmlab.laboratory.traces.start_nodes import ROLE
+from swarmlab.laboratory.traces.nodes.start_nodes import ROLE
 from swarmlab.plugin import Group, Host, Ints
 from swarmlab.plugin.hosting.calls.muting import call_muted
 from swarmlab.plugin.hosting.hooks.shortcuts import find_shortcuts, follows_order, is_stateless

@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs, ElasticProgress
 from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, PoolPlayer
 from swarmlab.laboratory.experiment.players.trace_objects import task_spec
-from swarmlab.laboratory.traces.transforms import scale_resources
+from swarmlab.laboratory.traces.steps.transforms import scale_resources
 from swarmlab.plugin import Placement
 from swarmlab.plugin.hosting.queues.job_placer import JobState, TaskDemand, Units, check_resize, with_size
 from swarmlab.plugin.hosting.queues.pool import PoolLoop, TurnFunction

@@ -18,7 +18,7 @@ from typing import Literal, NamedTuple
 
 from swarmlab.api.job_details import JobDependency
 from swarmlab.laboratory.traces import TraceJob
-from swarmlab.laboratory.traces.dependencies import index_names, names_of
+from swarmlab.laboratory.traces.job_logs.dependencies import index_names, names_of
 
 
 def needs_gate(jobs: Sequence[TraceJob]) -> bool:

@@ -12,7 +12,7 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.traces import TaskKind, TraceJob, TraceMachine
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
-from swarmlab.laboratory.traces.machines import to_node_labels
+from swarmlab.laboratory.traces.nodes.machines import to_node_labels
 from swarmlab.laboratory.traces.trace import is_global
 from swarmlab.plugin import JobNode, PlacedJob, TaskStart
 from swarmlab.plugin.names import NodeLabels

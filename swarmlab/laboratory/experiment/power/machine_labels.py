@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 
 from swarmlab import api
 from swarmlab.laboratory.traces import Trace, TraceMachine
-from swarmlab.laboratory.traces.machines import read_own_labels
+from swarmlab.laboratory.traces.nodes.machines import read_own_labels
 from swarmlab.plugin import Host
 
 BOOT_TIME, PRICE = "boot_time", "price"

@@ -15,13 +15,14 @@ from pathlib import Path
 import numpy as np
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
-from swarmlab.laboratory.traces.log_times import note_unscheduled
-from swarmlab.laboratory.traces.machines import MachineRecord, machines_over_time
-from swarmlab.laboratory.traces.tables import TextTable, has_columns, is_table, read_table
-from swarmlab.laboratory.traces.task_table import read_tasks
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.job_logs.log_times import note_unscheduled
+from swarmlab.laboratory.traces.nodes.machines import MachineRecord, machines_over_time
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
+from swarmlab.laboratory.traces.tables.tables import TextTable, has_columns, is_table, read_table
+from swarmlab.laboratory.traces.tables.unused_columns import note_unused_columns
+from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     TaskKind,
@@ -31,7 +32,6 @@ from swarmlab.laboratory.traces.trace import (
     factorize,
     machine_trace,
 )
-from swarmlab.laboratory.traces.unused_columns import note_unused_columns
 
 #: Assumed memory of the largest machine of 2018, which the trace does not contain.
 MEMORY = 512 << 30

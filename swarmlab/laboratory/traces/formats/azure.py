@@ -14,9 +14,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.distributions import PortableRandom
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, table_hint
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.generation.distributions import PortableRandom
 from swarmlab.laboratory.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names
 
 #: Files with the flavors and the bins of lifetimes.

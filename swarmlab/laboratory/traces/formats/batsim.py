@@ -9,14 +9,14 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import is_endless
-from swarmlab.laboratory.traces.column_names import TASK_NAMES, TableSettings
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.jobs import NODES, PROCESSORS
-from swarmlab.laboratory.traces.machines import name_machines
-from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.task_table import read_tasks
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.nodes.machines import name_machines
+from swarmlab.laboratory.traces.tables.cells import is_endless
+from swarmlab.laboratory.traces.tables.column_names import TASK_NAMES, TableSettings
+from swarmlab.laboratory.traces.tables.tables import TextTable
+from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import SkippedRows, Trace
 
 #: The keys may have any order, and each part may be longer than the text that detection reads.

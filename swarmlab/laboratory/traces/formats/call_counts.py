@@ -11,11 +11,11 @@ from pathlib import Path
 import numpy as np
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import TableSettings
-from swarmlab.laboratory.traces.distributions import PortableRandom
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
-from swarmlab.laboratory.traces.generators import MAX_TASKS
-from swarmlab.laboratory.traces.tables import has_columns, read_table
+from swarmlab.laboratory.traces.generation.distributions import PortableRandom
+from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
+from swarmlab.laboratory.traces.tables.tables import has_columns, read_table
 from swarmlab.laboratory.traces.trace import SkippedRows, TaskKind, Trace, build_trace
 
 #: Beginnings of the files with calls, durations and memory. The rest of their names is the day.

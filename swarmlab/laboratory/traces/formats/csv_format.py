@@ -14,22 +14,31 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
-from swarmlab.laboratory.traces.column_names import TASK_NAMES, TableSettings, squeeze
-from swarmlab.laboratory.traces.completeness import TOTALS, find_totals, list_lost_rows, require_complete
-from swarmlab.laboratory.traces.csv_cells import write_csv_rows
-from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS, detail_cells
-from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS
+from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
+from swarmlab.laboratory.traces.files.text_files import find_file
+from swarmlab.laboratory.traces.files.trace_files import write_trace_file
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.usage_format import to_usage_rows, with_usage_beside
-from swarmlab.laboratory.traces.job_columns import JOB_COLUMNS, leave_out_exported_steps
-from swarmlab.laboratory.traces.machines import MAX_MACHINES, name_machines
+from swarmlab.laboratory.traces.job_logs.detail_columns import DETAIL_COLUMNS, detail_cells
+from swarmlab.laboratory.traces.job_logs.elastic_jobs import SIZE_COLUMNS
+from swarmlab.laboratory.traces.job_logs.job_columns import JOB_COLUMNS, leave_out_exported_steps
+from swarmlab.laboratory.traces.nodes.machines import MAX_MACHINES, name_machines
+from swarmlab.laboratory.traces.nodes.start_nodes import ROLE
 from swarmlab.laboratory.traces.notes import NoteCode
-from swarmlab.laboratory.traces.start_nodes import ROLE
-from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.task_jobs import with_known_run_times
-from swarmlab.laboratory.traces.task_lists import complete_machines, complete_tasks
-from swarmlab.laboratory.traces.task_table import (
+from swarmlab.laboratory.traces.steps.task_jobs import with_known_run_times
+from swarmlab.laboratory.traces.tables.cells import (
+    EMPTY,
+    LEAST_BYTES,
+    parse_cpu,
+    parse_devices,
+    parse_instant,
+    parse_size,
+)
+from swarmlab.laboratory.traces.tables.column_names import TASK_NAMES, TableSettings, squeeze
+from swarmlab.laboratory.traces.tables.completeness import TOTALS, find_totals, list_lost_rows, require_complete
+from swarmlab.laboratory.traces.tables.tables import TextTable
+from swarmlab.laboratory.traces.task_tables.task_lists import complete_machines, complete_tasks
+from swarmlab.laboratory.traces.task_tables.task_table import (
     HELD,
     SIZES,
     TIME_WANTED,
@@ -38,7 +47,7 @@ from swarmlab.laboratory.traces.task_table import (
     read_sizes,
     read_tasks,
 )
-from swarmlab.laboratory.traces.text_files import find_file
+from swarmlab.laboratory.traces.task_tables.user_tables import NEEDED, choose_table, detect_table, read_user_table
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     NO_JOB,
@@ -51,9 +60,7 @@ from swarmlab.laboratory.traces.trace import (
     machine_trace,
     with_doubt,
 )
-from swarmlab.laboratory.traces.trace_files import write_trace_file
 from swarmlab.laboratory.traces.usage.samples import USAGE_COLUMNS
-from swarmlab.laboratory.traces.user_tables import NEEDED, choose_table, detect_table, read_user_table
 
 TASKS = ("arrival", "lifetime", "batch", "service", "kind", *SIZES, "constraints", "max_replicas", "labels")
 MACHINES = ("name", *SIZES, "labels")

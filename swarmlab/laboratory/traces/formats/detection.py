@@ -11,13 +11,13 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import TableSettings, parse_settings
-from swarmlab.laboratory.traces.distributions import PortableRandom
-from swarmlab.laboratory.traces.log_times import LATEST_START
+from swarmlab.laboratory.traces.files.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
+from swarmlab.laboratory.traces.generation.distributions import PortableRandom
+from swarmlab.laboratory.traces.job_logs.log_times import LATEST_START
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
+from swarmlab.laboratory.traces.tables.column_names import TableSettings, parse_settings
 from swarmlab.laboratory.traces.trace import (
     SKIPS_INVALID,
     Trace,
@@ -166,8 +166,8 @@ def locate_trace(path: Path) -> tuple[str, Path]:
 
 def _is_list(path: Path, start: str, formats: list[str]) -> bool:
     """Return whether a file that looks like these formats is a list of tasks or machines."""
+    from swarmlab.laboratory.traces.task_tables.user_tables import has_run_times, is_list
     from swarmlab.laboratory.traces.usage.samples import has_usage_columns
-    from swarmlab.laboratory.traces.user_tables import has_run_times, is_list
 
     if formats == ["planetlab"]:
         # Its files have percentages, apart from a few invalid lines.
@@ -180,7 +180,7 @@ def _is_list(path: Path, start: str, formats: list[str]) -> bool:
 
 
 def _refuse_scenario(path: Path, start: str) -> None:
-    from swarmlab.laboratory.traces.documents import has_scenario_keys
+    from swarmlab.laboratory.traces.files.documents import has_scenario_keys
 
     if path.suffix.lower() in (".yml", ".yaml") and has_scenario_keys(start):
         raise api.InvalidSpec(
@@ -200,7 +200,7 @@ def _refuse_listing(path: Path, start: str) -> None:
 
 def _detect_glob(path: Path) -> str:
     """Return the format of the files that a pattern matches. Settings of other programs may be among them."""
-    from swarmlab.laboratory.traces.documents import find_stacks, has_pods
+    from swarmlab.laboratory.traces.files.documents import find_stacks, has_pods
 
     files = expand_glob(path)
     has_stacks, has_manifests = bool(find_stacks(path)), any(map(has_pods, files))
@@ -214,7 +214,7 @@ def _detect_glob(path: Path) -> str:
 
 def _with_stacks(found: dict[str, Path], folder: Path) -> dict[str, Path]:
     """Return the formats of a folder with all its stacks, unless they lie beside another workload."""
-    from swarmlab.laboratory.traces.documents import find_manifests, find_stacks, has_pods
+    from swarmlab.laboratory.traces.files.documents import find_manifests, find_stacks, has_pods
 
     if found.keys() - {STACK, USAGE} or not (stacks := find_stacks(folder)):
         return found
@@ -228,7 +228,7 @@ def _with_stacks(found: dict[str, Path], folder: Path) -> dict[str, Path]:
 
 def _with_manifests(found: dict[str, Path], folder: Path) -> dict[str, Path]:
     """Return the formats of a folder. Manifests of Kubernetes count unless they lie beside another workload."""
-    from swarmlab.laboratory.traces.documents import find_manifests
+    from swarmlab.laboratory.traces.files.documents import find_manifests
 
     if found.keys() - {KUBERNETES, USAGE}:
         return found
@@ -243,7 +243,7 @@ def _with_manifests(found: dict[str, Path], folder: Path) -> dict[str, Path]:
 
 def _formats_of(start: str) -> list[str]:
     """Return the formats of a file that begins with this text."""
-    from swarmlab.laboratory.traces.documents import is_stack
+    from swarmlab.laboratory.traces.files.documents import is_stack
 
     if is_stack(start):
         return [STACK]
@@ -253,7 +253,7 @@ def _formats_of(start: str) -> list[str]:
 
 def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
     """Return {format: path to read} for the first files of a folder, whatever their names are."""
-    from swarmlab.laboratory.traces.documents import has_nodes_or_pods
+    from swarmlab.laboratory.traces.files.documents import has_nodes_or_pods
 
     found: dict[str, list[Path]] = {}
     for file in files[:MOST_FILES]:

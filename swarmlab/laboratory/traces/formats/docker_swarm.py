@@ -20,16 +20,16 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.images import is_pinned
 from swarmlab.formats.docker_json import TaskReader, node_from_json, service_from_json
-from swarmlab.laboratory.traces.cluster_objects import (
+from swarmlab.laboratory.traces.files.documents import ObjectFilter, read_documents
+from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.nodes.cluster_objects import (
     service_rules,
     suits_node,
     task_kind,
     trace_machine,
     unusual_attributes,
 )
-from swarmlab.laboratory.traces.documents import ObjectFilter, read_documents
-from swarmlab.laboratory.traces.formats.detection import TraceReader
-from swarmlab.laboratory.traces.start_nodes import to_start
+from swarmlab.laboratory.traces.nodes.start_nodes import to_start
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     MachineEvent,

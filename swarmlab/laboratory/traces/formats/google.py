@@ -18,10 +18,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
-from swarmlab.laboratory.traces.machines import MachineRecord, machines_over_time
-from swarmlab.laboratory.traces.tables import TextTable, first_row, has_columns, read_table
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.nodes.machines import MachineRecord, machines_over_time
+from swarmlab.laboratory.traces.tables.tables import TextTable, first_row, has_columns, read_table
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     SkippedRows,

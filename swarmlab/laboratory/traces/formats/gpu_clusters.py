@@ -14,13 +14,13 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import parse_instant
-from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.jobs import NODES
-from swarmlab.laboratory.traces.tables import TextTable, first_row, read_table
-from swarmlab.laboratory.traces.task_table import read_tasks
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.tables.cells import parse_instant
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
+from swarmlab.laboratory.traces.tables.tables import TextTable, first_row, read_table
+from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import SkippedRows, Trace, TraceMachine, machine_trace
 
 TASKS = (

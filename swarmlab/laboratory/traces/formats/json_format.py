@@ -16,10 +16,11 @@ from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.formats.docker_json.specs import service_spec_from_json, service_spec_to_json
 from swarmlab.formats.notation.json_text import decode_names
 from swarmlab.formats.notation.terminal import map_texts
-from swarmlab.laboratory.traces.dependencies import check_cycles
+from swarmlab.laboratory.traces.files.text_files import read_text
+from swarmlab.laboratory.traces.files.trace_files import write_trace_file
 from swarmlab.laboratory.traces.formats.detection import TraceReader
+from swarmlab.laboratory.traces.job_logs.dependencies import check_cycles
 from swarmlab.laboratory.traces.notes import NoteCode
-from swarmlab.laboratory.traces.text_files import read_text
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
@@ -34,7 +35,6 @@ from swarmlab.laboratory.traces.trace import (
     TraceStart,
     build_trace,
 )
-from swarmlab.laboratory.traces.trace_files import write_trace_file
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves, count_curves
 from swarmlab.scheduling.facts.mounts import redact_mount
 

@@ -47,14 +47,14 @@ from swarmlab.formats.kubernetes.workloads import (
     to_service_spec,
     workload_key,
 )
-from swarmlab.laboratory.traces.documents import is_kubernetes, read_documents
+from swarmlab.laboratory.traces.files.documents import is_kubernetes, read_documents
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, list_files, read_objects
 from swarmlab.laboratory.traces.formats.kubernetes_lifecycles import LifecycleReader
 from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable, list_declared_pods
 from swarmlab.laboratory.traces.formats.kubernetes_moves import with_move_rules
+from swarmlab.laboratory.traces.nodes.start_nodes import to_start
 from swarmlab.laboratory.traces.pod_lifecycle import with_lifecycle
-from swarmlab.laboratory.traces.start_nodes import to_start
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     STACK_SERVICES,

@@ -22,8 +22,14 @@ from swarmlab.formats.kubernetes.decoding import without_nulls
 from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
 from swarmlab.formats.kubernetes.pod_terms import SPEC_FIELDS
 from swarmlab.formats.kubernetes.workload_objects import DisruptionBudget, KubernetesService
-from swarmlab.laboratory.traces.documents import ObjectFilter, find_manifests, has_nodes, list_documents, read_documents
-from swarmlab.laboratory.traces.text_files import find_dumped_pods, plain_name
+from swarmlab.laboratory.traces.files.documents import (
+    ObjectFilter,
+    find_manifests,
+    has_nodes,
+    list_documents,
+    read_documents,
+)
+from swarmlab.laboratory.traces.files.text_files import find_dumped_pods, plain_name
 from swarmlab.laboratory.traces.trace import SkippedRows, join_names
 
 _Object = TypeVar("_Object")

@@ -14,7 +14,7 @@ from swarmlab.formats.kubernetes.controllers import (
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.workloads import to_service_name
 from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects
-from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
 from swarmlab.laboratory.traces.trace import SkippedRows, join_names
 
 

@@ -13,10 +13,11 @@ from pathlib import Path
 import numpy as np
 
 from swarmlab import api
+from swarmlab.laboratory.traces.files.text_files import find_file, read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
-from swarmlab.laboratory.traces.log_times import note_unscheduled
-from swarmlab.laboratory.traces.tables import TextTable, has_columns, read_table
-from swarmlab.laboratory.traces.text_files import find_file, read_text
+from swarmlab.laboratory.traces.job_logs.log_times import note_unscheduled
+from swarmlab.laboratory.traces.tables.tables import TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.tables.unused_columns import note_unused_columns
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     BadRow,
@@ -28,7 +29,6 @@ from swarmlab.laboratory.traces.trace import (
     factorize,
     machine_trace,
 )
-from swarmlab.laboratory.traces.unused_columns import note_unused_columns
 
 MACHINE_COLUMNS = ("sn", "cpu_milli", "memory_mib", "gpu", "model")
 TASK_COLUMNS = ("name", "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")

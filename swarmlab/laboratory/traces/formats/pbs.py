@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.files.text_files import plain_name, read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
-from swarmlab.laboratory.traces.job_columns import REQUEUED
+from swarmlab.laboratory.traces.job_logs.job_columns import REQUEUED
 from swarmlab.laboratory.traces.jobs import NODES
-from swarmlab.laboratory.traces.tables import TextTable, is_in_share
-from swarmlab.laboratory.traces.task_table import read_tasks
-from swarmlab.laboratory.traces.text_files import plain_name, read_text
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
+from swarmlab.laboratory.traces.tables.tables import TextTable, is_in_share
+from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import SkippedRows, Trace
 
 _RECORD = re.compile(r"^([0-9]{2}/[0-9]{2}/[0-9]{4} [0-9:]{8})(?:\.[0-9]+)?;([A-Za-z]);([^;\n]*);(.*)", re.MULTILINE)

@@ -23,9 +23,9 @@ from swarmlab.formats.kubernetes.pod_terms import pinned_rules
 from swarmlab.formats.kubernetes.rules import NODE_LABEL, POD_LABEL, pod_rules, to_label
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_kubernetes
 from swarmlab.framework.store import Snapshot
-from swarmlab.laboratory.traces.cluster_objects import NodeLabels, task_kind, trace_machine
 from swarmlab.laboratory.traces.formats.detection import TraceReader
-from swarmlab.laboratory.traces.machines import MachineRecord, machines_over_time
+from swarmlab.laboratory.traces.nodes.cluster_objects import NodeLabels, task_kind, trace_machine
+from swarmlab.laboratory.traces.nodes.machines import MachineRecord, machines_over_time
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     SkippedRows,

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import TableSettings
-from swarmlab.laboratory.traces.tables import Renaming, TextTable, is_in_share
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
+from swarmlab.laboratory.traces.tables.tables import Renaming, TextTable, is_in_share
 from swarmlab.laboratory.traces.trace import SkippedRows
 
 #: {column: path of its field in a job}
@@ -67,7 +67,7 @@ def read_sacct_json(path: Path, settings: TableSettings, rename: Renaming) -> Te
 
 def _read_jobs(path: Path, left_out: SkippedRows) -> Iterator[Any]:
     """Yield the jobs of one or several outputs, or those that a program has taken out of them."""
-    from swarmlab.laboratory.traces.documents import read_documents  # Detection does not need YAML.
+    from swarmlab.laboratory.traces.files.documents import read_documents  # Detection does not need YAML.
 
     for _, document in read_documents(path):
         if errors := document.get("errors"):

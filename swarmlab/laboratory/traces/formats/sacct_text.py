@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, islice
 
-from swarmlab.laboratory.traces.tables import TOP
+from swarmlab.laboratory.traces.tables.tables import TOP
 
 #: The line below the header of columns with a fixed width.
 _DASHES = re.compile(r"[ \t]*-+(?: +-+)+\s*")

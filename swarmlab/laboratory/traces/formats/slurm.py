@@ -13,19 +13,19 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import parse_instant, parse_lifetime
-from swarmlab.laboratory.traces.column_names import TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import START, TraceReader
 from swarmlab.laboratory.traces.formats.sacct_json import is_sacct_json, read_sacct_json
 from swarmlab.laboratory.traces.formats.sacct_text import to_table_lines
 from swarmlab.laboratory.traces.formats.slurm_resources import add_sizes, to_value
 from swarmlab.laboratory.traces.formats.submit_line import add_options
-from swarmlab.laboratory.traces.job_columns import REQUEUED, STEP_ID, STEPS, find_steps
+from swarmlab.laboratory.traces.job_logs.job_columns import REQUEUED, STEP_ID, STEPS, find_steps
+from swarmlab.laboratory.traces.job_logs.log_times import NOT_STARTED, set_first_submission
 from swarmlab.laboratory.traces.jobs import NODES
-from swarmlab.laboratory.traces.log_times import NOT_STARTED, set_first_submission
-from swarmlab.laboratory.traces.tables import TextTable, has_columns, read_table
-from swarmlab.laboratory.traces.task_table import read_tasks
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.tables.cells import parse_instant, parse_lifetime
+from swarmlab.laboratory.traces.tables.column_names import TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.tables.tables import TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import Trace
 
 #: Names of the arrival in users' tables, which Slurm does not write.

@@ -12,7 +12,7 @@ from pathlib import Path
 from swarmlab import api
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.slurm_conf_text import OBJECTS, ConfRecord, expand_hosts, read_records
-from swarmlab.laboratory.traces.machines import MAX_MACHINES, SLURM_SITE
+from swarmlab.laboratory.traces.nodes.machines import MAX_MACHINES, SLURM_SITE
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )

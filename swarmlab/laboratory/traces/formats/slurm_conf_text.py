@@ -10,8 +10,8 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.formats.notation.file_reads import report_read
-from swarmlab.laboratory.traces.machines import MAX_MACHINES
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.files.text_files import read_text
+from swarmlab.laboratory.traces.nodes.machines import MAX_MACHINES
 
 #: A blank may stand on both sides of "=", and a value may be empty.
 _PAIR = re.compile(r'(?<!\S)([A-Za-z][\w/\[\]]*)\s*=(?:\s+(?![A-Za-z]\w*=))?("[^"]*"|\S*)')

@@ -7,12 +7,12 @@ from functools import cache
 from itertools import compress
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY, CellError
 from swarmlab.laboratory.traces.formats.submit_line import allows_any_nodes
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.cells import EMPTY, CellError
+from swarmlab.laboratory.traces.tables.tables import TextTable
 
 #: {number of a resource in the database: its name}. Numbers above 1000 are generic resources, which are GPUs.
 _TRES = {"1": "cpu", "2": "mem", "4": "node"}

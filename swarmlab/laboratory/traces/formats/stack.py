@@ -19,8 +19,8 @@ from swarmlab.formats.compose.service import NETWORKS_LABEL
 from swarmlab.formats.compose.stack_file import Stack, load_document, parse_stack, stack_name
 from swarmlab.formats.compose.yaml_document import Section
 from swarmlab.formats.notation.errors import CommandError
-from swarmlab.laboratory.traces.cluster_objects import service_rules, task_kind
-from swarmlab.laboratory.traces.documents import is_stack
+from swarmlab.laboratory.traces.files.documents import is_stack
+from swarmlab.laboratory.traces.files.text_files import is_glob
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.stack_directory import (
     find_conflicts,
@@ -30,9 +30,9 @@ from swarmlab.laboratory.traces.formats.stack_directory import (
     select_stacks,
     suggest_workloads,
 )
-from swarmlab.laboratory.traces.generators import MAX_TASKS
+from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
+from swarmlab.laboratory.traces.nodes.cluster_objects import service_rules, task_kind
 from swarmlab.laboratory.traces.notes import NoteCode
-from swarmlab.laboratory.traces.text_files import is_glob
 from swarmlab.laboratory.traces.trace import ENDLESS, STACK_SERVICES, SkippedRows, TaskKind, Trace, build_trace
 from swarmlab.plugin.move_rules import NODE_ADDRESS, MoveRules, split_list
 from swarmlab.scheduling.facts.mounts import SLOT_TEMPLATE

@@ -12,7 +12,12 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.formats.compose.stack_file import Stack, load_document, stack_name
 from swarmlab.formats.notation.errors import CommandError
-from swarmlab.laboratory.traces.documents import find_doubtful_stacks, find_stacks, has_compose_name, has_service_keys
+from swarmlab.laboratory.traces.files.documents import (
+    find_doubtful_stacks,
+    find_stacks,
+    has_compose_name,
+    has_service_keys,
+)
 from swarmlab.laboratory.traces.trace import STACK_WORDS, SkippedRows, join_names
 
 _IMAGE_KEYS = frozenset({"image", "build", "extends"})

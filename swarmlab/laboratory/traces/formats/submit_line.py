@@ -9,7 +9,7 @@ from itertools import compress
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.tables import TextTable
 
 _SHORT = {"d": "dependency", "a": "array", "p": "partition", "C": "constraint", "G": "gpus"}
 _SHORT |= {"w": "nodelist", "F": "nodefile", "x": "exclude", "L": "licenses", "n": "ntasks", "N": "nodes"}

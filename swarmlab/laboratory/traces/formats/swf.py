@@ -14,13 +14,13 @@ from itertools import compress
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import TableSettings
+from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.jobs import NODES, PROCESSORS, WHOLE, JobSplit
-from swarmlab.laboratory.traces.machines import name_machines
-from swarmlab.laboratory.traces.tables import CHUNK, TextTable, read_table
-from swarmlab.laboratory.traces.task_table import read_tasks
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.nodes.machines import name_machines
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
+from swarmlab.laboratory.traces.tables.tables import CHUNK, TextTable, read_table
+from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import SkippedRows, Trace, TraceMachine
 
 COLUMNS = (

@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
+from swarmlab.laboratory.traces.files.text_files import MisnamedFile, expand_glob, is_glob, plain_name, read_text
 from swarmlab.laboratory.traces.formats.detection import MOST_FILES, START, TraceReader
-from swarmlab.laboratory.traces.tables import first_row, has_columns
-from swarmlab.laboratory.traces.text_files import MisnamedFile, expand_glob, is_glob, plain_name, read_text
+from swarmlab.laboratory.traces.tables.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
+from swarmlab.laboratory.traces.tables.tables import first_row, has_columns
 from swarmlab.laboratory.traces.trace import Trace, with_doubt, with_note
 from swarmlab.laboratory.traces.usage.assignment import with_samples
 from swarmlab.laboratory.traces.usage.owners import tasks_by_name

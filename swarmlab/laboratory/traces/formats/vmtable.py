@@ -8,10 +8,10 @@ Huawei: a row for each creation (type 0) and deletion (type 1), in the order of 
 import re
 from pathlib import Path
 
-from swarmlab.laboratory.traces.column_names import TableSettings
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
-from swarmlab.laboratory.traces.tables import has_columns, is_table, read_table
-from swarmlab.laboratory.traces.task_table import read_tasks
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
+from swarmlab.laboratory.traces.tables.tables import has_columns, is_table, read_table
+from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import Trace
 
 COLUMNS = (

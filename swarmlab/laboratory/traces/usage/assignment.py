@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY
-from swarmlab.laboratory.traces.generators import MAX_TASKS
-from swarmlab.laboratory.traces.log_times import LATEST_START
-from swarmlab.laboratory.traces.start_nodes import describe_load
+from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
+from swarmlab.laboratory.traces.job_logs.log_times import LATEST_START
+from swarmlab.laboratory.traces.nodes.start_nodes import describe_load
+from swarmlab.laboratory.traces.tables.cells import EMPTY
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LISTED_IN_NOTE,

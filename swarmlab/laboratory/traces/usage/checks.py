@@ -3,7 +3,7 @@
 import numpy as np
 
 from swarmlab import api
-from swarmlab.laboratory.traces.log_times import LATEST_START
+from swarmlab.laboratory.traces.job_logs.log_times import LATEST_START
 from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST, MOST_LOST, UNIT_ADVICE, SkippedRows, Trace
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 

@@ -8,8 +8,8 @@ import re
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from swarmlab.laboratory.traces.cells import COMMAND_DATE
-from swarmlab.laboratory.traces.tables import DELIMITERS, TOP
+from swarmlab.laboratory.traces.tables.cells import COMMAND_DATE
+from swarmlab.laboratory.traces.tables.tables import DELIMITERS, TOP
 
 _TERMINAL_CODE = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 _CLOCK = re.compile(r"([0-9]{2}):[0-9]{2}:[0-9]{2}(?:\.[0-9]{1,9})?")

@@ -12,8 +12,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.node_names import list_phrases, match_names, resolve_aliases, split_words
-from swarmlab.laboratory.traces.text_files import plain_name
+from swarmlab.laboratory.traces.files.text_files import plain_name
+from swarmlab.laboratory.traces.nodes.node_names import list_phrases, match_names, resolve_aliases, split_words
 from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, NO_NODE, SkippedRows, Trace, TraceStart, join_names
 from swarmlab.laboratory.traces.usage.owners import derive_owner
 from swarmlab.laboratory.traces.usage.samples import SeriesName, UsageSamples

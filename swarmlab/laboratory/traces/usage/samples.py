@@ -12,7 +12,9 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE
-from swarmlab.laboratory.traces.cells import (
+from swarmlab.laboratory.traces.files.text_files import read_text
+from swarmlab.laboratory.traces.job_logs.log_times import LATEST_START
+from swarmlab.laboratory.traces.tables.cells import (
     CPU_UNITS,
     EMPTY,
     LEAST_BYTES,
@@ -22,11 +24,9 @@ from swarmlab.laboratory.traces.cells import (
     parse_size,
     parse_time,
 )
-from swarmlab.laboratory.traces.column_names import NO_SETTINGS, ColumnNames, TableSettings, squeeze
-from swarmlab.laboratory.traces.log_times import LATEST_START
-from swarmlab.laboratory.traces.tables import START, TextTable, has_columns, read_table
-from swarmlab.laboratory.traces.task_table import TIME_WANTED
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.tables.column_names import NO_SETTINGS, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.tables.tables import START, TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.task_tables.task_table import TIME_WANTED
 from swarmlab.laboratory.traces.trace import SkippedRows, factorize, join_names
 from swarmlab.laboratory.traces.usage.command_log import RANDOM_LETTER, CommandLog
 from swarmlab.laboratory.traces.usage.series import (

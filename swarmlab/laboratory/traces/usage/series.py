@@ -10,10 +10,10 @@ from typing import NamedTuple
 import msgspec
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES
-from swarmlab.laboratory.traces.column_names import TableSettings, squeeze
-from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.text_files import plain_name
+from swarmlab.laboratory.traces.files.text_files import plain_name
+from swarmlab.laboratory.traces.tables.cells import EMPTY, LEAST_BYTES
+from swarmlab.laboratory.traces.tables.column_names import TableSettings, squeeze
+from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import SkippedRows
 
 #: Stands for the numbers of all series in a setting: `cpus=value:%`.

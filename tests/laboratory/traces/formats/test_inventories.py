@@ -14,11 +14,11 @@ from swarmlab.laboratory.experiment.players.trace_objects import node_of, servic
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import TaskKind, Trace
-from swarmlab.laboratory.traces.column_names import TableSettings
 from swarmlab.laboratory.traces.formats.csv_format import read_csv, write_csv
 from swarmlab.laboratory.traces.formats.docker_swarm import read_docker
 from swarmlab.laboratory.traces.formats.kubernetes import read_kubernetes
 from swarmlab.laboratory.traces.sources import is_scenario, open_trace
+from swarmlab.laboratory.traces.tables.column_names import TableSettings
 from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.testing import SchedulerHarness
 

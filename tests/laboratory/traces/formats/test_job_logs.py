@@ -334,7 +334,7 @@ def test_azure_vmtable_has_deployments(tmp_path: Path) -> None:
 
 
 def test_thin_reads_whole_jobs_and_little_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("swarmlab.laboratory.traces.tables.CHUNK", 200)
+    monkeypatch.setattr("swarmlab.laboratory.traces.tables.tables.CHUNK", 200)
     file = tmp_path / "jobs.csv.gz"
     rows = "".join(f"{job},{job},1\n{job},{job},2\n" for job in range(3000))
     file.write_bytes(gzip.compress(f"batch,arrival,cpus\n{rows}".encode()))

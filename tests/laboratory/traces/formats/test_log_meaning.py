@@ -11,10 +11,10 @@ import pytest
 from swarmlab import api
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory.traces import Trace
-from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS
 from swarmlab.laboratory.traces.formats.csv_format import write_csv
 from swarmlab.laboratory.traces.formats.json_format import write_json
 from swarmlab.laboratory.traces.formats.slurm import COMMAND
+from swarmlab.laboratory.traces.job_logs.detail_columns import DETAIL_COLUMNS
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.laboratory.traces.trace import amounts, job_bounds, report_notes
 

@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from swarmlab.laboratory.traces.cells import parse_seconds, parse_time
 from swarmlab.laboratory.traces.formats import swf
 from swarmlab.laboratory.traces.sources import open_trace
+from swarmlab.laboratory.traces.tables.cells import parse_seconds, parse_time
 
 
 @pytest.mark.parametrize("damage", ["", "\n", "; a comment\n", "1 2 3\n", "7 " * 17 + "\n" + "7 " * 19 + "\n"])

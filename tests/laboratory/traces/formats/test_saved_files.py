@@ -12,7 +12,8 @@ from swarmlab.control_plane.recording.frames import RecordingEnd, SnapshotStart,
 from swarmlab.edges.disk.recording import RecordingFile
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.traces import ENDLESS, Trace, text_files
+from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.files import text_files
 from swarmlab.laboratory.traces.formats.recording_trace import read_recording
 from swarmlab.laboratory.traces.sources import open_machines, open_trace
 
@@ -268,6 +269,6 @@ def test_too_little_memory_is_one_line(tmp_path: Path, monkeypatch: pytest.Monke
     def fail(*_: object, **__: object) -> None:
         raise MemoryError
 
-    monkeypatch.setattr("swarmlab.laboratory.traces.user_tables.read_table", fail)
+    monkeypatch.setattr("swarmlab.laboratory.traces.task_tables.user_tables.read_table", fail)
     with pytest.raises(InvalidSpec, match=r"table\.csv, 0 MB, does not fit into memory; .*cat /.*table\.csv \| head"):
         read(tmp_path, "arrival,lifetime,cpus\n0,60,1\n")

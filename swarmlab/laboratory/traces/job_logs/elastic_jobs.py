@@ -7,8 +7,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import parse_lifetime
-from swarmlab.laboratory.traces.distributions import (
+from swarmlab.laboratory.traces.generation.distributions import (
     PortableRandom,
     Setting,
     distribution_parser,
@@ -17,7 +16,8 @@ from swarmlab.laboratory.traces.distributions import (
     share,
 )
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.cells import parse_lifetime
+from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import ENDLESS, Trace, factorize, job_bounds, with_note
 
 SIZE_COLUMNS = ("min_size", "max_size", "resize_cost")

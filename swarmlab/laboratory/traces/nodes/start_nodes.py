@@ -9,8 +9,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.machines import is_shape, read_own_labels, suits_machine
-from swarmlab.laboratory.traces.node_names import match_in_order, match_names, resolve_aliases
+from swarmlab.laboratory.traces.nodes.machines import is_shape, read_own_labels, suits_machine
+from swarmlab.laboratory.traces.nodes.node_names import match_in_order, match_names, resolve_aliases
 from swarmlab.laboratory.traces.trace import (
     MOST_LOST,
     NO_NODE,

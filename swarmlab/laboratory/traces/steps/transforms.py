@@ -13,8 +13,7 @@ from swarmlab import api
 from swarmlab.api.label_keys import to_label_key
 from swarmlab.formats.kubernetes.rules import HOSTNAME, NODE_LABEL
 from swarmlab.formats.kubernetes.workloads import IMAGE
-from swarmlab.laboratory.traces.dependencies import join_jobs
-from swarmlab.laboratory.traces.distributions import (
+from swarmlab.laboratory.traces.generation.distributions import (
     DAY,
     PortableRandom,
     RandomLaw,
@@ -29,13 +28,15 @@ from swarmlab.laboratory.traces.distributions import (
     parse_span,
     share,
 )
-from swarmlab.laboratory.traces.elastic_jobs import ELASTIC_SETTINGS, make_elastic
-from swarmlab.laboratory.traces.generators import check_task_limit
-from swarmlab.laboratory.traces.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
-from swarmlab.laboratory.traces.machines import parse_machines
-from swarmlab.laboratory.traces.node_columns import find_label
-from swarmlab.laboratory.traces.start_nodes import redeploy
-from swarmlab.laboratory.traces.task_jobs import split_batches
+from swarmlab.laboratory.traces.generation.generators import check_task_limit
+from swarmlab.laboratory.traces.generation.usage_generator import USAGE_SETTINGS, generate_usage
+from swarmlab.laboratory.traces.job_logs.dependencies import join_jobs
+from swarmlab.laboratory.traces.job_logs.elastic_jobs import ELASTIC_SETTINGS, make_elastic
+from swarmlab.laboratory.traces.nodes.machines import parse_machines
+from swarmlab.laboratory.traces.nodes.node_columns import find_label
+from swarmlab.laboratory.traces.nodes.start_nodes import redeploy
+from swarmlab.laboratory.traces.steps.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
+from swarmlab.laboratory.traces.steps.task_jobs import split_batches
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
@@ -55,7 +56,6 @@ from swarmlab.laboratory.traces.trace import (
     with_later_start,
     with_note,
 )
-from swarmlab.laboratory.traces.usage_generator import USAGE_SETTINGS, generate_usage
 
 Settings = Mapping[str, Any]
 #: Keys for the name of a machine, which needs no label.

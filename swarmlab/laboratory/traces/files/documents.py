@@ -11,7 +11,7 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.laboratory.traces.text_files import (
+from swarmlab.laboratory.traces.files.text_files import (
     MisnamedFile,
     expand_glob,
     find_dumped_pods,

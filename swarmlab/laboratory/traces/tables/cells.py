@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.distributions import DAY, parse_span
+from swarmlab.laboratory.traces.generation.distributions import DAY, parse_span
 from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST
 
 #: How programs write an empty cell.

@@ -10,7 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, MOST_LOST, BadRow
 
 #: A table with fewer rows must be read completely. A longer one is a log, which may lose `LONG_TABLE_LOSS` of its rows.

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
-from swarmlab.laboratory.traces.cells import EMPTY, parse_time
+from swarmlab.laboratory.traces.tables.cells import EMPTY, parse_time
 from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, TraceJob
 
 SINGLETON = "singleton"

@@ -5,8 +5,10 @@ from collections.abc import Sequence
 from itertools import compress
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY, LEAST_BYTES, is_endless
-from swarmlab.laboratory.traces.column_names import (
+from swarmlab.laboratory.traces.job_logs.job_columns import has_jobs
+from swarmlab.laboratory.traces.notes import NoteCode
+from swarmlab.laboratory.traces.tables.cells import EMPTY, LEAST_BYTES, is_endless
+from swarmlab.laboratory.traces.tables.column_names import (
     LENGTHS,
     MACHINE_NAMES,
     TASK_NAMES,
@@ -14,12 +16,10 @@ from swarmlab.laboratory.traces.column_names import (
     find_upper_bound,
     squeeze,
 )
-from swarmlab.laboratory.traces.completeness import ends_with_sum, find_totals
-from swarmlab.laboratory.traces.job_columns import has_jobs
-from swarmlab.laboratory.traces.notes import NoteCode
-from swarmlab.laboratory.traces.table_layout import NUMERIC
-from swarmlab.laboratory.traces.tables import TextTable
-from swarmlab.laboratory.traces.task_table import SIZES
+from swarmlab.laboratory.traces.tables.completeness import ends_with_sum, find_totals
+from swarmlab.laboratory.traces.tables.table_layout import NUMERIC
+from swarmlab.laboratory.traces.tables.tables import TextTable
+from swarmlab.laboratory.traces.task_tables.task_table import SIZES
 from swarmlab.laboratory.traces.trace import LONGEST
 
 #: Headers, without signs between their words, of columns that number the rows.

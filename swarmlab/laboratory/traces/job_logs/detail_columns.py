@@ -16,8 +16,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDependency, JobDetails
-from swarmlab.laboratory.traces.cells import EMPTY, parse_lifetime
-from swarmlab.laboratory.traces.dependencies import (
+from swarmlab.laboratory.traces.job_logs.dependencies import (
     DEPENDENCIES_WANTED,
     SINGLETON,
     WrittenDependency,
@@ -26,11 +25,12 @@ from swarmlab.laboratory.traces.dependencies import (
     index_names,
     parse_dependencies,
 )
-from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes
+from swarmlab.laboratory.traces.job_logs.log_times import UNKNOWN, LogTimes
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.cells import EMPTY, parse_lifetime
+from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import ENDLESS, TraceJob
 
 

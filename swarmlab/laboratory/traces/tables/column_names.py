@@ -5,9 +5,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import BYTE_UNITS, CPU_UNITS, TIME_UNITS, parse_instant
-from swarmlab.laboratory.traces.distributions import share, suggest_names
+from swarmlab.laboratory.traces.generation.distributions import share, suggest_names
 from swarmlab.laboratory.traces.jobs import JobSplit, parse_split
+from swarmlab.laboratory.traces.tables.cells import BYTE_UNITS, CPU_UNITS, TIME_UNITS, parse_instant
 
 #: {column: other usual names, without signs between the words}. The first one that a table has is used.
 _COMMON = {

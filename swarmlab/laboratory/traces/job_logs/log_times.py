@@ -9,8 +9,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import is_endless, parse_instant, parse_time
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.cells import is_endless, parse_instant, parse_time
+from swarmlab.laboratory.traces.tables.tables import TextTable
 
 #: Value of a time that a row does not have.
 UNKNOWN = -1

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from swarmlab.api.label_keys import KUBERNETES_ZONE, to_label_key, with_label_keys
 from swarmlab.formats.kubernetes.rules import POD_LABEL
-from swarmlab.laboratory.traces.machines import read_own_labels
+from swarmlab.laboratory.traces.nodes.machines import read_own_labels
 from swarmlab.laboratory.traces.trace import TaskKind, Trace, TraceMachine
 
 #: The label that a constraint, a spread preference or an affinity term names.

@@ -10,7 +10,30 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import (
+from swarmlab.laboratory.traces.generation.distributions import expected_value
+from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
+from swarmlab.laboratory.traces.job_logs.job_columns import (
+    check_guessed_columns,
+    check_request_unit,
+    cut_at_requests,
+    drop_foreign_columns,
+    has_jobs,
+    read_jobs,
+)
+from swarmlab.laboratory.traces.job_logs.log_times import (
+    UNKNOWN,
+    LogTimes,
+    arrives_at_start,
+    keep_cancelled,
+    leave_out_unstarted,
+    read_log_times,
+)
+from swarmlab.laboratory.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
+from swarmlab.laboratory.traces.nodes.start_nodes import to_start
+from swarmlab.laboratory.traces.notes import (
+    NoteCode,
+)
+from swarmlab.laboratory.traces.tables.cells import (
     EMPTY,
     CellError,
     is_endless,
@@ -20,31 +43,9 @@ from swarmlab.laboratory.traces.cells import (
     parse_lifetime,
     parse_size,
 )
-from swarmlab.laboratory.traces.completeness import require_complete
-from swarmlab.laboratory.traces.distributions import expected_value
-from swarmlab.laboratory.traces.generators import MAX_TASKS
-from swarmlab.laboratory.traces.job_columns import (
-    check_guessed_columns,
-    check_request_unit,
-    cut_at_requests,
-    drop_foreign_columns,
-    has_jobs,
-    read_jobs,
-)
-from swarmlab.laboratory.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
-from swarmlab.laboratory.traces.log_times import (
-    UNKNOWN,
-    LogTimes,
-    arrives_at_start,
-    keep_cancelled,
-    leave_out_unstarted,
-    read_log_times,
-)
-from swarmlab.laboratory.traces.notes import (
-    NoteCode,
-)
-from swarmlab.laboratory.traces.start_nodes import to_start
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.completeness import require_complete
+from swarmlab.laboratory.traces.tables.tables import TextTable
+from swarmlab.laboratory.traces.tables.unused_columns import note_unused_columns
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     NO_JOB,
@@ -57,7 +58,6 @@ from swarmlab.laboratory.traces.trace import (
     deduplicate_names,
     factorize,
 )
-from swarmlab.laboratory.traces.unused_columns import note_unused_columns
 
 SIZES = ("cpus", "memory", "generic")
 #: Prefix of a second column of a size, with its own unit: what a job held. A row has a cell in one of the two.

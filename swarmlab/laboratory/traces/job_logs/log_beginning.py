@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.job_logs.log_times import UNKNOWN, LogTimes
+from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import ENDLESS, Trace, TraceJob
 
 #: A guess needs so many later jobs, and so many missing numbers among the earlier ones.

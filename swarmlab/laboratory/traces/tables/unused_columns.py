@@ -4,12 +4,12 @@ import re
 from itertools import compress
 from typing import NamedTuple
 
-from swarmlab.laboratory.traces.cells import EMPTY
-from swarmlab.laboratory.traces.column_names import squeeze
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.cells import EMPTY
+from swarmlab.laboratory.traces.tables.column_names import squeeze
+from swarmlab.laboratory.traces.tables.tables import TextTable
 
 
 class IgnoredSetting(NamedTuple):

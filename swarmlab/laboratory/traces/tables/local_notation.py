@@ -4,7 +4,7 @@ import re
 from decimal import Decimal
 
 from swarmlab import api
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.tables import TextTable
 
 _INSTANTS = ("arrival", "start", "end", "eligible")
 _AMOUNTS = (*_INSTANTS, "lifetime", "requested", "recorded_wait", "cpus", "memory", "gpu", "count", "speed", "priority")

@@ -7,7 +7,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.formats.kubernetes.rules import pod_rules
-from swarmlab.laboratory.traces.machines import to_labelled_node
+from swarmlab.laboratory.traces.nodes.machines import to_labelled_node
 from swarmlab.laboratory.traces.trace import Trace, is_global, join_names, with_columns, with_note
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 from swarmlab.scheduling.facts.constraint import NODE_LABELS

@@ -9,18 +9,18 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY, parse_instant, parse_lifetime, parse_time
-from swarmlab.laboratory.traces.column_names import squeeze
-from swarmlab.laboratory.traces.dependencies import DEPENDENCIES_WANTED, parse_dependencies
-from swarmlab.laboratory.traces.detail_columns import DETAIL_COLUMNS, DetailColumns
-from swarmlab.laboratory.traces.elastic_jobs import SIZE_COLUMNS, check_size_columns, read_size_columns
+from swarmlab.laboratory.traces.job_logs.dependencies import DEPENDENCIES_WANTED, parse_dependencies
+from swarmlab.laboratory.traces.job_logs.detail_columns import DETAIL_COLUMNS, DetailColumns
+from swarmlab.laboratory.traces.job_logs.elastic_jobs import SIZE_COLUMNS, check_size_columns, read_size_columns
+from swarmlab.laboratory.traces.job_logs.log_beginning import mark_earlier_jobs
+from swarmlab.laboratory.traces.job_logs.log_times import UNKNOWN, LogTimes, arrives_at_start
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
-from swarmlab.laboratory.traces.log_beginning import mark_earlier_jobs
-from swarmlab.laboratory.traces.log_times import UNKNOWN, LogTimes, arrives_at_start
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.tables import TextTable
+from swarmlab.laboratory.traces.tables.cells import EMPTY, parse_instant, parse_lifetime, parse_time
+from swarmlab.laboratory.traces.tables.column_names import squeeze
+from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, TraceJob, factorize
 
 JOB_COLUMNS = ("job", "user", "queue", "priority", "requested")

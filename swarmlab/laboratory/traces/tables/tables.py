@@ -19,14 +19,14 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.cells import EMPTY, CellError, parse_seconds
-from swarmlab.laboratory.traces.column_names import NO_SETTINGS, TableSettings, squeeze
-from swarmlab.laboratory.traces.csv_cells import unescape_cell
+from swarmlab.laboratory.traces.files.csv_cells import unescape_cell
+from swarmlab.laboratory.traces.files.text_files import open_lines, read_text
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
-from swarmlab.laboratory.traces.table_layout import LINE_BREAK, TableLayout, find_merged_rows
-from swarmlab.laboratory.traces.text_files import open_lines, read_text
+from swarmlab.laboratory.traces.tables.cells import EMPTY, CellError, parse_seconds
+from swarmlab.laboratory.traces.tables.column_names import NO_SETTINGS, TableSettings, squeeze
+from swarmlab.laboratory.traces.tables.table_layout import LINE_BREAK, TableLayout, find_merged_rows
 from swarmlab.laboratory.traces.trace import MOST_LOST, BadRow, SkippedRows
 
 #: Number of rows that are searched for the header. There may be a title above it.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.api.label_keys import to_label_key, with_label_keys
 from swarmlab.formats.kubernetes.rules import NODE_LABEL
-from swarmlab.laboratory.traces.distributions import expected_value
+from swarmlab.laboratory.traces.generation.distributions import expected_value
 from swarmlab.laboratory.traces.trace import MachineEvent, TraceMachine
 
 #: Maximum number of machines.

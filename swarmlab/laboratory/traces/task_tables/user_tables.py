@@ -6,7 +6,8 @@ from itertools import combinations
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.laboratory.traces.column_names import (
+from swarmlab.laboratory.traces.files.text_files import read_text
+from swarmlab.laboratory.traces.tables.column_names import (
     MACHINE_LIST_NAMES,
     MACHINE_NAMES,
     NO_SETTINGS,
@@ -18,11 +19,10 @@ from swarmlab.laboratory.traces.column_names import (
     find_upper_bound,
     squeeze,
 )
-from swarmlab.laboratory.traces.local_notation import rewrite_cells
-from swarmlab.laboratory.traces.table_layout import NUMERIC, TableLayout, find_layout, split_line
-from swarmlab.laboratory.traces.tables import START, TextTable, has_columns, read_table
-from swarmlab.laboratory.traces.task_lists import ROW_ID, leave_out_count
-from swarmlab.laboratory.traces.text_files import read_text
+from swarmlab.laboratory.traces.tables.local_notation import rewrite_cells
+from swarmlab.laboratory.traces.tables.table_layout import NUMERIC, TableLayout, find_layout, split_line
+from swarmlab.laboratory.traces.tables.tables import START, TextTable, has_columns, read_table
+from swarmlab.laboratory.traces.task_tables.task_lists import ROW_ID, leave_out_count
 from swarmlab.laboratory.traces.trace import SkippedRows
 
 TASK_FILE, MACHINE_FILE, EVENT_FILE = "tasks.csv", "machines.csv", "events.csv"

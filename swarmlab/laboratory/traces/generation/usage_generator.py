@@ -7,7 +7,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.distributions import (
+from swarmlab.laboratory.traces.generation.distributions import (
     DAY,
     PortableRandom,
     Setting,

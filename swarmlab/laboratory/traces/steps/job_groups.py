@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.job_details import JobDependency
-from swarmlab.laboratory.traces.distributions import (
+from swarmlab.laboratory.traces.generation.distributions import (
     PortableRandom,
     RandomLaw,
     Setting,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.images import NO_IMAGE
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND, is_node_bound
-from swarmlab.laboratory.traces.machines import USUAL_LABELS
+from swarmlab.laboratory.traces.nodes.machines import USUAL_LABELS
 from swarmlab.laboratory.traces.trace import TaskKind, TraceMachine
 from swarmlab.plugin import Group
 from swarmlab.scheduling.facts.constraint import (

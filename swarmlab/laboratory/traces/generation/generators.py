@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.distributions import (
+from swarmlab.laboratory.traces.generation.distributions import (
     PortableRandom,
     RandomLaw,
     Setting,

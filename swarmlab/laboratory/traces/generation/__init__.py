@@ -1,0 +1,1 @@
+"""Generates workloads and their usage from a seed."""

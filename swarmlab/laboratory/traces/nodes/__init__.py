@@ -1,0 +1,1 @@
+"""The machines of a trace: their shapes, names and labels, and the tasks that begin on them."""
