@@ -1,8 +1,17 @@
 """The quick cases keep to their budget and reach the whole product, and their times can be recorded file by file."""
 
-import durations
 import pytest
-from durations import ALLOWANCE, BUDGET, ROOT, CaseTime, SlowTest, read_durations, read_quick_costs, update_durations
+from support.suite import durations
+from support.suite.durations import (
+    ALLOWANCE,
+    BUDGET,
+    ROOT,
+    CaseTime,
+    SlowTest,
+    read_durations,
+    read_quick_costs,
+    update_durations,
+)
 
 #: {heading of a use in the README: its test in test_readme.py}
 USES = {

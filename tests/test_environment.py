@@ -6,11 +6,11 @@ import sys
 from pathlib import Path
 
 import pytest
-from environment import installer_environment
+from support.suite.environment import installer_environment
 
 TESTS = """
 import os, pathlib, pytest
-from environment import installer_environment
+from support.suite.environment import installer_environment
 
 @pytest.mark.docker
 def test_with_an_engine():

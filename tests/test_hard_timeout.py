@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 STUBBORN = """
 import contextlib, time
@@ -24,7 +24,7 @@ def test_it(request):
 @pytest.mark.parametrize("body", ["hang()", "request.addfinalizer(hang); assert False"])
 def test_a_test_that_swallows_its_timeout_is_ended(tmp_path, body):
     (tmp_path / "test_it.py").write_text(STUBBORN.format(body))
-    command = [sys.executable, "-m", "pytest", "-p", "timeout", "-p", "hard_timeout", "--timeout=2"]
+    command = [sys.executable, "-m", "pytest", "-p", "timeout", "-p", "support.suite.hard_timeout", "--timeout=2"]
     environment = os.environ | {"PYTHONPATH": str(Path(__file__).parent), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=PATIENCE_SECONDS

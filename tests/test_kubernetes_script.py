@@ -5,8 +5,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kubernetes_plane import MISSING, find_programs
-from waiting import PATIENCE_SECONDS, wait_until
+from support.kubernetes.plane import MISSING, find_programs
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.edges.kubernetes.local_plane import PROGRAMS
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 import yaml
-from durations import ROOT, read_long_seconds
 from interop.main import select_files
-from parts import CHECKS, OVERLAY_LOAD, assign_shards, parse_part
+from support.suite.durations import ROOT, read_long_seconds
+from support.suite.parts import CHECKS, OVERLAY_LOAD, assign_shards, parse_part
 
 
 def read_matrix(workflow, key):

@@ -4,8 +4,8 @@ import re
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from docs.manual import DocFile, Reader, read_page
+from support.command_line import run_command
 
 from swarmlab.cli.laboratory.ab import commands, tables
 from swarmlab.laboratory.experiment.runs import Run

@@ -33,9 +33,9 @@ def run(folder: Path, *options: str) -> tuple[list[str], str]:
 
 def test_a_seed_that_failed_runs_always(tmp_path: Path) -> None:
     folder = tmp_path / "tests"
-    folder.mkdir()
-    shutil.copy(Path(__file__).with_name("searches.py"), folder)
-    (folder / "conftest.py").write_text('pytest_plugins = ["searches"]\n')
+    (folder / "support" / "suite").mkdir(parents=True)
+    shutil.copy(Path(__file__).parent / "support/suite/searches.py", folder / "support" / "suite")
+    (folder / "conftest.py").write_text('pytest_plugins = ["support.suite.searches"]\n')
     (folder / "test_random.py").write_text(TESTS)
     kept = folder / "failed_seeds.txt"
     kept.touch()

@@ -11,10 +11,10 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-from command_line import CommandResult, run_command
 from edges.grpc.control_fakes import control_server
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.command_line import CommandResult, run_command
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 import swarmlab_plugins
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.plugin import Host, hookspecs
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings

@@ -14,8 +14,8 @@ from attached.kubernetes import move_harness
 from attached.kubernetes.placer_harness import PlacerHarness
 from attached.kubernetes.test_default_spread import nodes_of, replicas
 from attached.kubernetes.test_preferred_moves import HOST, ON_SPOT, ZONE, prefers, running, soft_spread
-from kubernetes_builders import node
 from rule_matrix import FEW_CELLS, STRATEGIES, write_files
+from support.kubernetes.builders import node
 
 from swarmlab.plugin import Host, hookimpl
 

@@ -4,7 +4,7 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 JOB = "service create --mode replicated-job --name"
 BY_USER = """

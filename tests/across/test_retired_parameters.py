@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.control_plane.recording.frames import PluginHostConfig
 from swarmlab.plugin import POOL_LABELS, STRATEGY_LABEL, choices_of

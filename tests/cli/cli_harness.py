@@ -7,9 +7,9 @@ from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
-from command_line import CommandResult, run_command
 from edges.grpc.control_fakes import ServedFakes, serving
-from waiting import PATIENCE_SECONDS
+from support.command_line import CommandResult, run_command
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     Annotations,

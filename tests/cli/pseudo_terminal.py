@@ -9,7 +9,7 @@ import subprocess
 import termios
 import time
 
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 
 class PseudoTerminal:

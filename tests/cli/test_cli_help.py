@@ -6,7 +6,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.cli import help_screen, help_topics
 from swarmlab.cli.commands import COMMANDS, FIRST_WORDS, GROUPS

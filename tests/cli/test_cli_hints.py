@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.cli.commands import BY_WORDS, GROUPS, Command
 from swarmlab.cli.hints import HINTS, _to_text, find_misspelled

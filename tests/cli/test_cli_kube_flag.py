@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from cli_harness import CliHarness, a_node, a_service
-from command_line import run_command
 from msgspec.structs import replace
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.cli.attach.commands import server_directory

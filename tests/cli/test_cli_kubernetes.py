@@ -6,10 +6,10 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from command_line import CommandResult, run_command
 from interop.attach_process import AttachProcess
-from kubernetes_plane import KubernetesPlane, deployment, node, pod
-from waiting import wait_until
+from support.command_line import CommandResult, run_command
+from support.kubernetes.plane import KubernetesPlane, deployment, node, pod
+from support.waiting import wait_until
 
 from swarmlab.formats.kubernetes.watchdog import HELD_BY, REMOVE_MARKS
 

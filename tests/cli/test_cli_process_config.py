@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.attached.kubernetes import AttachedKubernetes

@@ -4,8 +4,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from fleet.earlier_release import LAST_RELEASE, unpack_release
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.execution import versions

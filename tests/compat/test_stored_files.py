@@ -6,8 +6,8 @@ import runpy
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from compat.releases import RELEASES, ROOT, find_lost_fields, find_releases, for_each_file, for_each_release
+from support.command_line import run_command
 
 from swarmlab.laboratory import load_result, load_runs
 from swarmlab.laboratory.experiment.meters import run_metrics

@@ -8,9 +8,9 @@ import shlex
 import subprocess
 
 import pytest
-from command_line import SWARMLAB, run_command
 from compat.releases import RELEASES, find_lost_fields, for_each_file, for_each_release, list_fields
 from fleet.earlier_release import unpack_release
+from support.command_line import SWARMLAB, run_command
 
 #: The A/B test of outputs.tar.gz and cache.tar.gz. Of the three runs of a seed, the two built-in ones are cached.
 STORED_TEST = shlex.split(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import uv
-from environment import installer_environment
+from support.suite.environment import installer_environment
 
 #: The parts of the package `ansible`, which has all collections.
 COLLECTIONS = ("ansible_collections/community/docker/", "ansible_collections/community/library_inventory_filtering_v1/")

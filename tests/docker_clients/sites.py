@@ -11,7 +11,7 @@ from pathlib import Path
 import docker
 from fleet.inspected_node import InspectedNode
 from interop.hosts import Host, Hosts, end
-from waiting import wait_until
+from support.waiting import wait_until
 
 #: Image that all hosts have.
 IMAGE = "busybox:latest"

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from transcripts import play
+from support.transcripts import play
 
 from docker_clients.sites import DockerSite, normalized
 

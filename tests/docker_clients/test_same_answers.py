@@ -10,7 +10,7 @@ from typing import Any
 
 import aiohttp
 import pytest
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from docker_clients.sites import IMAGE, DockerSite
 

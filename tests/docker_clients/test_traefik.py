@@ -6,9 +6,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from docker_engine import TEST_IMAGE, engine_at
-from free_ports import free_port
-from live_cluster import LiveCluster, live_cluster
+from support.docker_engine import TEST_IMAGE, engine_at
+from support.free_ports import free_port
+from support.live_cluster import LiveCluster, live_cluster
 
 from docker_clients.client_packages import INSTALL_SECONDS, install_traefik
 from docker_clients.sites import wait_until_shown

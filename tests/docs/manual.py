@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 import pytest
-from command_line import SWARMLAB, run_command
-from waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
+from support.command_line import SWARMLAB, run_command
+from support.waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
 
 ROOT = Path(__file__).resolve().parents[2]
 #: The pages that describe this release. Those in `docs/changelogs` name commands and settings of earlier ones.

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from fleet.manual_machine import ManualHosts, ManualMachine
 from interop.hosts import engine_programs
-from waiting import until
+from support.waiting import until
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client

@@ -12,7 +12,7 @@ import pytest
 from compat.releases import RELEASES
 from docs.manual import KUBERNETES, PAGES, ROOT, DocCommand, Reader, read_page
 from docs.release_notes import ARCHIVED, CHANGELOG, UNRELEASED, read_release_notes
-from kubernetes_builders import node
+from support.kubernetes.builders import node
 
 from swarmlab.cli.main import build_call
 

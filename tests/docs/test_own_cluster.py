@@ -12,7 +12,6 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from certificates import make_certificates
 from docs.manual import ROOT
 from docs.manual_cluster import (
     create_cluster,
@@ -30,6 +29,7 @@ from docs.manual_cluster import (
 from docs.manual_section import EXAMPLE_TOKEN, FOLDER, ManualSection, find_typed_commands, read_marked_commands
 from fleet.manual_machine import OWN_ADDRESS, UNIT_FILE, ManualMachine, moved_exec_start
 from interop.hosts import missing, unpack_package
+from support.certificates import make_certificates
 
 from swarmlab import api
 

@@ -4,8 +4,8 @@ import inspect
 import re
 
 import pytest
-from command_line import run_command
 from docs.manual import ROOT
+from support.command_line import run_command
 
 from swarmlab import laboratory, plugin, testing
 from swarmlab.sim.scenarios.scenario import ScenarioObject

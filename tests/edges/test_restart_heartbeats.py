@@ -5,7 +5,7 @@ from contextlib import nullcontext
 
 import msgspec
 import pytest
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.edges import restart_heartbeats

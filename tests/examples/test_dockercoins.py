@@ -12,9 +12,9 @@ from pathlib import Path
 from types import ModuleType
 
 import pytest
-from docker_engine import engine, engine_at
-from executor_harness import LiveExecutorHarness, docker_harness
 from msgspec.structs import replace
+from support.docker_engine import engine, engine_at
+from support.executor_harness import LiveExecutorHarness, docker_harness
 
 from swarmlab.api import (
     Annotations,

@@ -7,9 +7,9 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from free_ports import free_port
-from live_cluster import live_cluster
-from waiting import wait_until
+from support.free_ports import free_port
+from support.live_cluster import live_cluster
+from support.waiting import wait_until
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate

@@ -11,8 +11,8 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 import yaml
-from kubernetes_plane import API_SERVER, GATE, MANIFEST, deployment, is_ready, node, pod
-from waiting import wait_until
+from support.kubernetes.plane import API_SERVER, GATE, MANIFEST, deployment, is_ready, node, pod
+from support.waiting import wait_until
 
 from swarmlab.attached.kubernetes import rights
 from swarmlab.attached.kubernetes.messages import hint_request, open_gate_request, patch_request

@@ -5,7 +5,7 @@ import os
 from collections.abc import Iterator
 
 import pytest
-from docker_engine import engine_at
+from support.docker_engine import engine_at
 
 from fleet.fleet_harness import FleetHarness, lacks_hosts
 

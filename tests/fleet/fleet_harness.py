@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Self, cast
 
 from interop.hosts import missing_tools, run, tool
-from waiting import PATIENCE_SECONDS, until
+from support.waiting import PATIENCE_SECONDS, until
 
 from fleet.inspected_node import LOOPBACK, InspectedNode
 from swarmlab.api import (

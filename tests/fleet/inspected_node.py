@@ -5,9 +5,9 @@ import subprocess
 from collections.abc import Sequence
 from typing import Any
 
-from command_line import run_command
 from interop.steps import Steps
-from waiting import with_timeout_flag
+from support.command_line import run_command
+from support.waiting import with_timeout_flag
 
 from swarmlab.api import DaemonState
 from swarmlab.cli.exit_codes import Exit

@@ -9,10 +9,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
-from command_line import CommandResult
 from docs.manual import ROOT, DocCommand, DocFile, read_page
 from interop.hosts import SWARMLAB, Host, Hosts, run, tool
-from waiting import PATIENCE_SECONDS
+from support.command_line import CommandResult
+from support.waiting import PATIENCE_SECONDS
 
 from fleet.inspected_node import InspectedNode
 

@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from live_cluster import LiveCluster, live_cluster
-from waiting import wait_until
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 from fleet.fleet_harness import FleetHarness
 

@@ -11,8 +11,8 @@ import urllib.request
 from pathlib import Path
 from typing import NamedTuple
 
-from child_processes import children
 from msgspec.structs import replace
+from support.child_processes import children
 
 from fleet.fleet_harness import FleetHarness, a_service
 from fleet.inspected_node import InspectedNode

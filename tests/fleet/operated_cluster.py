@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from fleet.fleet_harness import TICKS, programs, running
 from fleet.manual_machine import OWN_ADDRESS, ManualHosts, ManualMachine, blocks, moved_exec_start

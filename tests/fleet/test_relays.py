@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from waiting import wait_until
+from support.waiting import wait_until
 
 from fleet.fleet_harness import FleetHarness
 from fleet.inspected_node import InspectedNode

@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 from board_files import BOARDS, GRAFANA, panels
-from free_ports import free_port
-from waiting import PATIENCE_SECONDS
+from support.free_ports import free_port
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.studies.bench import polling
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import aiohttp
 from attached.swarm.fake_engine import engine
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 from swarmlab.serving.config import MetricsConfig

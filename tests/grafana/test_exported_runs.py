@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 from board_reader import OpenBoard, Prometheus, needs_prometheus
-from command_line import run_command
-from free_ports import free_port
-from waiting import PATIENCE_SECONDS
+from support.command_line import run_command
+from support.free_ports import free_port
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.cli.laboratory import export_flags
 

@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 from board_files import BOARDS, panels
 from board_reader import OpenBoard, Prometheus, compose_prometheus, eventually, needs_prometheus
-from command_line import SWARMLAB, run_command
-from free_ports import free_port
-from waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
+from support.command_line import SWARMLAB, run_command
+from support.free_ports import free_port
+from support.waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
 
 pytestmark = needs_prometheus
 OF_A_CLUSTER = sorted(BOARDS.keys() - {"compare", "queues"})

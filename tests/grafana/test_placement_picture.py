@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 import pytest
 from board_reader import OpenBoard, Prometheus, compose_prometheus, needs_prometheus
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory.experiment import simulate as simulation
 from swarmlab.laboratory.experiment.runs import RunResult

@@ -20,9 +20,9 @@ from typing import NamedTuple
 import pytest
 from board_files import BOARDS, GRAFANA
 from board_reader import OpenBoard, Prometheus, compose_prometheus, eventually, needs_prometheus
-from command_line import SWARMLAB, run_command
-from free_ports import free_port
-from waiting import PATIENCE_SECONDS, wait_until
+from support.command_line import SWARMLAB, run_command
+from support.free_ports import free_port
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 #: A plugin that raises for the service `odd`.
 BROKEN = """

@@ -11,7 +11,7 @@ import pytest
 import yaml
 from board_files import GRAFANA
 from board_reader import COMPOSE_FILE, compose_prometheus, needs_prometheus
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.cli.laboratory import grafana_folder

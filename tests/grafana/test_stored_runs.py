@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from board_files import GRAFANA
 from board_reader import OpenBoard, Prometheus, compose_prometheus, needs_prometheus
-from command_line import run_command
 from compat.releases import Release, for_each_file
 from msgspec.structs import replace
+from support.command_line import run_command
 
 from swarmlab.laboratory.experiment import simulate as simulation
 from swarmlab.laboratory.experiment.meters.measures import metric_info

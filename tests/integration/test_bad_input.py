@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from command_line import CommandResult, run_command
-from live_cluster import LiveCluster, live_cluster
-from waiting import wait_until
+from support.command_line import CommandResult, run_command
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 from swarmlab.api import OutOfSequence, Service
 from swarmlab.cli.exit_codes import Exit

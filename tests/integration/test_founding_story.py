@@ -11,10 +11,10 @@ from typing import Any
 
 import docker
 import pytest
-from command_line import SWARMLAB
-from docker_engine import TEST_IMAGE
-from live_cluster import live_cluster
-from waiting import PATIENCE_SECONDS
+from support.command_line import SWARMLAB
+from support.docker_engine import TEST_IMAGE
+from support.live_cluster import live_cluster
+from support.waiting import PATIENCE_SECONDS
 
 NODES = ("w1", "w2", "w3", "w4")
 #: Seconds that the tasks of this run sleep. The number identifies their processes.

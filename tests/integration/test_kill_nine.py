@@ -9,8 +9,8 @@ from collections.abc import Collection
 from pathlib import Path
 
 import pytest
-from command_line import SWARMLAB
-from waiting import PATIENCE_SECONDS, until
+from support.command_line import SWARMLAB
+from support.waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import (
     MILLISECOND,

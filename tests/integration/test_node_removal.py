@@ -6,8 +6,8 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from live_cluster import LiveCluster, live_cluster
-from waiting import wait_until
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 
 def _programs(marker: str) -> int:

@@ -8,9 +8,9 @@ from typing import Any
 
 import docker
 import pytest
-from docker_engine import TEST_IMAGE
-from live_cluster import LiveCluster, live_cluster
-from waiting import wait_until
+from support.docker_engine import TEST_IMAGE
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 from swarmlab.api import RebalanceOrder
 from swarmlab.cli.rebalance.commands import plan_document

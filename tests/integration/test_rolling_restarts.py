@@ -8,9 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from docker_engine import TEST_IMAGE
-from live_cluster import LiveCluster, live_cluster
-from waiting import wait_until
+from support.docker_engine import TEST_IMAGE
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 from swarmlab.edges.grpc.client import Client
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Self
 
 import msgspec
-from kubernetes_plane import KubernetesPlane
-from waiting import PATIENCE_SECONDS, wait_until
+from support.kubernetes.plane import KubernetesPlane
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab import api
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
 
-from kubernetes_plane import KubernetesPlane
+from support.kubernetes.plane import KubernetesPlane
 
 
 @contextlib.contextmanager

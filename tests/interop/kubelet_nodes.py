@@ -9,10 +9,10 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from docker_engine import image_tar
 from interop.hosts import run, tool
-from kubernetes_plane import KubernetesPlane, is_ready
-from waiting import wait_until
+from support.docker_engine import image_tar
+from support.kubernetes.plane import KubernetesPlane, is_ready
+from support.waiting import wait_until
 
 IMAGE = "swarmlab.test/busybox:1"
 #: A kubelet refuses a loopback address as that of its node.

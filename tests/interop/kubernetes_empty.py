@@ -6,8 +6,8 @@ import shlex
 from attached.kubernetes.move_witness import RIGHTS, MoveWitness, budget, describe_writes, wait_for_counts
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import set_cordon, swarmlab
-from kubernetes_plane import KubernetesPlane, deployment, node, pod
-from waiting import wait_until
+from support.kubernetes.plane import KubernetesPlane, deployment, node, pod
+from support.waiting import wait_until
 
 
 def _show(environment: dict[str, str], line: str, *, fails: bool = False) -> str:

@@ -9,8 +9,8 @@ import time
 from collections import Counter
 
 from interop.attach_process import AttachProcess
-from kubernetes_plane import KubernetesPlane, deployment, node, pod
-from waiting import wait_until
+from support.kubernetes.plane import KubernetesPlane, deployment, node, pod
+from support.waiting import wait_until
 
 from swarmlab.edges.kubernetes.watch import WATCH_SECONDS
 

@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from interop.steps import Steps
-from kubernetes_plane import API_SERVER, ETCD, SCHEDULER, KubernetesPlane
-from pod_cluster import compare_decisions
-from random_pods import NAMESPACES, RandomPods
-from waiting import wait_until
+from support.kubernetes.plane import API_SERVER, ETCD, SCHEDULER, KubernetesPlane
+from support.kubernetes.pod_cluster import compare_decisions
+from support.kubernetes.random_pods import NAMESPACES, RandomPods
+from support.waiting import wait_until
 
 CLUSTERS = 200
 

@@ -18,8 +18,8 @@ from interop.attach_process import AttachProcess
 from interop.hosts import missing_tools, run, tool
 from interop.kubelet_nodes import IMAGE, KubeletNode, prepare_namespaces, remove_control_groups
 from interop.steps import Steps
-from kubernetes_plane import MANIFEST, KubernetesPlane, deployment, find_programs, is_ready
-from waiting import PATIENCE_SECONDS, wait_until
+from support.kubernetes.plane import MANIFEST, KubernetesPlane, deployment, find_programs, is_ready
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.attached.kubernetes.pod_index import PodFacts, to_facts
 from swarmlab.formats.kubernetes.objects import Pod

@@ -24,9 +24,9 @@ from attached.kubernetes.move_witness import (
 )
 from interop.attach_process import AttachProcess
 from interop.write_trap import WriteTrap
-from kubernetes_builders import ZONE
-from kubernetes_plane import SCHEDULER, KubernetesPlane, deployment, node, pod
-from waiting import wait_until
+from support.kubernetes.builders import ZONE
+from support.kubernetes.plane import SCHEDULER, KubernetesPlane, deployment, node, pod
+from support.waiting import wait_until
 
 _TAINT = {"key": "maintenance", "effect": "NoSchedule"}
 _RELEASED = {"labelSelector": "swarmlab.io/released"}

@@ -16,9 +16,9 @@ from pathlib import Path
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import set_cordon, swarmlab
 from interop.kubernetes_search import watchdog
-from kubernetes_builders import is_ready
-from kubernetes_plane import GATE, MANIFEST, KubernetesPlane, deployment, node
-from waiting import wait_until
+from support.kubernetes.builders import is_ready
+from support.kubernetes.plane import GATE, MANIFEST, KubernetesPlane, deployment, node
+from support.waiting import wait_until
 
 _EXPORT = "kubectl get nodes,pods,deployments,services,pdb,pvc -A -o json"
 #: Longer than the minimum age of a pod that moves, and the plan after it.

@@ -11,7 +11,7 @@ from attached.kubernetes.move_witness import wait_for_counts
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import find_events, safe_deployment, set_cordon, swarmlab, type_remedy
 from interop.kubernetes_search import create_local_volume, watchdog
-from kubernetes_plane import (
+from support.kubernetes.plane import (
     API_SERVER,
     CONTROLLERS,
     GATE,
@@ -23,7 +23,7 @@ from kubernetes_plane import (
     node,
     pod,
 )
-from waiting import wait_until
+from support.waiting import wait_until
 
 from swarmlab.formats.kubernetes.watchdog import HELD_BY
 

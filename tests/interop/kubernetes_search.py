@@ -27,7 +27,7 @@ from attached.kubernetes.kubernetes_model import BROKEN_IMAGE, Json, merge, name
 from attached.kubernetes.move_witness import MoveWitness
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import swarmlab
-from kubernetes_plane import MANIFEST, KubernetesPlane, RequestRefused, deployment
+from support.kubernetes.plane import MANIFEST, KubernetesPlane, RequestRefused, deployment
 
 #: Shorter than in the manifest, and longer than a successor needs for the Lease.
 _WATCHDOG_SECONDS = 24

@@ -8,12 +8,12 @@ import tempfile
 import time
 from pathlib import Path
 
-from browser import open_browser
-from command_line import SWARMLAB, run_command
-from free_ports import free_port
 from interop.attach_process import AttachProcess
-from kubernetes_plane import API_SERVER, KubernetesPlane, deployment, node
-from waiting import PATIENCE_SECONDS, wait_until
+from support.browser import open_browser
+from support.command_line import SWARMLAB, run_command
+from support.free_ports import free_port
+from support.kubernetes.plane import API_SERVER, KubernetesPlane, deployment, node
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 APART = {
     "podAntiAffinity": {

@@ -44,7 +44,7 @@ from interop import (
 from interop.control_plane_stage import control_plane
 from interop.host_logs import with_host_logs
 from interop.steps import Steps
-from kubernetes_plane import find_programs
+from support.kubernetes.plane import find_programs
 
 Chapter = Callable[..., object]
 

@@ -1,4 +1,4 @@
-"""A real Docker Swarm ends each rolling update as `tests/update_table.txt` says.
+"""A real Docker Swarm ends each rolling update as `tests/support/update_table.txt` says.
 
 To record a new case, add a row with the outcome `unknown`. The chapter fails, and prints Docker's.
 """
@@ -13,7 +13,7 @@ from docker.errors import APIError
 from interop.steps import Steps
 from interop.stock_stage import Stage
 from interop.stock_swarm import StockSwarm
-from update_table import UpdateCase, UpdateOutcome, read_rows, run_case
+from support.update_table import UpdateCase, UpdateOutcome, read_rows, run_case
 
 #: Seconds between the starts of two cases. Many containers that start at once would delay each other.
 _PAUSE = 3

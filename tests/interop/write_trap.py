@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable
 from typing import Self
 
-from kubernetes_plane import KubernetesPlane
+from support.kubernetes.plane import KubernetesPlane
 
 _POD_WRITE = re.compile(rb"(PATCH|POST) /api/v1/namespaces/[^/]+/pods/")
 

@@ -3,8 +3,8 @@
 import json
 from pathlib import Path
 
-from kubernetes_builders import deployment
 from laboratory.measured_clusters import replicas, to_node, to_pod, write_inventory, write_log
+from support.kubernetes.builders import deployment
 
 _FAILURES, _NODES = "| failures:mtbf=10m,mttr=2m,span=10m", "3x4cpu/8GiB"
 #: {kind: (workload, cluster)}

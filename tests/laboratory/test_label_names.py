@@ -15,7 +15,7 @@ from itertools import product
 import msgspec
 import pytest
 import yaml
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.api import InvalidSpec
 from swarmlab.api.label_keys import to_label_key, with_label_keys

@@ -2,7 +2,7 @@
 
 import numpy as np
 import pytest
-from size_limits import SAMPLES, with_tiny
+from support.suite.size_limits import SAMPLES, with_tiny
 
 from swarmlab.plugin import LocalSearch, SearchProblem
 from swarmlab.testing import SchedulerHarness, a_node, a_service

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 import numpy as np
 import pytest
 from msgspec.structs import replace
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Strategy, Trigger

@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY

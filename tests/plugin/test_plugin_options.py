@@ -1,7 +1,7 @@
 """A plugin reads its own options with or without its name."""
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
 

@@ -6,8 +6,8 @@ import threading
 from types import SimpleNamespace
 
 import pytest
-from child_processes import children
-from waiting import PATIENCE_SECONDS
+from support.child_processes import children
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client

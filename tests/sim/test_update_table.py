@@ -4,7 +4,7 @@ from itertools import combinations, product
 from pathlib import Path
 
 import pytest
-from update_table import EARLY_EXIT, LATE_EXIT, UpdateCase, read_rows, run_case
+from support.update_table import EARLY_EXIT, LATE_EXIT, UpdateCase, read_rows, run_case
 
 from swarmlab import api
 from swarmlab.control_plane.manager.controlapi import create_service, update_service

@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from waiting import wait_until
+from support.waiting import wait_until
 
 from swarmlab.api import Instant, PluginError
 from swarmlab.plugin import SECOND, Host, Samples

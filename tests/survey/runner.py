@@ -10,7 +10,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from free_ports import free_port
+from support.free_ports import free_port
 
 from survey.inputs import write_inputs
 from survey.processes import TreeUsage, kill_all, read_usage

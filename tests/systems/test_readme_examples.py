@@ -14,7 +14,7 @@ from urllib.request import urlopen
 
 import pytest
 from docs.manual import ROOT, DocFile, read_page
-from waiting import PATIENCE_SECONDS, wait_until
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 README = ROOT / "README.md"
 PLUGINS = ROOT / "docs/guides/plugins.md"

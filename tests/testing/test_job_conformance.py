@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 from swarmlab_strategies.queues import QUEUES
 
 from swarmlab.cli.commands import COMMANDS

@@ -4,7 +4,7 @@ import json
 
 from attached.kubernetes.kubernetes_model import COST, Json, name_of, node_of
 from attached.kubernetes.move_witness import serves
-from kubernetes_builders import GATE
+from support.kubernetes.builders import GATE
 
 OTHER_GATE = "example.com/admission"
 

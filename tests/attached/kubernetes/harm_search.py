@@ -14,8 +14,8 @@ from typing import Protocol
 from attached.kubernetes.harm_invariants import OTHER_GATE, HarmInvariants, app_of, find_remains, gates_of, target_of
 from attached.kubernetes.kubernetes_model import BROKEN_IMAGE, Json, merge, name_of, node_of, to_unready_status
 from attached.kubernetes.move_witness import budget, serves
-from kubernetes_builders import GATE, ZONE, deployment, node, pod
-from waiting import PATIENCE_SECONDS
+from support.kubernetes.builders import GATE, ZONE, deployment, node, pod
+from support.waiting import PATIENCE_SECONDS
 
 ROUNDS = 3
 ZONES = "abc"

@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 from zlib import crc32
 
-from kubernetes_builders import is_ready
+from support.kubernetes.builders import is_ready
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.messages import KubernetesAnswer, KubernetesRequest

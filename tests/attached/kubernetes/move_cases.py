@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from attached.kubernetes.kubernetes_model import COST, HASH, Json, KubernetesModel, is_active, merge, name_of, node_of
 from attached.kubernetes.move_harness import MoveHarness
-from kubernetes_builders import deployment, node
+from support.kubernetes.builders import deployment, node
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.released_pods import MOVE, RELEASED, SURPLUS

@@ -8,8 +8,8 @@ import threading
 from collections import Counter, deque
 from typing import Self
 
-from kubernetes_plane import KubernetesPlane, is_ready
-from waiting import wait_until
+from support.kubernetes.plane import KubernetesPlane, is_ready
+from support.waiting import wait_until
 
 #: All that moves need. None of it allows to write a Deployment or a ReplicaSet.
 RIGHTS = (

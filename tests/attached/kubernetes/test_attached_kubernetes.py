@@ -5,9 +5,9 @@ import subprocess
 
 import aiohttp
 import pytest
-from command_line import SWARMLAB, run_command
-from kubernetes_plane import deployment, node, pod
-from waiting import until
+from support.command_line import SWARMLAB, run_command
+from support.kubernetes.plane import deployment, node, pod
+from support.waiting import until
 
 from swarmlab import api
 from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig

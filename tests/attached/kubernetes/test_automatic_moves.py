@@ -3,7 +3,7 @@
 import pytest
 from attached.kubernetes.move_cases import AFTER, DISTURBANCES, LONG, budget, check_tidy, uneven
 from attached.kubernetes.move_harness import MoveHarness
-from kubernetes_builders import deployment, node, pod
+from support.kubernetes.builders import deployment, node, pod
 
 from swarmlab import api
 from swarmlab.scheduling.rebalancer.guards.rules import why_closed

@@ -8,8 +8,8 @@ from attached.kubernetes.kubernetes_model import Json, name_of
 from attached.kubernetes.move_harness import MoveHarness
 from attached.kubernetes.move_witness import budget
 from attached.kubernetes.test_preferred_moves import ON_SPOT, running, zones
-from kubernetes_builders import ZONE, deployment, node, pod
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from support.kubernetes.builders import ZONE, deployment, node, pod
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.scheduling.rebalancer import empty_nodes

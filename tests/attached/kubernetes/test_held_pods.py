@@ -7,7 +7,7 @@ import pytest
 from attached.kubernetes.kubernetes_model import node_of
 from attached.kubernetes.move_cases import LONG, check_tidy, released, result, uneven
 from attached.kubernetes.placer_harness import ACTING, PlacerHarness, owned
-from kubernetes_builders import deployment, node, pod
+from support.kubernetes.builders import deployment, node, pod
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.admission import WINDOW

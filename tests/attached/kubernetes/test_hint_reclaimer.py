@@ -5,7 +5,7 @@ import json
 import msgspec
 import pytest
 from attached.kubernetes.placer_harness import ACTING, PlacerHarness
-from kubernetes_builders import node, pod
+from support.kubernetes.builders import node, pod
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.hint_reclaimer import has_hint

@@ -2,7 +2,7 @@
 
 import pytest
 from attached.kubernetes.placer_harness import PlacerHarness, owned
-from kubernetes_builders import node, pod
+from support.kubernetes.builders import node, pod
 
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import RoundFrame

@@ -5,7 +5,7 @@ import pytest
 from attached.kubernetes.kubernetes_model import HASH, Json, merge, name_of, node_of
 from attached.kubernetes.move_cases import LONG, budget, select_hash, uneven
 from attached.kubernetes.move_harness import PATHS, MoveHarness
-from kubernetes_builders import deployment, node, pod
+from support.kubernetes.builders import deployment, node, pod
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab import api

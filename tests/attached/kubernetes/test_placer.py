@@ -5,8 +5,8 @@ import random
 
 import pytest
 from attached.kubernetes.placer_harness import ACTING, PlacerHarness, owned
-from kubernetes_builders import node, pod
-from pod_cluster import HOST, spread
+from support.kubernetes.builders import node, pod
+from support.kubernetes.pod_cluster import HOST, spread
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.admission import WINDOW

@@ -17,7 +17,7 @@ from attached.kubernetes.move_cases import (
     result,
 )
 from attached.kubernetes.move_harness import MoveHarness
-from kubernetes_builders import pod
+from support.kubernetes.builders import pod
 
 SEEDS = range(6)
 

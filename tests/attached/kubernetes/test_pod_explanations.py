@@ -3,7 +3,7 @@
 import pytest
 from attached.kubernetes.move_harness import MoveHarness
 from attached.kubernetes.placer_harness import PlacerHarness, owned
-from kubernetes_builders import deployment, node, pod
+from support.kubernetes.builders import deployment, node, pod
 
 from swarmlab import api
 from swarmlab.cli.diagnosis.pod_names import PodNames

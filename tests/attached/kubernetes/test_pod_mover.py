@@ -22,7 +22,7 @@ from attached.kubernetes.move_cases import (
     uneven,
 )
 from attached.kubernetes.move_harness import MoveHarness
-from kubernetes_builders import deployment
+from support.kubernetes.builders import deployment
 
 from swarmlab import api
 

@@ -3,7 +3,7 @@
 import pytest
 from attached.kubernetes.kubernetes_model import node_of
 from attached.kubernetes.move_cases import LONG, find_pod, moving, released
-from kubernetes_builders import pod
+from support.kubernetes.builders import pod
 
 ON_TARGET = {"nodeSelector": {"kubernetes.io/hostname": "n3"}}
 

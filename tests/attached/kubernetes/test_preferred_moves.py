@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 from attached.kubernetes.kubernetes_model import Json, name_of
 from attached.kubernetes.move_harness import MoveHarness
-from kubernetes_builders import deployment, node, pod
+from support.kubernetes.builders import deployment, node, pod
 
 from swarmlab import api
 

@@ -3,8 +3,8 @@
 import asyncio
 
 from attached.kubernetes.move_witness import RIGHTS, MoveWitness, budget, describe_writes, wait_for_counts
-from kubernetes_plane import deployment, node
-from waiting import wait_until
+from support.kubernetes.plane import deployment, node
+from support.waiting import wait_until
 
 from swarmlab import api
 from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig

@@ -5,7 +5,7 @@ from collections import Counter
 import msgspec
 import pytest
 from attached.kubernetes.placer_harness import PlacerHarness, owned
-from kubernetes_builders import node, pod
+from support.kubernetes.builders import node, pod
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.messages import ActingChanged

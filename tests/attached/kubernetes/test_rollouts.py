@@ -3,7 +3,7 @@
 import pytest
 from attached.kubernetes.placer_harness import PlacerHarness, owned
 from attached.kubernetes.test_default_spread import nodes_of
-from kubernetes_builders import node, pod
+from support.kubernetes.builders import node, pod
 from swarmlab_strategies.kube import Kube
 
 

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from attached.kubernetes.kubernetes_model import merge
 from attached.kubernetes.move_cases import budget, uneven
-from kubernetes_builders import GATE, node, pod
+from support.kubernetes.builders import GATE, node, pod
 
 from swarmlab.attached.kubernetes.cluster_watches import ClusterWatches
 from swarmlab.edges.kubernetes import ListPage, WatchBatch

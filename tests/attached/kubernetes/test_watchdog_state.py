@@ -4,7 +4,7 @@ import json
 from unittest.mock import AsyncMock, Mock, PropertyMock
 
 import pytest
-from kubernetes_builders import deployment
+from support.kubernetes.builders import deployment
 
 from swarmlab import api
 from swarmlab.attached.kubernetes import attached_kubernetes

@@ -4,7 +4,7 @@ import pytest
 from attached.kubernetes.kubernetes_model import name_of
 from attached.kubernetes.move_cases import AFTER, LONG, check_tidy, uneven
 from attached.kubernetes.placer_harness import PlacerHarness, owned
-from kubernetes_builders import node, pod
+from support.kubernetes.builders import node, pod
 
 LEADER = {"metadata": {"labels": {"role": "leader"}}}
 PINNED = {"metadata": {"labels": {"swarmlab.rebalance": "never"}}}

@@ -10,7 +10,7 @@ import pytest
 from attached.kubernetes.move_cases import DISTURBANCES, LONG, moving, released
 from attached.kubernetes.placer_harness import PlacerHarness
 from interop.attach_process import AttachProcess
-from kubernetes_plane import MANIFEST, node, pod
+from support.kubernetes.plane import MANIFEST, node, pod
 
 from swarmlab.attached.kubernetes.rights import WRITING
 from swarmlab.edges.kubernetes.lease import NOTE

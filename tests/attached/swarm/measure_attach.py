@@ -20,7 +20,7 @@ from typing import Any
 
 import aiohttp
 from aiohttp import web
-from waiting import until
+from support.waiting import until
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client

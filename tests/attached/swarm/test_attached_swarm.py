@@ -10,7 +10,7 @@ import pytest
 from attached.swarm.fake_engine import model_engine
 from attached.swarm.swarmkit_model import PINNED, ImageModel, SwarmKitModel
 from msgspec.structs import replace
-from waiting import until
+from support.waiting import until
 
 from swarmlab import api
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig, SwarmConnection, attached_swarm

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from attached.swarm.fake_engine import Answers, engine, model_engine
 from attached.swarm.swarmkit_model import SwarmKitModel
-from command_line import SWARMLAB
+from support.command_line import SWARMLAB
 
 from swarmlab.cli.connection import paths
 from swarmlab.cli.diagnosis.doctor import doctor

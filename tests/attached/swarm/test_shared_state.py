@@ -12,7 +12,7 @@ import pytest
 from attached.swarm.fake_engine import MANAGER, engine, model_engine
 from attached.swarm.swarmkit_model import PINNED, SwarmKitModel
 from msgspec.structs import replace
-from waiting import until
+from support.waiting import until
 
 from swarmlab import api
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig

@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.cli.completion.commands import candidates
 from swarmlab.cli.completion.names import names_file, read_names, remove_names, write_names

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 from cli_harness import NOW, CliHarness, a_node, a_service, a_task
-from command_line import SWARMLAB
 from msgspec.structs import replace
 from own_cluster.executors.docker.mock_engine import MockEngine
+from support.command_line import SWARMLAB
 
 from swarmlab.api import (
     Duration,

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 from cli_harness import a_node, a_service, a_task
-from command_line import SWARMLAB
-from docker_engine import engine, engine_at
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS, wait_until
+from support.command_line import SWARMLAB
+from support.docker_engine import engine, engine_at
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.api import Annotations, Change, ChangeKind, ExecutorError, Task, TaskState
 from swarmlab.cli.laboratory.demo.commands import RejoinResult, TaskChurn

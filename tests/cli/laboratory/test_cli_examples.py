@@ -7,7 +7,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 ROOT = Path(__file__).parents[3]
 #: Files that only the checks of JavaScript read.

@@ -5,8 +5,8 @@ import json
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from msgspec.structs import replace
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.cli.output.formats import ProgressLines

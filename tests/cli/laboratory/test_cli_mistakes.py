@@ -3,7 +3,7 @@
 import subprocess
 
 import pytest
-from command_line import SWARMLAB, run_command
+from support.command_line import SWARMLAB, run_command
 
 from swarmlab.api import PluginError
 from swarmlab.cli.exit_codes import Exit

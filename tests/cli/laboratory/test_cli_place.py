@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 
 def a_node(name, taints=()):

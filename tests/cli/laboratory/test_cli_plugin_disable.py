@@ -6,8 +6,8 @@ import pytest
 from attached.swarm.fake_engine import engine, model_engine
 from attached.swarm.swarmkit_model import SwarmKitModel
 from cli_harness import serve_cluster
-from command_line import run_command
 from control_plane.node.test_policy_keeper import a_manager
+from support.command_line import run_command
 
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 from swarmlab.attached.swarm.state_config import LABEL, NAME

@@ -5,8 +5,8 @@ import subprocess
 from pathlib import Path
 
 from cli_harness import NOW, CliHarness, a_node, a_service
-from command_line import SWARMLAB
-from waiting import PATIENCE_SECONDS, wait_until
+from support.command_line import SWARMLAB
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.api import Create, Instant, ShadowSummary
 from swarmlab.cli.exit_codes import Exit

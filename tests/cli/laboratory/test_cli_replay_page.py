@@ -6,8 +6,8 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from browser import node_of, open_browser
-from command_line import run_command
+from support.browser import node_of, open_browser
+from support.command_line import run_command
 
 from swarmlab.control_plane.recording.frames import encode_frame
 from swarmlab.edges.disk.recording import RecordingFile, frames_of

@@ -5,7 +5,7 @@ import gzip
 import json
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
 

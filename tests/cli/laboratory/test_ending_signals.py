@@ -10,7 +10,7 @@ import sys
 from functools import partial
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory.ab.trial_folder import load_runs
 

@@ -1,7 +1,7 @@
 """Messages for the usual mistakes of a first experiment."""
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.api import InvalidSpec
 from swarmlab.cli.laboratory.ab.tables import wrap_with_units

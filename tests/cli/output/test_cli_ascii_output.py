@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from command_line import SWARMLAB
+from support.command_line import SWARMLAB
 
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.template import print_documents

@@ -11,9 +11,9 @@ from types import SimpleNamespace
 
 import pytest
 from cli_harness import CliHarness, a_node, a_service, a_task
-from command_line import SWARMLAB
 from pseudo_terminal import PseudoTerminal
-from waiting import PATIENCE_SECONDS
+from support.command_line import SWARMLAB
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.api import Instant, LabEvent, TaskState

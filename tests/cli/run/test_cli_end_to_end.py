@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from command_line import SWARMLAB
-from live_cluster import LiveCluster
-from waiting import PATIENCE_SECONDS, wait_until
+from support.command_line import SWARMLAB
+from support.live_cluster import LiveCluster
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.cli.completion.names import names_file
 from swarmlab.cli.exit_codes import Exit

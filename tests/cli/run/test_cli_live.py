@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 from cli_harness import NOW, a_node, a_service, a_task
-from command_line import SWARMLAB, run_command
 from pseudo_terminal import PseudoTerminal
 from rich.console import Console
+from support.command_line import SWARMLAB, run_command
 
 from swarmlab.api import (
     ContainerSpec,

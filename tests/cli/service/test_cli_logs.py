@@ -6,7 +6,7 @@ import sys
 
 import pytest
 from cli_harness import CliHarness, a_node, a_service, a_task
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import LogStream
 

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 from cli_harness import NOW, CliHarness, a_node, a_service, a_task
-from live_cluster import LiveCluster
 from msgspec.structs import replace
-from waiting import wait_until
+from support.live_cluster import LiveCluster
+from support.waiting import wait_until
 
 from swarmlab import api
 from swarmlab.api import Instant, Node, Service, Task, TaskState, UpdateState, UpdateStatus

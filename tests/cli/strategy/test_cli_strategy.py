@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 from cli_harness import CliHarness
-from command_line import SWARMLAB
-from live_cluster import LiveCluster
-from waiting import wait_until
+from support.command_line import SWARMLAB
+from support.live_cluster import LiveCluster
+from support.waiting import wait_until
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main

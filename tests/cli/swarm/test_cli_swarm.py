@@ -11,8 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 from cli_harness import CliHarness
-from command_line import SWARMLAB, run_command
-from waiting import wait_until
+from support.command_line import SWARMLAB, run_command
+from support.waiting import wait_until
 
 from swarmlab.api import NodeRole, SwarmJoinRequest
 from swarmlab.cli.exit_codes import Exit

@@ -4,8 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from command_line import run_command
-from live_cluster import live_cluster
+from support.command_line import run_command
+from support.live_cluster import live_cluster
 
 #: Asks the server that the variable names.
 PING = "import docker, os; print(docker.APIClient(os.environ['DOCKER_HOST']).ping())"

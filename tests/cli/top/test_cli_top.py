@@ -4,9 +4,9 @@ import re
 
 import pytest
 from cli_harness import NOW, CliHarness, a_node, a_service, a_task
-from command_line import SWARMLAB
 from pseudo_terminal import PseudoTerminal
 from rich.console import Console
+from support.command_line import SWARMLAB
 
 from swarmlab.api import (
     Availability,

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from agent_harness import AgentHarness
-from transcripts import play, scenario_files
+from support.transcripts import play, scenario_files
 
 
 @pytest.mark.parametrize("path", scenario_files("agent"), ids=lambda path: path.stem)

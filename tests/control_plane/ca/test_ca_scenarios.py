@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from ca_harness import CAHarness
-from transcripts import play, scenario_files
+from support.transcripts import play, scenario_files
 
 
 @pytest.mark.parametrize("path", scenario_files("ca"), ids=lambda path: path.stem)

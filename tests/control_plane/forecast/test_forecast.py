@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import pytest
 from msgspec.structs import replace
-from overlay_reports import a_carrier, a_service_on, an_overlay
+from support.overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab.api import (
     SECOND,

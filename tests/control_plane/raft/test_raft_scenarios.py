@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
+from support.transcripts import play, scenario_files
 from transcript_interpreter import TranscriptInterpreter
-from transcripts import play, scenario_files
 
 
 @pytest.mark.parametrize("path", scenario_files("raft"), ids=lambda path: path.stem)

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 from msgspec.structs import replace
-from overlay_reports import a_carrier, a_service_on, an_overlay
+from support.overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
 from swarmlab.control_plane.forecast import DecisionState

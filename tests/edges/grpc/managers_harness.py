@@ -9,7 +9,7 @@ from typing import Any
 
 import grpc
 from control_fakes import FakeControlPlane, FakeLabBackend
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     Availability,

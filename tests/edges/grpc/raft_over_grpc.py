@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-from waiting import until
+from support.waiting import until
 
 from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId
 from swarmlab.control_plane.node import (

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import grpc
 import pytest
 from managers_harness import MANAGER, WORKER, ClusterFixture, ManagerFixture, call, code, running_managers
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     AssignmentsRequest,

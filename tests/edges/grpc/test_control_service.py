@@ -5,7 +5,7 @@ import asyncio
 import grpc
 import pytest
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     SECOND,

@@ -11,7 +11,7 @@ import grpc
 import pytest
 from control_fakes import FakeControlPlane, control_server, serving
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     Annotations,

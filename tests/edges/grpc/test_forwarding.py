@@ -8,7 +8,7 @@ import grpc
 import pytest
 from control_fakes import FakeLabBackend, control_server
 from managers_harness import MANAGER, WORKER, call, code, running_managers
-from waiting import PATIENCE_SECONDS, until
+from support.waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import (
     Annotations,

@@ -5,7 +5,7 @@ import asyncio
 import grpc
 import pytest
 from managers_harness import code
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.edges.grpc import socket_server
 from swarmlab.edges.grpc.handlers import StreamRegistry

@@ -9,7 +9,7 @@ import grpc
 import pytest
 from control_fakes import FakeLabBackend, control_server
 from managers_harness import ClusterFixture
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import StateError
 from swarmlab.api.proto import control_pb2

@@ -7,7 +7,7 @@ from typing import Any
 import grpc
 import pytest
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 from worker_fakes import OUT, V1, FakeTaskRuntime, ScriptedManager
 
 from swarmlab.api import (

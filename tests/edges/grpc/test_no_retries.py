@@ -12,7 +12,7 @@ from pathlib import Path
 
 import grpc
 import pytest
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.api.proto.health_pb2 import HealthCheckRequest

@@ -8,7 +8,7 @@ import threading
 from pathlib import Path
 from queue import SimpleQueue
 
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.control_plane.node import single_member_state
 from swarmlab.edges.disk import SqliteRaftStorage
@@ -22,7 +22,7 @@ import asyncio, json, os, sys
 from pathlib import Path
 sys.path[:0] = sys.argv[1].split(":")
 from raft_over_grpc import RaftNode
-from waiting import until
+from support.waiting import until
 from swarmlab.api import NodeId
 from swarmlab.control_plane.node import MemberList, RaftMember, first_manager_state, joining_manager_state
 from swarmlab.control_plane.raft import RaftId

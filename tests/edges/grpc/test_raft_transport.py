@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import grpc
 import pytest
 from raft_over_grpc import RaftNodes
-from waiting import until
+from support.waiting import until
 
 from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId
 from swarmlab.api.proto.raft_pb2 import Parcel, ParcelsReceived

@@ -5,7 +5,7 @@ import json
 import ssl
 
 from aiohttp import web
-from free_ports import free_port
+from support.free_ports import free_port
 
 from swarmlab.edges.kubernetes.local_plane import ControlPlanePrograms
 

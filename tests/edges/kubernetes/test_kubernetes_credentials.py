@@ -12,7 +12,7 @@ import pytest
 from aiohttp import web
 from cryptography.hazmat.primitives import serialization
 from fake_api_server import SECRET, refusal
-from free_ports import free_port
+from support.free_ports import free_port
 
 from swarmlab.edges.kubernetes import KubernetesError, credentials, kubeconfig, list_contexts
 from swarmlab.edges.kubernetes.local_plane import SERVER_NAME

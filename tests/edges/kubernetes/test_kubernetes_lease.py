@@ -8,7 +8,7 @@ import sys
 import pytest
 from aiohttp import web
 from fake_api_server import never
-from waiting import until
+from support.waiting import until
 
 from swarmlab.edges.kubernetes import LeaderLease, LeaseTimes, lease
 

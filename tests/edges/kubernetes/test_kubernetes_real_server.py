@@ -9,8 +9,8 @@ from contextlib import aclosing
 import pytest
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, utils
-from kubernetes_plane import API_SERVER, node, pod
-from waiting import until
+from support.kubernetes.plane import API_SERVER, node, pod
+from support.waiting import until
 
 from swarmlab.edges.kubernetes import KubernetesError, ListPage, WatchBatch, credentials, watch
 

@@ -8,8 +8,8 @@ from contextlib import aclosing
 import pytest
 from aiohttp import web
 from fake_api_server import SECRET, line, listing, never, refusal, stream, versioned
-from free_ports import free_port
-from waiting import until
+from support.free_ports import free_port
+from support.waiting import until
 
 from swarmlab.edges.kubernetes import KubernetesError, ListPage, WatchBroken, transport, watch
 from swarmlab.edges.kubernetes.errors import describe_request

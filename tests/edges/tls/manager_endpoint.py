@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
-from waiting import until
+from support.waiting import until
 
 from swarmlab.api import (
     GetRootCACertificateRequest,

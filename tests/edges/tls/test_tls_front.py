@@ -11,7 +11,7 @@ from pathlib import Path
 import grpc
 import pytest
 from manager_endpoint import AuthorityFixture, ManagerEndpoint, manager_endpoint
-from waiting import PATIENCE_SECONDS, until
+from support.waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import Forbidden, NodeRole, StateError
 from swarmlab.control_plane.ca import ConnectionPeer, Identity

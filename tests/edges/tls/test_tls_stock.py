@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from manager_endpoint import AuthorityFixture, ManagerEndpoint, manager_endpoint, now
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import Instant, NodeRole, SigningRoot, seconds
 from swarmlab.control_plane.ca import Identity

@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from kubernetes_builders import node, pod
-from pod_cluster import REQUIRED, ZONE, PodCluster, apart, near, owned, spread, term
+from support.kubernetes.builders import node, pod
+from support.kubernetes.pod_cluster import REQUIRED, ZONE, PodCluster, apart, near, owned, spread, term
 
 from swarmlab import api
 from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod, parse_quantity

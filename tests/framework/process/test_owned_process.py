@@ -12,8 +12,8 @@ from contextlib import aclosing
 from pathlib import Path
 
 import pytest
-from child_processes import children
-from waiting import wait_until
+from support.child_processes import children
+from support.waiting import wait_until
 
 from swarmlab.api import StateError
 from swarmlab.framework.process.function_process import FunctionProcess

@@ -5,7 +5,7 @@ import random
 
 import pytest
 from msgspec.structs import replace
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.framework.store import EMPTY, ImmediateProposer, Store, VirtualStore

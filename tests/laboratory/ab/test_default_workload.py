@@ -1,7 +1,7 @@
 """Without any flag, the A/B test of an ordinary plugin has a verdict."""
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 
 @pytest.mark.slow

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from kubernetes_builders import deployment
 from laboratory.measured_clusters import list_rollouts, to_node, to_pod, write_inventory
+from support.kubernetes.builders import deployment
 
 from swarmlab import api
 from swarmlab.laboratory.ab.advice import _describe_standstill

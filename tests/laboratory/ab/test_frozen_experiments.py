@@ -6,8 +6,8 @@ import shlex
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from laboratory.input_kinds import write_inputs
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory import compare, load_runs

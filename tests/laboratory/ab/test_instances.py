@@ -5,7 +5,7 @@ import json
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory import compare, run_workload

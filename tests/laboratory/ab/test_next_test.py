@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 HOOK = "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_{}\n"
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from command_line import run_command
 from msgspec.structs import replace
+from support.command_line import run_command
 
 from swarmlab.api import PendingCause, TaskState
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_difference, describe_waits

@@ -9,10 +9,10 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
-from command_line import run_command
 from laboratory.ab.ci_jobs import ACTION, git
 from laboratory.ab.pull_requests import HEAD, REFACTORINGS, REGRESSIONS, REPOSITORIES, RETIRE
 from laboratory.experiment.test_github_action import read_inputs
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory.ab.removed_code import refuse_removed_code

@@ -4,7 +4,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory import load_runs, run_workload
 from swarmlab.laboratory.experiment.execution.results import read_rows

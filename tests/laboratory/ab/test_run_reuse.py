@@ -14,9 +14,9 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from command_line import SWARMLAB, run_command
 from laboratory.input_kinds import INPUTS, write_inputs
-from waiting import PATIENCE_SECONDS, wait_until
+from support.command_line import SWARMLAB, run_command
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab import api
 from swarmlab.laboratory import compare, load_runs

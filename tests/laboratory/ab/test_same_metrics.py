@@ -5,9 +5,9 @@ import json
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from laboratory.ab.pull_requests import CHURN, HEAD, REPOSITORIES
 from laboratory.ab.test_regression_tests import COUNTER, SMALL
+from support.command_line import run_command
 
 from swarmlab.laboratory import compare, run_workload
 

@@ -6,7 +6,7 @@ from collections import Counter
 from xml.etree.ElementTree import fromstring
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory import compare
 from swarmlab.laboratory.ab.comparison import ComparisonRules

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory.ab.site_replay import measure_gap, summarize_waits
 from swarmlab.laboratory.experiment.runs import Run, RunResult

@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory import compare
 from swarmlab.testing.skeleton import KINDS

@@ -9,9 +9,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from command_line import run_command
-from kubernetes_builders import deployment
 from laboratory.measured_clusters import replicas, to_node, to_pod, write_inventory, write_log
+from support.command_line import run_command
+from support.kubernetes.builders import deployment
 
 from swarmlab import api
 from swarmlab.attached.kubernetes import KubernetesConfig

@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from size_limits import SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.rebalance.measured_load import MeasuredLoad
 from swarmlab_strategies.rebalance.move_reasons import MoveReasons
 from swarmlab_strategies.rebalance.strategy import Rebalance

@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from msgspec.structs import replace
+from support.command_line import run_command
 
 from swarmlab.api import MILLISECOND, Duration, PluginError
 from swarmlab.laboratory.experiment.runs import Run, RunResult

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory.python_run import run_workload

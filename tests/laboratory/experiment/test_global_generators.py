@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory import compare, load_runs, run_workload
 

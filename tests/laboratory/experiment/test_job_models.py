@@ -4,8 +4,8 @@ import json
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from docs.manual import ROOT, DocFile, read_page
+from support.command_line import run_command
 
 from swarmlab.api import InvalidSpec, PluginError
 from swarmlab.cli.exit_codes import Exit

@@ -6,7 +6,7 @@ import random
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 from swarmlab_strategies.queues import QUEUES
 
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError

@@ -5,8 +5,8 @@ import gzip
 import random
 
 import pytest
-from command_line import run_command
 from docs.manual import ROOT, DocFile, read_page
+from support.command_line import run_command
 
 from swarmlab.api import SECOND, InvalidSpec, PluginError, Task
 from swarmlab.cli.laboratory.data_folder import find_data

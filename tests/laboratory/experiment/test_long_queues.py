@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Host, Scores, Strategy

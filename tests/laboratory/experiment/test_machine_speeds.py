@@ -5,8 +5,8 @@ import random
 
 import numpy as np
 import pytest
-from command_line import run_command
 from docs.manual import ROOT
+from support.command_line import run_command
 
 from swarmlab.api import InvalidSpec, PluginError
 from swarmlab.laboratory.experiment.conditions import ExperimentInputs

@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles, ObstacleCounter

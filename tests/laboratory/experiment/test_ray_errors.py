@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.laboratory.experiment.execution.backends import RayBackend

@@ -3,10 +3,10 @@
 import re
 
 import pytest
-from command_line import run_command
-from kubernetes_builders import deployment
 from laboratory.measured_clusters import list_rollouts, to_node, to_pod, write_inventory
 from msgspec.structs import replace
+from support.command_line import run_command
+from support.kubernetes.builders import deployment
 
 from swarmlab import api
 from swarmlab.laboratory.ab.cluster_commands import find_origin, write_commands

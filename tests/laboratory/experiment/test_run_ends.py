@@ -4,8 +4,8 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from command_line import run_command
 from msgspec.structs import replace
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory import run_workload

@@ -5,7 +5,7 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory import compare, run_workload
 from swarmlab.laboratory.experiment.meters import run_metrics

@@ -1,8 +1,8 @@
 """The hook `swarmlab_start_delay` and the plugin `images`. All times are calculated by hand."""
 
 import pytest
-from command_line import run_command
 from docs.manual import ROOT
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.api import InvalidSpec, PluginError

@@ -3,7 +3,7 @@
 import re
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.experiment.runs import Run, RunNode, RunResult

@@ -7,8 +7,8 @@ from itertools import combinations
 from xml.etree.ElementTree import parse
 
 import pytest
-from browser import open_browser
-from command_line import run_command
+from support.browser import open_browser
+from support.command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.laboratory.python_run import run_workload

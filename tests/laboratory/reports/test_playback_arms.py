@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browser import node_of, open_page, start_browser
-from command_line import run_command
 from msgspec.structs import replace
+from support.browser import node_of, open_page, start_browser
+from support.command_line import run_command
 
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan

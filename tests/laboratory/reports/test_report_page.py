@@ -5,8 +5,8 @@ import re
 from pathlib import Path
 
 import pytest
-from browser import open_browser
-from command_line import run_command
+from support.browser import open_browser
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.proof_counts import ProofCounter

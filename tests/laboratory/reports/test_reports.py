@@ -7,9 +7,9 @@ from pathlib import Path
 from xml.etree.ElementTree import fromstring
 
 import pytest
-from browser import open_browser
 from laboratory.synthetic_runs import DEFAULT, SyntheticBackend, a_plan
 from msgspec.structs import replace
+from support.browser import open_browser
 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate

@@ -10,7 +10,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.api import InvalidSpec
 from swarmlab.laboratory.traces.files.text_files import read_text

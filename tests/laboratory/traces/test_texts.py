@@ -9,9 +9,9 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from command_line import run_command
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.command_line import run_command
 
 from swarmlab.api import HOUR, MINUTE, SECOND, InvalidSpec, Resources, generic_amount
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceMachine

@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Self
 
-from waiting import until
+from support.waiting import until
 
 from swarmlab.api import (
     Annotations,

@@ -6,7 +6,7 @@ from contextlib import aclosing
 from pathlib import Path
 
 from own_cluster.daemon.swarm_harness import SwarmHarness
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     Annotations,

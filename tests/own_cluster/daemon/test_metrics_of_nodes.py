@@ -8,8 +8,8 @@ from typing import Any
 import aiohttp
 import pytest
 from msgspec.structs import replace
+from support.waiting import PATIENCE_SECONDS
 from swarm_harness import SwarmHarness
-from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import InvalidSpec, NodeRole, OutOfSequence, SwarmInitRequest, SwarmJoinRequest
 from swarmlab.own_cluster.daemon import Daemon

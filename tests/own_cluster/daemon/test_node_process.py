@@ -8,10 +8,10 @@ import socket
 from pathlib import Path
 
 import pytest
-from command_line import SWARMLAB
 from msgspec.structs import replace
 from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
-from waiting import PATIENCE_SECONDS
+from support.command_line import SWARMLAB
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     SECOND,

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from waiting import PATIENCE_SECONDS, until
+from support.waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import HOUR, Instant, NodeRole, StateError, SwarmInitRequest
 from swarmlab.control_plane.node import MemberStart

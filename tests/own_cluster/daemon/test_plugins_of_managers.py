@@ -7,9 +7,9 @@ from subprocess import PIPE, STDOUT
 from types import SimpleNamespace
 
 import pytest
-from command_line import SWARMLAB
 from msgspec.structs import replace
 from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
+from support.command_line import SWARMLAB
 
 from swarmlab import api
 from swarmlab.cli.diagnosis import doctor_checks

@@ -9,9 +9,9 @@ from pathlib import Path
 from subprocess import PIPE, STDOUT
 
 import pytest
-from command_line import SWARMLAB, run_command
-from docker_engine import TEST_IMAGE, engine_at  # noqa: F401 - a fixture
 from own_cluster.daemon.swarm_harness import SwarmHarness
+from support.command_line import SWARMLAB, run_command
+from support.docker_engine import TEST_IMAGE, engine_at  # noqa: F401 - a fixture
 
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import RoundFrame, SnapshotStart

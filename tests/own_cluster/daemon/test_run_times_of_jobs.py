@@ -5,9 +5,9 @@ import os
 import signal
 from pathlib import Path
 
-from command_line import SWARMLAB
 from msgspec.structs import replace
 from own_cluster.daemon.swarm_harness import SwarmHarness
+from support.command_line import SWARMLAB
 
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import SnapshotStart

@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 import pytest
+from support.waiting import PATIENCE_SECONDS
 from swarm_harness import SwarmHarness, a_service
-from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import DaemonState
 from swarmlab.edges.loop_driver import cancel_and_wait

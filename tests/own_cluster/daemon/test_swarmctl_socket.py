@@ -4,7 +4,7 @@ from pathlib import Path
 
 import grpc
 from own_cluster.daemon.swarm_harness import SwarmHarness
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import SecretSpec
 from swarmlab.api.proto import control_pb2

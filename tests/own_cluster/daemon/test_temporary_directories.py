@@ -4,8 +4,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from command_line import SWARMLAB, run_command
-from waiting import PATIENCE_SECONDS, wait_until
+from support.command_line import SWARMLAB, run_command
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 
 def _start(folder: Path, temporary: Path) -> subprocess.Popen[bytes]:

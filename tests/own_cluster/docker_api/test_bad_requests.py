@@ -5,7 +5,7 @@ import json
 
 import pytest
 from docker_node import docker_node
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
 from swarmlab.own_cluster.docker_api.server import MAX_LINE_BYTES

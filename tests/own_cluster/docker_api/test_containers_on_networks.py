@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 from typing import Any
 
-from docker_engine import TEST_IMAGE, engine_at
 from docker_node import docker_client, docker_node
 from own_cluster.executors.docker.mock_engine import MockEngine
+from support.docker_engine import TEST_IMAGE, engine_at
 from test_engine_requests import docker_command
 
 __all__ = ["engine_at"]

@@ -7,11 +7,11 @@ import socket
 from pathlib import Path
 
 import pytest
-from certificates import make_certificates
-from docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_at
 from docker_node import DockerClient, docker_node
 from own_cluster.executors.docker.mock_engine import MockEngine
-from waiting import PATIENCE_SECONDS
+from support.certificates import make_certificates
+from support.docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_at
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.edges.docker import Engine, address
 from swarmlab.own_cluster.docker_api import engine as gateway_engine

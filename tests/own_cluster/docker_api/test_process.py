@@ -9,12 +9,12 @@ from contextlib import asynccontextmanager
 
 import aiohttp
 import pytest
-from certificates import make_certificates
-from child_processes import children
-from command_line import run_command
 from docker_node import docker_client
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.certificates import make_certificates
+from support.child_processes import children
+from support.command_line import run_command
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import InvalidSpec, StateError
 from swarmlab.cli.exit_codes import Exit

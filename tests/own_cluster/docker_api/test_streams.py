@@ -5,7 +5,7 @@ import json
 
 import pytest
 from docker_node import docker_node
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.formats.docker_json.logs import format_line, frame

@@ -1,5 +1,5 @@
 """Fixtures for several directories of executors."""
 
-from docker_engine import engine, engine_at
+from support.docker_engine import engine, engine_at
 
 __all__ = ["engine", "engine_at"]

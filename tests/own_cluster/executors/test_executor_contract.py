@@ -10,7 +10,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from executor_harness import (
+from msgspec.structs import replace
+from support.executor_harness import (
     FOREVER,
     STUBBORN,
     ExecutorHarness,
@@ -24,8 +25,7 @@ from executor_harness import (
     secret_reference,
     span,
 )
-from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.api import (

@@ -6,7 +6,7 @@ import traceback
 from pathlib import Path
 
 import pytest
-from executor_harness import a_config, a_secret, config_reference, secret_reference
+from support.executor_harness import a_config, a_secret, config_reference, secret_reference
 
 from swarmlab.api import (
     ConfigReference,

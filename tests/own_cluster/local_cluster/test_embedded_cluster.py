@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from child_processes import children
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.child_processes import children
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     Annotations,

@@ -5,10 +5,10 @@ import shutil
 import subprocess
 
 import pytest
-from command_line import SWARMLAB, run_command
-from live_cluster import live_cluster
 from own_cluster.executors.docker.mock_engine import MockEngine
-from waiting import wait_until
+from support.command_line import SWARMLAB, run_command
+from support.live_cluster import live_cluster
+from support.waiting import wait_until
 
 from swarmlab import api
 from swarmlab.control_plane.agent.exec import LogOptions

@@ -6,9 +6,9 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
-from free_ports import free_port
-from live_cluster import LiveCluster, live_cluster
-from waiting import wait_until
+from support.free_ports import free_port
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 #: Answers with its name and that of its task.
 PROGRAM = "cd $SWARMLAB_SCRATCH_DIR && echo {} $SWARMLAB_TASK_NAME > index.html && exec python3 -m http.server $PORT"

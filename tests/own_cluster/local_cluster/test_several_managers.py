@@ -10,9 +10,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
-import waiting
-from command_line import SWARMLAB
-from waiting import PATIENCE_SECONDS
+from support import waiting
+from support.command_line import SWARMLAB
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     Annotations,

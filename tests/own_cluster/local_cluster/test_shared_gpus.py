@@ -5,9 +5,9 @@ import os
 import signal
 import subprocess
 
-from command_line import SWARMLAB, run_command
-from live_cluster import live_cluster
-from waiting import PATIENCE_SECONDS, wait_until
+from support.command_line import SWARMLAB, run_command
+from support.live_cluster import live_cluster
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.control_plane.recording.frames import SnapshotStart

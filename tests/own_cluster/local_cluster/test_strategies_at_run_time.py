@@ -4,10 +4,10 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from command_line import run_command
 from msgspec.structs import replace
 from own_cluster.local_cluster.test_embedded_cluster import deploy, runs, spec, until
-from waiting import wait_until
+from support.command_line import run_command
+from support.waiting import wait_until
 
 from swarmlab.api import Annotations, InvalidSpec
 from swarmlab.cli.main import build_call

@@ -11,9 +11,9 @@ from contextlib import asynccontextmanager
 from functools import cache
 from pathlib import Path
 
-from free_ports import free_port
 from msgspec.structs import replace
-from waiting import until
+from support.free_ports import free_port
+from support.waiting import until
 
 from swarmlab import api
 from swarmlab.edges.tls.new_cluster import create_credentials

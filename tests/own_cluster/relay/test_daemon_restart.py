@@ -8,9 +8,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from free_ports import free_port
 from relay_harness import TaskServer, UdpTask, new_credentials, route
-from waiting import PATIENCE_SECONDS, until
+from support.free_ports import free_port
+from support.waiting import PATIENCE_SECONDS, until
 
 from swarmlab import api
 from swarmlab.control_plane.agent.exec import TaskRecord

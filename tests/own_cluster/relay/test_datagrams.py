@@ -4,10 +4,10 @@ import asyncio
 import socket
 from pathlib import Path
 
-from free_ports import free_port
 from msgspec.structs import replace
 from relay_harness import RelayHarness, UdpTask, route, set_credentials
-from waiting import PATIENCE_SECONDS
+from support.free_ports import free_port
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.own_cluster.relay.datagrams import DatagramFlow, FlowTable

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
-from free_ports import free_port, free_ports
 from relay_harness import RelayHarness, TaskServer, ask, connect, route, set_credentials
+from support.free_ports import free_port, free_ports
 
 from swarmlab import api
 

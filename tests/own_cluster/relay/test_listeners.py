@@ -5,9 +5,9 @@ import socket
 from collections.abc import Mapping
 
 import pytest
-from free_ports import free_port
 from relay_harness import route
-from waiting import until
+from support.free_ports import free_port
+from support.waiting import until
 
 from swarmlab.own_cluster.relay import listeners
 

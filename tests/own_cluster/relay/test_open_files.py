@@ -9,8 +9,8 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from free_ports import free_port
 from relay_harness import RelayHarness, TaskServer, ask, connect, daemon, route, set_credentials
+from support.free_ports import free_port
 
 from swarmlab.own_cluster.relay.connection_listener import ConnectionListener
 

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 from relay_harness import new_credentials
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab import api
 from swarmlab.own_cluster.relay.connection_listener import ConnectionListener

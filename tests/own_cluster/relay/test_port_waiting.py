@@ -3,7 +3,7 @@
 import asyncio
 from types import SimpleNamespace
 
-from waiting import until
+from support.waiting import until
 
 from swarmlab import api
 from swarmlab.own_cluster.relay import published_port

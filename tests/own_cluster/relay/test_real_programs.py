@@ -14,9 +14,9 @@ import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from free_ports import free_port, free_ports
 from msgspec.structs import replace
 from relay_harness import RelayHarness, route, set_credentials
+from support.free_ports import free_port, free_ports
 
 from swarmlab import api
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import docker
 import pytest
-from docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_at  # noqa: F401 - a fixture
-from free_ports import free_port, free_ports
 from relay_harness import RelayHarness, connect, route
+from support.docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_at  # noqa: F401 - a fixture
+from support.free_ports import free_port, free_ports
 
 from swarmlab import api
 

@@ -7,7 +7,6 @@ import socket
 from pathlib import Path
 
 import pytest
-from free_ports import free_port, free_ports
 from relay_harness import (
     RelayHarness,
     TaskServer,
@@ -19,6 +18,7 @@ from relay_harness import (
     route,
     set_credentials,
 )
+from support.free_ports import free_port, free_ports
 
 from swarmlab import api
 from swarmlab.own_cluster.relay.connector import TaskConnector

@@ -7,8 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from free_ports import free_port
 from relay_harness import RelayHarness, TaskServer, ask, connect, daemon, route
+from support.free_ports import free_port
 
 from swarmlab import api
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 from swarmlab_plugins import affinity
 
 from swarmlab import api

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.api import PluginError
 from swarmlab.laboratory import run_workload

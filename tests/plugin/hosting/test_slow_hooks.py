@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.plugin.hosting.notes import slow_hooks
 

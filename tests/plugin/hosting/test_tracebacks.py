@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.edges.log_output import ConsoleFormatter, StructuredMessage

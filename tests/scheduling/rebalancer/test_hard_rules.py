@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Host, Limit, Move, Refusals, hookimpl

@@ -13,7 +13,7 @@ import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
 from msgspec.structs import replace
 from progress_judge import ProgressJudge
-from size_limits import SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import RandomDuration

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from move_invariants import ScenarioRun, run_watched_scenario
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import HOUR, SECOND, InvalidSpec, node_name
 from swarmlab.plugin import Host

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.sim import run_scenario
 

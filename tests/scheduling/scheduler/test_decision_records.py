@@ -5,7 +5,7 @@ from collections import Counter
 
 import msgspec
 import pytest
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import NodeId, NodeState, Service, Task, TaskId, TaskState
 from swarmlab.plugin import Group, Host, NodeTable, Refusals, hookimpl, with_default_plugins

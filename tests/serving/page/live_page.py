@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from browser import open_page
-from live_cluster import LiveCluster
-from waiting import PATIENCE_SECONDS, wait_until
+from support.browser import open_page
+from support.live_cluster import LiveCluster
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 #: All that is wrong with the picture.
 FAULTS = """() => {

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
-from browser import start_browser
-from live_cluster import LiveCluster, live_cluster
 from live_page import drawn_places, open_live_page, point_at, real_places, wanted_tasks
-from waiting import wait_until
+from support.browser import start_browser
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 
 def fill_cluster(cluster: LiveCluster, nodes: int, rng: random.Random) -> None:

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
-from browser import PAGE_OBJECT, open_browser
+from support.browser import PAGE_OBJECT, open_browser
 
 from swarmlab.serving.page import Scene, StrategyPanel, page_html
 from swarmlab.serving.page.scene import PageNode, PageService, SlotChange

@@ -7,8 +7,8 @@ from textwrap import dedent
 from typing import Any
 
 import pytest
-from browser import open_page, start_browser
 from live_page import FAULTS, drawn_places, section
+from support.browser import open_page, start_browser
 
 from swarmlab.serving.page import page_html
 from swarmlab.sim.scenarios.scenes import record_scene

@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 import pytest
-from browser import PAGE_OBJECT, open_page, start_browser
 from msgspec.structs import replace
+from support.browser import PAGE_OBJECT, open_page, start_browser
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.meters import scene_observer

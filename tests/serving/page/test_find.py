@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from browser import open_page, start_browser
+from support.browser import open_page, start_browser
 
 from swarmlab.serving.page import Scene, StrategyPanel, page_html
 from swarmlab.serving.page.scene import PageNode, PageService

@@ -7,9 +7,9 @@ from socket import gethostname
 from urllib.request import Request, urlopen
 
 import pytest
-from browser import node_of, open_browser, start_browser
-from live_cluster import LiveCluster, live_cluster
-from waiting import PATIENCE_SECONDS, wait_until
+from support.browser import node_of, open_browser, start_browser
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 FLAGS = (
     "--strategy",

@@ -7,10 +7,10 @@ from datetime import datetime, timedelta
 from urllib.request import Request, urlopen
 
 import pytest
-from browser import open_browser, start_browser
-from live_cluster import LiveCluster, live_cluster
 from live_page import section
-from waiting import PATIENCE_SECONDS, wait_until
+from support.browser import open_browser, start_browser
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 TITLE = "Last lines of its log"
 #: Writes markup, a control character and 4,000 letters.

@@ -3,9 +3,9 @@
 from pathlib import Path
 
 import msgspec
-from browser import PAGE_OBJECT, open_browser
 from live_page import FAULTS, section
-from overlay_reports import a_carrier, a_service_on, an_overlay
+from support.browser import PAGE_OBJECT, open_browser
+from support.overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
 from swarmlab.serving.page import LiveScene, PageSource, page_html

@@ -4,10 +4,10 @@ import re
 from pathlib import Path
 from typing import Any
 
-from browser import PAGE_OBJECT, start_browser
-from live_cluster import LiveCluster, live_cluster
 from live_page import ask, open_live_page, section, wanted_tasks
-from waiting import PATIENCE_SECONDS, wait_until
+from support.browser import PAGE_OBJECT, start_browser
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import PATIENCE_SECONDS, wait_until
 
 from swarmlab.api.quantities import count_of
 

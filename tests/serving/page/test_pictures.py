@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browser import PAGE_OBJECT, node_of, open_page, start_browser
 from live_page import FAULTS
 from msgspec.structs import replace
+from support.browser import PAGE_OBJECT, node_of, open_page, start_browser
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from browser import node_of, open_page, start_browser
 from measure_frames import map_scene
+from support.browser import node_of, open_page, start_browser
 
 from swarmlab.serving.page import Scene, page_html
 from swarmlab.sim.scenarios.scenes import STORY, STORY_SEED, STORY_STRATEGIES, record_scene

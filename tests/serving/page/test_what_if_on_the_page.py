@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from browser import start_browser
-from live_cluster import LiveCluster, live_cluster
 from live_page import FAULTS, ask, drawn_places, open_live_page, point_at, real_places, section
-from waiting import wait_until
+from support.browser import start_browser
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import wait_until
 
 FLAGS = ("--workers", "4", "--executor", "sim", "--metrics", "127.0.0.1:0")
 #: The tasks at whose edge a dashed path begins.

@@ -10,7 +10,7 @@ import sys
 
 import numpy as np
 import pytest
-from environment import installer_environment
+from support.suite.environment import installer_environment
 from swarmlab_plugins.calls import CallModel
 
 from swarmlab import api

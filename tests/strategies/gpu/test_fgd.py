@@ -4,7 +4,7 @@ import random
 
 import numpy as np
 import pytest
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 from swarmlab_strategies.gpu.fgd import Fgd, TypicalTask, TypicalWorkload, parse_typical_tasks
 
 from swarmlab.api import (

@@ -5,7 +5,7 @@ import random
 
 import numpy as np
 import pytest
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.gpu.offers import OffersStrategy
 from swarmlab_strategies.gpu.share_prices import LEVELS, price_room
 from swarmlab_strategies.gpu.typical_tasks import SizedTask, parse_typical_tasks

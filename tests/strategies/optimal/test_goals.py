@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 from test_optimal_moves import arrangements
 
 from swarmlab.api import TaskState

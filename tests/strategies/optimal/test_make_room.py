@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 import pytest
-from size_limits import CUTS, SAMPLES, SHORTCUTS, set_limit, with_tiny
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, set_limit, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Host, Move, Moves, Placement, Trigger

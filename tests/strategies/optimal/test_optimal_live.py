@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.waiting import wait_until
 from swarmlab_strategies.optimal import solver_process
 from test_optimal_search import complementary_tasks
-from waiting import wait_until
 
 from swarmlab.api import MILLISECOND, SECOND, Availability, Node, TaskState
 from swarmlab.plugin import Host, PluginError

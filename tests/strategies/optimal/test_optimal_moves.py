@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 import pytest
-from size_limits import SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import TaskState
 from swarmlab.plugin import Host, Moves, PluginError, Proof, Trigger

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from plan_checker import PlanChecker, vetted
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import Delete, Service, Task, TaskId, TaskStatus
 from swarmlab.plugin import Host, Moves, TaskState, Trigger

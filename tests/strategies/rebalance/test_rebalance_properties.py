@@ -4,7 +4,7 @@ import random
 
 import pytest
 from plain_view import PlainNode, PlainService, PlainView, cluster
-from size_limits import SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab.plugin import ServiceId, Trigger

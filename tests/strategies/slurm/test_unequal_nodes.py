@@ -1,7 +1,7 @@
 """A job requests resources, and the nodes decide what it gets."""
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate

@@ -3,8 +3,8 @@
 from contextlib import suppress
 from pathlib import Path
 
-from child_processes import children
-from waiting import wait_until
+from support.child_processes import children
+from support.waiting import wait_until
 
 
 def left_behind(temporary: Path) -> list[str]:

@@ -7,8 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from kubernetes_plane import MISSING, find_programs
 from leftovers import left_behind
+from support.kubernetes.plane import MISSING, find_programs
 
 from swarmlab.cli.main import main
 from swarmlab.laboratory.traces.formats.openb import OpenbTask

@@ -4,9 +4,9 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from child_processes import children
 from leftovers import left_behind
-from waiting import PATIENCE_SECONDS
+from support.child_processes import children
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import StateError
 from swarmlab.studies.bench.cluster import BenchCluster

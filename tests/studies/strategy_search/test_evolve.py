@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.cli.laboratory.evolve.commands import SEED
 from swarmlab.testing import assert_conforms

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 import uv
-from command_line import run_command
-from environment import installer_environment
 from mock_model import BEST, PROGRAMS, MockModel, run_mock_model
+from support.command_line import run_command
+from support.suite.environment import installer_environment
 
 #: A short task. Its baseline fills the nodes one after the other, so other strategies are much better.
 TASK = (

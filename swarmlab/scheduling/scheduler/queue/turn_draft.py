@@ -4,7 +4,7 @@
 code of a user, so each request may be wrong.
 
 **The idea.** A start or a preemption changes only `view`, a branch, and two dictionaries. `JobQueue` turns these into
-changes of the store after the turn. Plans that must fail are left out; see `scheduler/room.py`.
+changes of the store after the turn. Plans that must fail are left out; see `rules/room.py`.
 
 | in `starts` | in `victims` | the job |
 |---|---|---|

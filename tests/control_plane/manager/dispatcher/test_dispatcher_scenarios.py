@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from dispatcher_harness import DispatcherHarness
-from transcripts import play, scenario_files
+from support.transcripts import play, scenario_files
 
 
 @pytest.mark.parametrize("path", scenario_files("dispatcher"), ids=lambda path: path.stem)

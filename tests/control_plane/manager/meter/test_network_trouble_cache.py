@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 import pytest
-from overlay_reports import a_carrier, a_service_on, an_overlay
+from support.overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
 from swarmlab.control_plane.manager.meter import ManagerMeter, NetworkTroubleCache

@@ -5,7 +5,7 @@ import random
 from pathlib import Path
 
 import pytest
-from command_line import run_command
+from support.command_line import run_command
 
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate

@@ -5,8 +5,8 @@ import random
 from collections import Counter
 
 import pytest
-from command_line import run_command
 from msgspec.structs import replace
+from support.command_line import run_command
 from swarmlab_strategies.queues import QUEUES
 
 from swarmlab import api

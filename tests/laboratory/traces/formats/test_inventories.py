@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 import yaml
-from pod_cluster import apart, term
+from support.kubernetes.pod_cluster import apart, term
 
 from swarmlab.api import InvalidSpec, NodeId, Resources, Service, ServiceId, generic_amount
 from swarmlab.laboratory.experiment.players.trace_objects import node_of, service_spec

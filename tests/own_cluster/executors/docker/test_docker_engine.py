@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from certificates import make_certificates
-from docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_answers
-from executor_harness import docker_harness
+from support.certificates import make_certificates
+from support.docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_answers
+from support.executor_harness import docker_harness
 
 from swarmlab.api import ExecutorError
 from swarmlab.edges.docker import engine_url

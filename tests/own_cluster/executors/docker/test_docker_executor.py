@@ -8,8 +8,9 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from docker_engine import TEST_CLUSTER, TEST_IMAGE
-from executor_harness import (
+from msgspec.structs import replace
+from support.docker_engine import TEST_CLUSTER, TEST_IMAGE
+from support.executor_harness import (
     FOREVER,
     LiveExecutorHarness,
     a_config,
@@ -19,8 +20,7 @@ from executor_harness import (
     refused,
     secret_reference,
 )
-from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS
+from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
     Annotations,

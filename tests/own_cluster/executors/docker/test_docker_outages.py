@@ -11,14 +11,14 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from docker_engine import TEST_CLUSTER, engine_answers, import_test_image
-from executor_harness import (
+from support.docker_engine import TEST_CLUSTER, engine_answers, import_test_image
+from support.executor_harness import (
     FOREVER,
     LiveExecutorHarness,
     docker_harness,
     refused,
 )
-from waiting import PATIENCE_SECONDS, until, wait_until
+from support.waiting import PATIENCE_SECONDS, until, wait_until
 
 from swarmlab.api import (
     NodeId,

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from docker_engine import TEST_IMAGE, image_tar
 from docker_registry import Registry, serving
-from executor_harness import LiveExecutorHarness, docker_harness
-from waiting import PATIENCE_SECONDS, until
+from support.docker_engine import TEST_IMAGE, image_tar
+from support.executor_harness import LiveExecutorHarness, docker_harness
+from support.waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import ExecutorError
 from swarmlab.api.images import has_tag, is_pinned, registry_of

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from certificates import make_certificates
 from mock_engine import MockEngine
+from support.certificates import make_certificates
 
 from swarmlab.api import ExecutorError
 from swarmlab.edges.docker import Engine, EngineUnavailableError, check_engine, engine_url

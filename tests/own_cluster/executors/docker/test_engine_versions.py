@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from certificates import make_certificates
-from executor_harness import LiveExecutorHarness, a_secret, secret_reference
 from mock_engine import MockEngine
+from support.certificates import make_certificates
+from support.executor_harness import LiveExecutorHarness, a_secret, secret_reference
 
 from swarmlab.api import (
     Driver,

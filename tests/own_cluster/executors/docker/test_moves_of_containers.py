@@ -6,9 +6,9 @@ from pathlib import Path
 
 import docker
 import pytest
-from docker_engine import TEST_IMAGE, engine_at, image_tar  # noqa: F401 - a fixture
-from live_cluster import live_cluster
-from waiting import wait_until
+from support.docker_engine import TEST_IMAGE, engine_at, image_tar  # noqa: F401 - a fixture
+from support.live_cluster import live_cluster
+from support.waiting import wait_until
 
 pytestmark = pytest.mark.docker
 DECLARED = "swarmlab-test/declared:latest"

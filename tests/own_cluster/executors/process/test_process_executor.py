@@ -11,9 +11,9 @@ from pathlib import Path
 import grpc
 import msgspec
 import pytest
-from executor_harness import FOREVER, LiveExecutorHarness, process_harness, refused, span
 from msgspec.structs import replace
-from waiting import PATIENCE_SECONDS, until
+from support.executor_harness import FOREVER, LiveExecutorHarness, process_harness, refused, span
+from support.waiting import PATIENCE_SECONDS, until
 
 from swarmlab.api import (
     DiscreteGenericResource,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from pod_cluster import HOST, PREFERRED, PodCluster, replicas, spread, term, zoned
+from support.kubernetes.pod_cluster import HOST, PREFERRED, PodCluster, replicas, spread, term, zoned
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant
 from swarmlab.plugin import FaultPolicy, Host, PluginError, Trigger

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from size_limits import SHORTCUTS, with_tiny
+from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import PluginError, TaskState, format_generic_resources, generic_amount
 from swarmlab.plugin import (

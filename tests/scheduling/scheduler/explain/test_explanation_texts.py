@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 from msgspec.structs import replace
-from transcripts import SCENARIOS
+from support.transcripts import SCENARIOS
 
 from swarmlab.api import (
     SECOND,

@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from kubernetes_builders import node, pod
-from pod_cluster import (
+from support.kubernetes.builders import node, pod
+from support.kubernetes.pod_cluster import (
     HOST,
     PREFERRED,
     REQUIRED,

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from pod_cluster import HOST, PREFERRED, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
+from support.kubernetes.pod_cluster import HOST, PREFERRED, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
 from swarmlab_strategies.rebalance.draft import BalanceDraft, BalanceRules
 from swarmlab_strategies.rebalance.misplaced_tasks import RestoringPlan
 from swarmlab_strategies.rebalance.plan_report import explain_uneven_services

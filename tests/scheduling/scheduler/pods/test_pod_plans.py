@@ -7,9 +7,9 @@ from typing import Any
 
 import numpy as np
 import pytest
-from kubernetes_builders import node, pod
-from pod_cluster import HOST, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
-from random_pods import NAMESPACES, RandomPods
+from support.kubernetes.builders import node, pod
+from support.kubernetes.pod_cluster import HOST, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
+from support.kubernetes.random_pods import NAMESPACES, RandomPods
 
 from swarmlab import api
 from swarmlab.formats.kubernetes.workloads import ClusterKnowledge

@@ -8,7 +8,7 @@ import json
 from pathlib import Path
 
 import pytest
-from pod_cluster import compare_decisions
+from support.kubernetes.pod_cluster import compare_decisions
 
 RECORDED = Path(__file__).with_name("recorded_decisions.jsonl.gz")
 

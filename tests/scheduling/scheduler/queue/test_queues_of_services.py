@@ -4,7 +4,7 @@ import random
 
 import pytest
 from scheduling.scheduler.queue.job_cluster import JobCluster
-from size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
+from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Plan, Strategy

@@ -11,14 +11,14 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from browser import open_page, start_browser
-from command_line import SWARMLAB
-from live_cluster import LiveCluster, live_cluster
 from page_faults import find_faults
 from page_reader import ShownArm, read_arms
+from support.browser import open_page, start_browser
+from support.command_line import SWARMLAB
+from support.live_cluster import LiveCluster, live_cluster
+from support.waiting import PATIENCE_SECONDS, wait_until
 from task_log_oracle import Event, follow_task_log
 from true_facts import SECOND, Place, Resources, TrueFacts, facts_between
-from waiting import PATIENCE_SECONDS, wait_until
 
 FLAGS = ("--strategy", "spread", "--managers", "3", "--workers", "2", "--executor", "sim", "--metrics", "127.0.0.1:0")
 #: Positions that are compared in the history and in the recording, and those at which labels are read, too.

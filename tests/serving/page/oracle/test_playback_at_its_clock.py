@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 import yaml
-from browser import open_page, start_browser
-from command_line import run_command
 from page_faults import find_faults
 from page_reader import read_arms
 from random_traces import draw_trace
 from scenario_oracle import follow_scenario
 from sentence_rules import find_end_of_run
+from support.browser import open_page, start_browser
+from support.command_line import run_command
 from true_facts import SECOND, TrueFacts, facts_between
 from workload_oracle import follow_workload
 

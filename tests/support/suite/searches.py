@@ -18,9 +18,9 @@ import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[3]
 #: Lines with a test and a seed that once failed.
-FAILED_SEEDS = Path(__file__).with_name("failed_seeds.txt")
+FAILED_SEEDS = ROOT / "tests" / "failed_seeds.txt"
 #: If more searches fail in one run, the product is broken altogether, and their seeds are not kept.
 MAX_KEPT = 3
 #: Time of the first test.
@@ -47,7 +47,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "search(count, quick): examines that many random cases; see tests/searches.py")
+    config.addinivalue_line(
+        "markers", "search(count, quick): examines that many random cases; see tests/support/suite/searches.py"
+    )
 
 
 def _failed_seeds() -> dict[str, list[int]]:

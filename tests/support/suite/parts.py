@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
-from core_coverage import is_measured, may_be_measured
-from durations import ROOT, has_only_slow_cases, read_durations, read_long_seconds
+
+from support.suite.core_coverage import is_measured, may_be_measured
+from support.suite.durations import ROOT, has_only_slow_cases, read_durations, read_long_seconds
 
 #: Files that `make check` runs. The second one uses the cache that mypy has just filled.
 CHECKS = ("tests/test_tidy.py", "tests/docs/test_plugin_types.py")

@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
-from command_line import SWARMLAB, CommandResult, run_command
-from waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
+from support.command_line import SWARMLAB, CommandResult, run_command
+from support.waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
 
 
 class LiveCluster:

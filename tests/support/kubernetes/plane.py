@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Self
 
 import yaml
-from free_ports import free_ports
-from kubernetes_admin import AdminClient, RequestRefused, path_of
-from kubernetes_builders import GATE, deployment, is_ready, node, pod
-from kubernetes_kubelets import FakeKubelets
-from waiting import wait_until
 
+from support.free_ports import free_ports
+from support.kubernetes.admin import AdminClient, RequestRefused, path_of
+from support.kubernetes.builders import GATE, deployment, is_ready, node, pod
+from support.kubernetes.kubelets import FakeKubelets
+from support.waiting import wait_until
 from swarmlab.attached.kubernetes.state_config_map import NAME as STATE_CONFIG_MAP
 from swarmlab.edges.kubernetes.local_plane import (
     API_SERVER,
@@ -51,7 +51,7 @@ _EMPTIED = (
     "horizontalpodautoscalers services persistentvolumeclaims persistentvolumes storageclasses priorityclasses "
     "resourcequotas limitranges leases nodes events"
 )
-_ROOT = Path(__file__).resolve().parent.parent
+_ROOT = Path(__file__).resolve().parents[3]
 MANIFEST = _ROOT / "examples" / "kubernetes" / "swarmlab.yml"
 #: Where `.ci/kubernetes install` puts the programs.
 _INSTALLED = _ROOT / ".venv" / "kubernetes" / "bin"

@@ -6,10 +6,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
-from kubernetes_builders import node as a_node
-from kubernetes_builders import pod as a_pod
 from msgspec.structs import replace
 
+from support.kubernetes.builders import node as a_node
+from support.kubernetes.builders import pod as a_pod
 from swarmlab import api
 from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
 from swarmlab.formats.kubernetes.workloads import ClusterKnowledge, to_node, to_service_spec, workload_key

@@ -10,10 +10,10 @@ import sys
 import time
 from pathlib import Path
 
-from kubernetes_plane import KubernetesPlane, node
-from waiting import wait_until
+from support.kubernetes.plane import KubernetesPlane, node
+from support.waiting import wait_until
 
-_DEFAULT = Path(__file__).resolve().parent.parent / ".venv" / "kubernetes-plane"
+_DEFAULT = Path(__file__).resolve().parents[3] / ".venv" / "kubernetes-plane"
 DIRECTORY = Path(os.environ.get("SWARMLAB_KUBERNETES_DIR") or _DEFAULT).absolute()
 #: Locked while the background process runs. It also marks the directory as one that `stop` may delete.
 LOCK = DIRECTORY / "plane.lock"
@@ -56,7 +56,7 @@ def start(nodes: str) -> int:
         DIRECTORY.chmod(0o700)
         with LOCK.open("w") as lock, (DIRECTORY / "plane.log").open("w") as log:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            command = [sys.executable, __file__, "serve", nodes]
+            command = [sys.executable, "-P", "-m", "support.kubernetes.background", "serve", nodes]
             subprocess.Popen(
                 command,
                 stdin=subprocess.DEVNULL,

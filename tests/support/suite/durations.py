@@ -17,13 +17,13 @@ from typing import NamedTuple
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
-DURATIONS = Path(__file__).with_name("durations.txt")
+ROOT = Path(__file__).resolve().parents[3]
+DURATIONS = ROOT / "tests" / "durations.txt"
 HEAD = """\
 # Written by `make durations`. A line with a file has the processor seconds of its quick cases.
 # A line with a test has the seconds of all its cases, and the numbers of the slow ones unless all are slow.
 """
-LONG_DURATIONS = Path(__file__).with_name("long_durations.txt")
+LONG_DURATIONS = ROOT / "tests" / "long_durations.txt"
 LONG_HEAD = "# Written by `make long-durations`. Each line has the seconds of the long cases of a file.\n"
 #: Processor seconds for all quick cases, and for those of one test.
 BUDGET = 125

@@ -3,8 +3,8 @@
 import random
 from typing import Any
 
-from kubernetes_builders import node as a_node
-from pod_cluster import HOST, PREFERRED, REQUIRED, ZONE, owned
+from support.kubernetes.builders import node as a_node
+from support.kubernetes.pod_cluster import HOST, PREFERRED, REQUIRED, ZONE, owned
 
 #: {namespace: its labels}
 NAMESPACES = {"default": {"team": "x"}, "red": {"team": "x", "stage": "test"}, "blue": {"team": "y"}}

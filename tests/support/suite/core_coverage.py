@@ -18,8 +18,9 @@ from typing import Any
 
 import coverage
 import pytest
-from durations import function_of, read_durations
 from test_tidy import CORES, NOT_CORES
+
+from support.suite.durations import function_of, read_durations
 
 REQUIRED_PERCENT = 90
 #: {folder: package that it is installed as}
@@ -98,7 +99,7 @@ def _set_tracers(tracer: Any, thread_tracer: Any) -> None:
 
 def may_be_measured(file: Path) -> bool:
     """Return whether the fast tests of a file count."""
-    path = file.relative_to(Path(__file__).parent)
+    path = file.relative_to(Path(__file__).parents[2])
     return any(map(path.is_relative_to, (*CORES, "strategies", *ALWAYS_TRACED)))
 
 

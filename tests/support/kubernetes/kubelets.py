@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from kubernetes_admin import AdminClient, RequestRefused, path_of
+from support.kubernetes.admin import AdminClient, RequestRefused, path_of
 
 
 def _no_pod(pod: dict) -> bool:

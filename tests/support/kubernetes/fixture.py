@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from kubernetes_plane import KubernetesPlane
+    from support.kubernetes.plane import KubernetesPlane
 
 _PLANE = pytest.StashKey["KubernetesPlane"]()
 
@@ -30,7 +30,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip here, since pytest prints one line for each place that skips. A fixture would count as each test."""
     if _uses_plane(item):
-        from kubernetes_plane import MISSING, find_programs
+        from support.kubernetes.plane import MISSING, find_programs
 
         if find_programs() is None:
             pytest.skip(f"Kubernetes tests skipped: {MISSING}")
@@ -60,7 +60,7 @@ def kubernetes(
 
     Programs that an earlier test has stopped run again.
     """
-    from kubernetes_plane import KubernetesPlane
+    from support.kubernetes.plane import KubernetesPlane
 
     is_new = _PLANE not in pytestconfig.stash
     if is_new:

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-from docker_engine import TEST_CLUSTER, TEST_IMAGE
-from waiting import PATIENCE_SECONDS
 
+from support.docker_engine import TEST_CLUSTER, TEST_IMAGE
+from support.waiting import PATIENCE_SECONDS
 from swarmlab.api import (
     Annotations,
     Config,

@@ -5,7 +5,7 @@ from difflib import unified_diff
 from pathlib import Path
 from typing import NamedTuple
 
-SCENARIOS = Path(__file__).parent / "scenarios"
+SCENARIOS = Path(__file__).parents[1] / "scenarios"
 
 #: Executes one command line, and returns its output lines.
 Interpreter = Callable[[str], Sequence[str]]

@@ -1,0 +1,1 @@
+"""Plugins of pytest that select, seed, isolate and time the tests."""
