@@ -107,8 +107,11 @@ def tasks_holding(view: Snapshot, network_id: api.NetworkId) -> list[api.Task]:
 
 
 def newest_task(tasks: Sequence[api.Task]) -> api.Task | None:
-    """Return the task that was created last, or None."""
-    return max(tasks, key=age_key, default=None)
+    """Return the task that was created last, or None.
+
+    In virtual time, a task can be given up before it has a node, and be replaced in the same instant. It is the older.
+    """
+    return max(tasks, key=lambda task: (created_at(task), bool(task.node_id) or is_live(task), task.id), default=None)
 
 
 def is_overlay_attachment(task: api.Task) -> bool:

@@ -30,6 +30,7 @@ from swarmlab.api import (
 )
 from swarmlab.api import Node as ApiNode
 from swarmlab.framework.store import EMPTY, Snapshot, apply
+from swarmlab.scheduling.facts.task_states import newest_task
 from swarmlab.scheduling.orchestrator.slots import may_restart, restart_attempts, restart_delay, restart_time
 
 ANY, ON_FAILURE, NONE = RestartCondition.ANY, RestartCondition.ON_FAILURE, RestartCondition.NONE
@@ -185,6 +186,20 @@ def test_the_start_waits_for_the_old_task_to_stop_a_minute_at_most() -> None:
     older = failed(5, 6)
     assert restart_time(slow, [old, older, slow], a_view()) == 20 * S + MINUTE
     assert restart_time(slow, [older, slow], a_view()) == 20 * S + 2 * MINUTE
+
+
+@pytest.mark.parametrize("name", ["a", "z"])
+def test_a_task_that_was_given_up_in_the_instant_of_the_old_one_does_not_shorten_the_delay(name: str) -> None:
+    old = a_task(10, desired=TaskState.SHUTDOWN)
+    given_up = replace(a_task(10, TaskState.SHUTDOWN, desired=TaskState.SHUTDOWN, node=""), id=TaskId(name))
+    new = a_task(20, desired=TaskState.READY, node="")
+    assert restart_time(new, [old, given_up, new], a_view(NodeState.DOWN)) == 25 * S
+
+
+def test_a_pending_task_is_newer_than_one_that_was_given_up_in_its_instant() -> None:
+    pending = a_task(10, TaskState.PENDING, node="")
+    given_up = replace(pending, id=TaskId("z"), desired_state=TaskState.SHUTDOWN)
+    assert newest_task([pending, given_up]) is pending
 
 
 def test_an_unassigned_task_is_not_awaited() -> None:
