@@ -40,7 +40,11 @@ class _Task:
     #: What is left of its lifetime when it next starts.
     lifetime: int
     node: str = ""
+    #: Whether its node has received it. It then fails if that node stops, even if it does not run yet.
+    is_accepted: bool = False
     runs: bool = False
+    #: Whether its lifetime has ended on a silent node. It stays there until that node reports or is lost.
+    has_ended: bool = False
     #: Whether it replaces a replica that was lost less than `RESTART_AFTER` ago.
     is_held: bool = False
     #: Meanwhile, the node on which its predecessor has failed, if that is up.
@@ -74,7 +78,7 @@ class _WorkloadRun:
         #: {new task of a move that is under way: its service and node}
         self._moves: dict[str, tuple[str, str]] = {}
         self._stopped_at: dict[str, int] = {}
-        #: {node: the tasks that ran when it stopped}
+        #: {node: the tasks that it had accepted when it stopped}
         self._interrupted: dict[str, list[_Task]] = {}
         self._failures: dict[str, tuple[tuple[str, str], ...]] = {}
         self._reservations = {kind["name"]: Resources(kind["cpus"], kind["memory"]) for kind in trace["kinds"]}
@@ -112,7 +116,7 @@ class _WorkloadRun:
     def _stop(self, node: str) -> None:
         self._nodes[node] = replace(self._nodes[node], answers=False)
         self._stopped_at[node] = self._now
-        self._interrupted[node] = [task for task in self._tasks_on(node) if task.runs]
+        self._interrupted[node] = [task for task in self._tasks_on(node) if task.is_accepted]
         self._schedule(self._now + LOST_AFTER, self._lose, node, self._now)
 
     def _lose(self, node: str, stopped_at: int) -> None:
@@ -124,7 +128,7 @@ class _WorkloadRun:
         has_returned = self._stopped_at.pop(node, None) is not None
         before = self._nodes[node]
         self._nodes[node] = replace(before, status="ready", answers=True, returns=before.returns + has_returned)
-        unnoticed = [task for task in self._tasks_on(node) if task.runs]
+        unnoticed = [task for task in self._tasks_on(node) if task.is_accepted or task.has_ended]
         self._schedule(self._now + FIRST_REPORT, self._report, node, unnoticed)
 
     def _report(self, node: str, unnoticed: list[_Task]) -> None:
@@ -147,7 +151,11 @@ class _WorkloadRun:
     def _displace(self, tasks: list[_Task], failed_on: str = "", lost_on: str = "") -> None:
         """The lifetime of a replica goes on. Any other task runs again for the rest of it."""
         for task in tasks:
-            task.node, task.runs, task.reason, task.found_at = "", False, UNSCHEDULED, None
+            if task.has_ended:
+                self._tasks.remove(task)
+                continue
+            task.node, task.reason, task.found_at = "", UNSCHEDULED, None
+            task.is_accepted = task.runs = False
             self._tasks.append(self._tasks.pop(self._tasks.index(task)))  # Older pending tasks are placed first.
             if task.is_replica:
                 task.is_held, task.failed_on, task.lost_on = True, failed_on, lost_on
@@ -161,13 +169,19 @@ class _WorkloadRun:
             self._place(task, task.node)
 
     def _place(self, task: _Task, node: str) -> None:
-        task.node, task.runs = node, self._nodes[node].answers and not task.is_held
+        answers = self._nodes[node].answers
+        task.is_accepted = answers or (task.is_accepted and node == task.node)
+        task.node, task.runs = node, answers and not task.is_held
         if task.runs and task.end is None and task.lifetime != ENDLESS:
             task.end = self._now + task.lifetime
             self._schedule(task.end, self._end, task)
 
     def _end(self, task: _Task) -> None:
-        if task.end == self._now and task in self._tasks:
+        if task.end != self._now or task not in self._tasks:
+            return
+        if task.is_replica and task.node and not self._nodes[task.node].answers:
+            task.has_ended = True
+        else:
             self._tasks.remove(task)
 
     def _find_task(self, service: str, node: str) -> _Task:
@@ -189,9 +203,9 @@ class _WorkloadRun:
                 task = self._find_task(line["service"], "")
                 task.is_held = False
                 self._place(task, self._names[line["to"]])
-            case "move-dropped" if not line["task"]:  # Its return has found no room, so a new task waits in its slot.
+            case "move-dropped" if not line["task"]:  # Its return has found no room, so a new task fills its slot.
                 task = self._find_task(line["service"], "")
-                task.reason, task.found_at = UNSCHEDULED, None
+                task.reason, task.found_at, task.is_held = UNSCHEDULED, None, False
                 self._tasks.append(self._tasks.pop(self._tasks.index(task)))
             case "move-placed":
                 node = self._names[line["to"]]
