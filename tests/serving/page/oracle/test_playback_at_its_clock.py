@@ -126,7 +126,10 @@ def run_workload(trace: Mapping[str, Any], strategies: Sequence[str], folder: Pa
         flags = ("--strategy", name, *SEED, "--skip-estimates", "--output", folder / name)
         swarmlab("sim", "run", "--workload", path, *flags)
         node_names = dict(csv.reader((folder / name / "node_ids.csv").read_text().splitlines()))
-        timelines[name] = follow_workload(trace, read_log(folder / name), node_names, name)
+        # The log ends with the averages, which can be before a restart delay is over.
+        end = json.loads((folder / name / "manifest.json").read_text())["ends"]["averages"]
+        timeline = follow_workload(trace, read_log(folder / name), node_names, name)
+        timelines[name] = [facts for facts in timeline if facts.at <= end]
     return timelines
 
 
