@@ -109,8 +109,8 @@ class PlacementHistory:
         self._slot_names: dict[api.TaskId, str] = {}
         #: {name of the slot: its last task, which has failed}, until the next task exists.
         self._failed: dict[str, api.Task] = {}
-        #: Names of the slots whose last task has exited with code 0, until the next one has a place.
-        self._exited: set[str] = set()
+        #: {name of the slot: its last task, which has exited with code 0}, until the next one has a node.
+        self._exited: dict[str, api.TaskId] = {}
         #: {name of the slot: its place}
         self.places: dict[str, SlotPlace] = {}
         #: {node: names of the slots on it}; a dictionary, since its order must not depend on hashes.
@@ -159,9 +159,11 @@ class PlacementHistory:
             return slot
         if task.id not in self._slot_names and not task.service_id:
             return ""
-        if task.id in self._slot_names and task.status.state == api.TaskState.COMPLETE:
-            self._exited.add(self._slot_names[task.id])
+        if task.service_id and task.id in self._slot_names and task.status.state == api.TaskState.COMPLETE:
+            self._exited[self._slot_names[task.id]] = task.id
         slot = self._drop(task) if task.id in self._slot_names else slot_label(task, self.view)
+        if removed and self._exited.get(slot) == task.id:
+            del self._exited[slot]
         if (
             task.service_id
             and not removed
@@ -221,13 +223,12 @@ class PlacementHistory:
             self._count[service, before.node] -= 1
             if not self._count[service, before.node]:
                 del self._count[service, before.node]
-        if place is None or place.node:
-            self._exited.discard(slot)
         if place is None:
             del self.places[slot]
             return
         self.places[slot] = place
         if place.node:
+            self._exited.pop(slot, None)
             self._on_node.setdefault(place.node, {})[slot] = None
             self._count[service, place.node] += 1
 

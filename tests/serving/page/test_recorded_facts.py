@@ -143,6 +143,29 @@ def test_an_exit_explains_only_the_next_wait_of_its_slot():
     assert [one.why.startswith("exited") for one in recorder.changes if one.to is None] == [True, False]
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_an_exit_explains_the_wait_of_a_task_that_a_later_commit_creates(is_removed):
+    """The slot has no task in between. The exit is forgotten with its task."""
+    recorder = a_recorder(WEB, RUNNING)
+    update(recorder, 1, api.Task, "old", status=api.TaskStatus(state=State.COMPLETE))
+    if is_removed:
+        commit(recorder, 2, api.Delete(api.Task, "old"))
+    commit(recorder, 3, api.Create(a_task("next", WEB, desired=State.READY)))
+    assert recorder.changes[-1].why.startswith("exited with code 0") != is_removed
+
+
+def test_a_stopped_node_that_rejoins_is_not_silent_until_the_next_look():
+    """Another node that was stopped stays silent, and so does this one after it is stopped again."""
+    recorder = a_recorder()
+    recorder.set_silent(["w1", "w2"], at(1))
+    for second, state in [(2, api.NodeState.DOWN), (3, api.NodeState.READY)]:
+        update(recorder, second, api.Node, "w1", status=api.NodeStatus(state=state))
+    update(recorder, 3, api.Node, "w2", status=api.NodeStatus(state=api.NodeState.READY, message="changed"))
+    assert states_of(recorder.nodes, "w2")[-1] == (1, "silent")
+    recorder.set_silent(["w1", "w2"], at(4))
+    assert states_of(recorder.nodes, "w1")[1:] == [(1, "silent"), (2, "lost"), (3, "back"), (4, "silent")]
+
+
 def test_the_arm_that_is_cut_first_ends_all():
     scenes = [Scene(panels=[StrategyPanel(strategy=f"s{end}")], end=end, run_end=100) for end in (30, 20)]
     assert join_scenes(scenes).end == 20
