@@ -59,6 +59,43 @@ def test_a_verdict_lasts_as_long_as_its_facts(page: Any, tmp_path: Path) -> None
     ]
 
 
+def test_the_history_of_a_task_has_each_reason_with_its_own_time(page: Any, tmp_path: Path) -> None:
+    """A reason of less than a second is left out, and one that only repeats the last."""
+    changes = [
+        SlotChange(at=10, slot="db.1", why="brief"),
+        SlotChange(at=10.1, slot="db.1", why="first", stays=True),
+        SlotChange(at=20, slot="db.1", why="first", stays=True, cpus=1),
+        SlotChange(at=30, slot="db.1", why="second", stays=True),
+        SlotChange(at=40, slot="db.1", to="w2", state="starting"),
+        SlotChange(at=45, slot="db.1", to="w2", stays=True),
+    ]
+    show(page, tmp_path, Scene(panels=[replace(PANEL, changes=changes)], end=50))
+    page.evaluate(GO_TO, 5)
+    page.click('[data-task="db.1"]')
+    rows = ["0:00w1", "0:10pending: first", "0:30pending: second", "0:40w2"]
+    assert [read(page, at, "#sections li") for at in (25, 35, 49)] == [rows[:2], rows[:3], rows]
+
+
+@pytest.mark.parametrize(("moved", "mark"), [(True, "2 moved"), (False, "2 placed")])
+def test_a_mark_counts_only_moves_as_moved(page: Any, tmp_path: Path, moved: bool, mark: str) -> None:
+    changes = [
+        SlotChange(at=10, slot="db.1", to="w2", moved=True),
+        SlotChange(at=10, slot="db.2", to="w2", moved=moved),
+    ]
+    show(page, tmp_path, Scene(panels=[replace(PANEL, start={"w1": ["db.1", "db.2"]}, changes=changes)], end=20))
+    assert read(page, 19, ".went") == [mark]
+
+
+def test_a_time_of_day_at_the_end_fits_a_narrow_window(page: Any, tmp_path: Path) -> None:
+    size = page.viewport_size
+    page.set_viewport_size({"width": 420, "height": 900})
+    show(page, tmp_path, Scene(panels=[replace(PANEL, nodes=[W1, replace(W2, at=10)])], end=20, began=1e9))
+    page.evaluate(GO_TO, 20)
+    width = page.evaluate("document.documentElement.scrollWidth")
+    page.set_viewport_size(size)
+    assert width == 420
+
+
 def test_the_pending_note_keeps_the_end_in_which_long_names_differ(page: Any, tmp_path: Path) -> None:
     services = [PageService(name=f"payments-gateway-production-europe-{end}") for end in ("east", "west")]
     changes = [SlotChange(at=10, slot=f"{services[1].name}.1", why="full")]

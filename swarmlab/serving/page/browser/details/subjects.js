@@ -84,13 +84,19 @@ function taskArgument(scene, { slot, stop, service }) {
  */
 function pastOfTask({ scene, isPast }, { census, name }) {
   const stops = required(census.arm.tracks.get(name)).filter((stop) => isPast(stop) && !stop.isDrop && !stop.gone);
+  // Each reason of a wait has its own time.
+  const steps = stops.flatMap((stop) => {
+    const reasons = stop.node ? [stop] : [stop, ...stop.conditions.filter(isPast)];
+    const changed = reasons.filter(({ why }, index) => why !== reasons[index - 1]?.why);
+    return changed.map(({ at, why, foundAt }) => ({ node: stop.node, at, why, foundAt }));
+  });
   // Less than a second without a node does not count as waiting.
-  const lasting = stops.filter((stop, index) => stop.node || (stops[index + 1]?.at ?? Infinity) - stop.at >= 1);
-  const rows = lasting.slice(-MOST_STOPS).map((stop) => {
-    const why = describeWait(scene, [stop.conditions.findLast(isPast) ?? stop]);
+  const lasting = steps.filter((step, index) => step.node || (steps[index + 1]?.at ?? Infinity) - step.at >= 1);
+  const rows = lasting.slice(-MOST_STOPS).map((step) => {
+    const why = describeWait(scene, [step]);
     return [
-      scene.toClock(stop.at),
-      stop.node ? scene.nodeName(stop.node) : `pending: ${scene.began ? withLocalTimes(why) : why}`,
+      scene.toClock(step.at),
+      step.node ? scene.nodeName(step.node) : `pending: ${scene.began ? withLocalTimes(why) : why}`,
     ];
   });
   return rowsSection("Placement history", rows);

@@ -33,6 +33,7 @@ import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scal
  */
 /**
  * @typedef {object} Condition
+ * @property {number} at
  * @property {number} position
  * @property {SlotState} state
  * @property {string} why
@@ -68,6 +69,7 @@ export const serviceOf = (slot) => slot.slice(0, slot.lastIndexOf("."));
 
 /** @type {(change: SlotChange, position: number) => Condition} */
 const toCondition = ({ at, state = "", why = "", is_dated = false, cpus = 0, memory = 0 }, position) => ({
+  at,
   position,
   state,
   why,
@@ -213,7 +215,6 @@ export class Arm {
     /** @type {Stop} */
     const stop = {
       slot,
-      at,
       ...toCondition(change, position),
       conditions: [],
       delay,

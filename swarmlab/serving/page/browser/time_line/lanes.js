@@ -120,8 +120,8 @@ function findOutages(scene, arm) {
 function verbOf(stops) {
   if (stops.every((stop) => stop.isFirst)) return "started";
   if (stops.every((stop) => stop.restarts)) return "restarted";
-  if (stops.some((stop) => stop.moved)) return "moved";
-  return stops.some((stop) => stop.isFirst) ? "placed" : "replaced";
+  if (stops.every((stop) => stop.moved)) return "moved";
+  return stops.some((stop) => stop.isFirst || stop.moved) ? "placed" : "replaced";
 }
 
 /**

@@ -67,6 +67,7 @@ export class TimeLine {
     const clock = view.isFollowing ? "now" : view.scene.toClock(view.second);
     const x = this.#axis.toX(view.position);
     this.#cursor.style.left = `${x}px`;
+    this.#cursor.style.setProperty("--to-end", `${this.#axis.width - x}px`);
     this.#cursor.dataset.clock = clock;
     for (const { element, middle } of this.#ticks) element.hidden = Math.abs(middle - x) < 8 * clock.length + 22;
     this.#slider.value = String(view.position);
