@@ -28,7 +28,7 @@ class Random(Strategy):
     places_singly = True
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        """Return a random plan. Spread preferences choose the branch first."""
+        """Return a random plan. Spread preferences choose the domain first."""
         return place_in_turn(groups, view, _place_randomly)
 
     def formula(self) -> str:

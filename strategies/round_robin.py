@@ -20,17 +20,17 @@ from swarmlab.plugin import (
 )
 
 #: The values of a group's spread preferences that a node has; empty without preferences.
-_Branch = tuple[tuple[str, str], ...]
+_Domain = tuple[tuple[str, str], ...]
 
 
 class _NodeCycle:
-    """The position in the cycle. Each branch of spread preferences has its own, or its first node would get all."""
+    """The position in the cycle. Each domain of spread preferences has its own, or its first node would get all."""
 
     def __init__(self) -> None:
-        #: {branch: id of the node that got its last task}
-        self._last: dict[_Branch, str] = {}
+        #: {domain: id of the node that got its last task}
+        self._last: dict[_Domain, str] = {}
         #: {tasks in a view of this version: `_last` at that point}, so that the same view gives the same plan.
-        self._version, self._starts = -1, dict[int, dict[_Branch, str]]()
+        self._version, self._starts = -1, dict[int, dict[_Domain, str]]()
 
     def place(self, group: Group, view: ClusterView) -> Placement | None:
         ids, capacity, tasks = view.nodes.ids, view.capacity(group), int(view.nodes.tasks.sum())
@@ -42,10 +42,10 @@ class _NodeCycle:
         domains = {key: view.nodes.domain(key) for key in spread_keys(group.preferences)}
 
         def take_turns(inside: Ints, count: int) -> Ints:
-            branch = tuple((key, values[codes[inside[0]]]) for key, (codes, values) in domains.items())
-            turns = (inside - bisect_right(ids, last.get(branch, ""))) % len(ids)
+            domain = tuple((key, values[codes[inside[0]]]) for key, (codes, values) in domains.items())
+            turns = (inside - bisect_right(ids, last.get(domain, ""))) % len(ids)
             counts = level(np.zeros(len(inside), np.int64), capacity[inside], count, (turns,))
-            last[branch] = ids[inside[(counts * len(ids) + turns).argmax()]]
+            last[domain] = ids[inside[(counts * len(ids) + turns).argmax()]]
             return counts
 
         own = view.nodes.tasks_of(group.service)
@@ -67,7 +67,7 @@ class RoundRobin(Strategy):
         self._cycle_of = lru_cache(maxsize=10_000)(lambda _: _NodeCycle())
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        """Return a plan that continues the cycle. Spread preferences choose the branch first."""
+        """Return a plan that continues the cycle. Spread preferences choose the domain first."""
         return place_in_turn(groups, view, self._cycle_of(view.scheduler_serial).place)
 
     def formula(self) -> str:

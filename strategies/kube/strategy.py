@@ -153,7 +153,7 @@ class Kube(Strategy):
             feasible = view.capacity(one) > 0
             if not feasible.any():
                 break
-            chosen = self._draw_best(-self.rank(one, view), _keep_next_branch(one, view, feasible), view)
+            chosen = self._draw_best(-self.rank(one, view), _keep_next_domain(one, view, feasible), view)
             counts[chosen] += 1
             if group.count > 1:
                 view = view.after(Placement(group.id, np.array([chosen]), np.ones(1, np.int64)))
@@ -235,13 +235,13 @@ class Kube(Strategy):
         return found
 
 
-def _keep_next_branch(one: Group, view: ClusterView, feasible: Flags) -> Flags:
-    """Return the feasible nodes in the branch that Docker's spread preferences choose. Pods have none of those."""
+def _keep_next_domain(one: Group, view: ClusterView, feasible: Flags) -> Flags:
+    """Return the feasible nodes in the domain that Docker's spread preferences choose. Pods have none of those."""
     if not one.preferences:
         return feasible
     own = view.nodes.tasks_of(one.service)
-    branch = spread_over(one.preferences, view.nodes, own, feasible * 1, 1, lambda inside, _: np.ones_like(inside))
-    return feasible & (branch > 0)
+    domain = spread_over(one.preferences, view.nodes, own, feasible * 1, 1, lambda inside, _: np.ones_like(inside))
+    return feasible & (domain > 0)
 
 
 def _total(scores: PodScores, feasible: Flags) -> Ints:

@@ -294,12 +294,12 @@ class BatchProblem:
         return create_goal(name, constant=constant, squares=squares, **parts)
 
     def _preferences(self) -> Iterator[Goal]:
-        """Return a goal for each level of spread preferences: the sum of squares over its branches."""
-        branches = [[*spread_branches(group, self._nodes)] for group in self.groups]
-        for depth in range(max(map(len, branches), default=0)):
+        """Return a goal for each level of spread preferences: the sum of squares over its domains."""
+        layers = [[*spread_branches(group, self._nodes)] for group in self.groups]
+        for depth in range(max(map(len, layers), default=0)):
             squares = []
             seen = set()
-            for group, domains in zip(self.groups, branches, strict=True):
+            for group, domains in zip(self.groups, layers, strict=True):
                 if depth >= len(domains) or (group.service, group.preferences) in seen:
                     continue
                 seen.add((group.service, group.preferences))
@@ -309,10 +309,10 @@ class BatchProblem:
                     if (other.service, other.preferences) == (group.service, group.preferences)
                 ]
                 own = self._nodes.tasks_of(group.service).astype(np.int64)
-                branch = domains[depth]
-                for code in range(int(branch.max(initial=-1)) + 1):
-                    inside = np.flatnonzero(branch[self.places] == code).tolist()
-                    squares.append((1, int(own[branch == code].sum()), self._cells(among, inside)))
+                codes = domains[depth]
+                for code in range(int(codes.max(initial=-1)) + 1):
+                    inside = np.flatnonzero(codes[self.places] == code).tolist()
+                    squares.append((1, int(own[codes == code].sum()), self._cells(among, inside)))
             yield create_goal(f"spread over label {depth + 1}", squares=squares)
 
     def _load_heights(self) -> Iterator[_Heights]:

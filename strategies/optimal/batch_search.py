@@ -145,14 +145,14 @@ class BatchSearch:
         most = np.minimum(state.wanted, problem.limit.sum(axis=0))
         placed = int(state.wanted.sum() - sum(values[: len(self._least_unplaced)]))
         # Otherwise it is not known which tasks a plan has, or what they score.
-        is_plain = placed == most.sum() and not self._goals.is_weighted.any()
+        has_known_tasks = placed == most.sum() and not self._goals.is_weighted.any()
         if problem.frozen.any():
             return bounds
-        if is_plain and self._objective.name == "pack":
+        if has_known_tasks and self._objective.name == "pack":
             usable, in_use = problem.limit.any(axis=1), nodes.guests > 0
             demand = (problem.need * most).sum(axis=1) - problem.free[:, usable & in_use].sum(axis=1)
             bounds[-1] = float(in_use.sum() + count_needed(-np.sort(-problem.free[:, usable & ~in_use]), demand))
-        elif self._objective.settings.is_fractional or (is_plain and self._objective.name == "spread"):
+        elif self._objective.settings.is_fractional or (has_known_tasks and self._objective.name == "spread"):
             if placed not in self._bounds:
                 self._bounds[placed] = self._objective.find_bounds(problem.limit, placed)
             for at, name in enumerate(self._names):

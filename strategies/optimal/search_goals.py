@@ -71,9 +71,9 @@ class SearchGoals:
         top = _LEVEL + max((len(keys) for _, keys in alike), default=0)
         for among in alike.values():
             group = problem.groups[among[0]]
-            for depth, branches in enumerate(spread_branches(group, self._nodes)):
-                there = np.bincount(branches, self._nodes.tasks_of(group.service)).astype(np.int64)
-                problem.rules.append(DomainRule("square", branches, [], among, 0, there, top - depth))
+            for depth, codes in enumerate(spread_branches(group, self._nodes)):
+                there = np.bincount(codes, self._nodes.tasks_of(group.service)).astype(np.int64)
+                problem.rules.append(DomainRule("square", codes, [], among, 0, there, top - depth))
                 self.names[top - depth] = f"spread over label {depth + 1}"
 
     def _add_service_squares(self, tier: int, services: Mapping[ServiceId, list[int]]) -> None:

@@ -148,12 +148,12 @@ def balancing_steps(have: Ints, numbers: Ints) -> list[tuple[int, int]]:
 
 def match_steps(have: Ints, numbers: Ints, domains: Sequence[Ints | Counts]) -> list[tuple[int, int]]:
     """Return `balancing_steps` within the first of the domains, and within as many of the others as have a target."""
-    branches, steps, have = [domains[0].astype(np.int64)], list[tuple[int, int]](), have.copy()
+    layers, steps, have = [domains[0].astype(np.int64)], list[tuple[int, int]](), have.copy()
     for domain in sorted(domains[1:], key=np.max):
-        branches.append(codes_of_pairs(branches[-1], domain.astype(np.int32)))
-    for codes in reversed(branches):
-        for branch in np.unique(codes[have > numbers]).tolist():
-            for source, target in balancing_steps(have, np.where(codes == branch, numbers, have)):
+        layers.append(codes_of_pairs(layers[-1], domain.astype(np.int32)))
+    for codes in reversed(layers):
+        for code in np.unique(codes[have > numbers]).tolist():
+            for source, target in balancing_steps(have, np.where(codes == code, numbers, have)):
                 have[source] -= 1
                 have[target] += 1
                 steps.append((source, target))

@@ -63,14 +63,17 @@ _NEWEST_FIRST = attrgetter("age", "id")
 
 
 def spread_branches(group: Group, nodes: NodeTable) -> Iterator[Ints]:
-    """Yield the code of each node's branch for each spread preference, outermost first."""
+    """Yield the code of each node's domain for each spread preference, outermost first.
+
+    Users' copies of `optimal` import it by this name.
+    """
     parents = np.zeros(len(nodes), np.int64)
     for key in spread_keys(group.preferences):
         parents = codes_of_pairs(parents, nodes.domain(key)[0])
         yield parents
 
 
-def list_branches(group: Group, view: ClusterView) -> list[Ints]:
+def list_domain_codes(group: Group, view: ClusterView) -> list[Ints]:
     """Return `spread_branches` with the preferences that the view adds for pods."""
     return [*spread_branches(replace(group, preferences=view.spread_preferences(group)), view.nodes)]
 
@@ -190,9 +193,9 @@ class ServicePlan:
         return self._skew_over(self.suited)
 
     @property
-    def branches(self) -> list[Ints]:
-        """The branch of each node for each spread preference."""
-        return [] if self.is_flat else self.skew.branches
+    def domains(self) -> list[Ints]:
+        """The domain of each node for each spread preference."""
+        return [] if self.is_flat else self.skew.domains
 
     def _skew_over(self, usable: Flags) -> ServiceSkew:
         return find_skew(usable, self._spread_domains, self.tiers if self._has_tiers else None)

@@ -12,15 +12,15 @@ from swarmlab.plugin import Counts, Ints, SortKeys
 
 
 def break_ties(
-    counts: Ints, held: Counts, capacity: Ints, branches: Sequence[Ints], read_keys: Callable[[Ints], SortKeys]
+    counts: Ints, held: Counts, capacity: Ints, domains: Sequence[Ints], read_keys: Callable[[Ints], SortKeys]
 ) -> Ints:
-    """Return the tasks per node if each goes to the first node by the keys, among the branches with the fewest tasks.
+    """Return the tasks per node if each goes to the first node by the keys, among the domains with the fewest tasks.
 
     Args:
         counts: The tasks per node of a placement that follows the same rule, but may break ties in any way.
         held: The tasks of the service that each node has already.
         capacity: Maximum number of further tasks for each node.
-        branches: The branch of each node for each spread preference, outermost first.
+        domains: The domain of each node for each spread preference, outermost first.
         read_keys: Returns the sort keys of the nodes after so many further tasks on each.
     """
     certain = np.maximum(counts - 1, 0)
@@ -29,8 +29,8 @@ def break_ties(
     pairs = zip(read_keys(certain), read_keys(counts), strict=True)
     keys = [np.concatenate((last[with_last], further[with_room])) for last, further in pairs]
     offers = nodes[np.lexsort((nodes, *keys[::-1]))]
-    for codes in reversed(branches):
-        # The tasks that the branch has when it is the turn of each offer.
+    for codes in reversed(domains):
+        # The tasks that the domain has when it is the turn of each offer.
         heights = np.bincount(codes, held + certain)[codes[offers]] + _count_earlier(codes[offers])
         offers = offers[heights.argsort(kind="stable")]
     return certain + np.bincount(offers[: len(with_last)], minlength=len(counts))

@@ -60,8 +60,8 @@ class ServiceSkew:
         self._find_excess = lru_cache(KEPT_NUMBERS // max(1, n))(self._compute_excess)
 
     @property
-    def branches(self) -> list[Ints]:
-        """The branch of each node, for each layer above the nodes."""
+    def domains(self) -> list[Ints]:
+        """The domain of each node, for each layer above the nodes."""
         return [each.child for each in self._layers[:-1]]
 
     def excess(self, numbers: Ints) -> int:

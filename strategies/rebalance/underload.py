@@ -8,7 +8,7 @@ import numpy as np
 from swarmlab.plugin import ClusterView, Counts, Flags, Floats, Ints, Trigger
 
 from .guest_load import GuestLoad, list_node_bound, shrink_sizes
-from .leveling import list_branches
+from .leveling import list_domain_codes
 from .load_targets import LoadTargets
 from .measured_load import MeasuredLoad, MeasuredRoom
 from .memory_load import MemoryLoad
@@ -134,15 +134,15 @@ def _find_movable(view: ClusterView, load: _ComparedLoad, targets: LoadTargets, 
     gains = np.zeros(counts.shape, np.bool_)
     for row, group in enumerate(groups):
         heights = _find_heights(needs[row], shares, load.sizes, part)
-        for inside, sources in _list_sources(list_branches(group, view), counts[row]):
+        for inside, sources in _list_sources(list_domain_codes(group, view), counts[row]):
             gains[row] |= inside & _find_gains(heights, counts[row], sources)
     return _MovableTasks(needs, counts, (gains & [*accepting.values()]) * counts.sum(axis=1, keepdims=True))
 
 
-def _list_sources(branches: Sequence[Ints], counts: Counts) -> Iterator[tuple[Flags, Flags]]:
-    """Yield the nodes of each innermost branch, and those whose tasks can move there and leave the branches as even."""
-    leaves = branches[-1] if branches else np.zeros(len(counts), np.int64)
-    levels = [(codes, np.bincount(codes, counts)[codes]) for codes in reversed(branches)]
+def _list_sources(domains: Sequence[Ints], counts: Counts) -> Iterator[tuple[Flags, Flags]]:
+    """Yield the nodes of each innermost domain, and those whose tasks can move there and leave the domains as even."""
+    leaves = domains[-1] if domains else np.zeros(len(counts), np.int64)
+    levels = [(codes, np.bincount(codes, counts)[codes]) for codes in reversed(domains)]
     for at in np.unique(leaves, return_index=True)[1].tolist():
         allowed = np.ones(len(counts), np.bool_)
         for codes, held in levels:

@@ -136,7 +136,7 @@ def spread_over(
 ) -> Ints:
     """Return the tasks per node if they are first spread over the values of `keys`, outermost first.
 
-    At each level a task goes to the branch with room that has the fewest `tasks`; ties go to the branch with the fewest
+    At each level a task goes to the domain with room that has the fewest `tasks`; ties go to the domain with the fewest
     other tasks, then to the lower value. A missing label is a value too.
 
     Args:
@@ -159,13 +159,13 @@ def spread_over(
         if depth == len(levels):
             counts[inside] = leaf(inside, count)
             return
-        values, branch = np.unique(levels[depth][inside], return_inverse=True)
-        held = np.bincount(branch, tasks[inside], len(values)).astype(np.int64)
-        others = np.bincount(branch, nodes.tasks[inside], len(values)).astype(np.int64) - held
-        room = np.bincount(branch, capacity[inside], len(values)).astype(np.int64)
+        values, domain = np.unique(levels[depth][inside], return_inverse=True)
+        held = np.bincount(domain, tasks[inside], len(values)).astype(np.int64)
+        others = np.bincount(domain, nodes.tasks[inside], len(values)).astype(np.int64) - held
+        room = np.bincount(domain, capacity[inside], len(values)).astype(np.int64)
         shares = level(held, room, count, others)
         for number in np.flatnonzero(shares).tolist():
-            descend(inside[branch == number], int(shares[number]), depth + 1)
+            descend(inside[domain == number], int(shares[number]), depth + 1)
 
     descend(np.arange(len(capacity), dtype=np.int64), count, 0)
     return counts

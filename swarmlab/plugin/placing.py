@@ -38,22 +38,22 @@ def place_in_turn(
 
 
 def place_one_by_one(group: Group, view: ClusterView, sort: Callable[[Group, ClusterView], SortKeys]) -> Placement:
-    """Return a placement for which the nodes are sorted again after each task. Spread preferences choose its branch."""
+    """Return a placement for which the nodes are sorted again after each task. Spread preferences choose its domain."""
     nodes, capacity = view.nodes, view.capacity(group)
 
-    def place_in_branch(inside: Ints, count: int) -> Ints:
+    def place_in_domain(inside: Ints, count: int) -> Ints:
         nonlocal view
         room = np.zeros_like(capacity)
         room[inside] = capacity[inside]
         for _ in range(min(count, room.sum())):
             node = first_node(room, sort(group, view))
-            assert node is not None, "the branch has room"
+            assert node is not None, "the domain has room"
             room[node] -= 1
             view = view.after(place_on_node(group, node))
         return (capacity - room)[inside]
 
     own = nodes.tasks_of(group.service)
-    return Placement.of(group.id, spread_over(group.preferences, nodes, own, capacity, group.count, place_in_branch))
+    return Placement.of(group.id, spread_over(group.preferences, nodes, own, capacity, group.count, place_in_domain))
 
 
 def fill_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
@@ -67,17 +67,17 @@ def fill_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | N
     if not group.preferences:
         return Placement.of(group.id, fill(order, capacity, group.count))
 
-    def fill_branch(inside: Ints, count: int) -> Ints:
+    def fill_domain(inside: Ints, count: int) -> Ints:
         among = np.zeros(len(nodes), np.bool_)
         among[inside] = True
         return fill(order[among[order]], capacity, count)[inside]
 
     own = nodes.tasks_of(group.service)
-    return Placement.of(group.id, spread_over(group.preferences, nodes, own, capacity, group.count, fill_branch))
+    return Placement.of(group.id, spread_over(group.preferences, nodes, own, capacity, group.count, fill_domain))
 
 
 def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
-    """Return a placement that gives each task to the node that is then first. Spread preferences choose its branch.
+    """Return a placement that gives each task to the node that is then first. Spread preferences choose its domain.
 
     There are three keys or more. The second one is a count, which each task raises by one. The others stay as they are.
     With `view.tie_domains`, the count of a node's domain follows its own.
@@ -111,14 +111,14 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
             return Placement(group.id, read_only(first), read_only(np.ones(len(first), np.int64)))
         return Placement.of(group.id, level(heights, capacity, group.count, ties))
 
-    def level_branch(inside: Ints, count: int) -> Ints:
+    def level_domain(inside: Ints, count: int) -> Ints:
         counts, within = np.zeros(len(inside), np.int64), tuple(key[inside] for key in ties)
         for tier in np.unique(tiers[inside]) if has_tiers else [0]:
             room = np.where(tiers[inside] == tier, capacity[inside], 0)
             counts += level(heights[inside], room, count - int(counts.sum()), within)
         return counts
 
-    return Placement.of(group.id, spread_over(preferences, view.nodes, own, capacity, group.count, level_branch))
+    return Placement.of(group.id, spread_over(preferences, view.nodes, own, capacity, group.count, level_domain))
 
 
 def _level_with_domains(heights: Ints, room: Ints, count: int, domains: Ints, ties: SortKeys) -> Ints:

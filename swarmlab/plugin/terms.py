@@ -30,7 +30,7 @@ _SERVICE_LABELS = "service.labels."
 _NODE_LABELS = ("node.labels.", "engine.labels.")
 _OPTIONS = ("domain", "max", "weight", "symmetric", "decides")
 _TOKEN = re.compile(r'\s*(?:(?P<text>"[^"]*")|(?P<sign>==|!=|=)|(?P<word>[^\s=!"]+)|(?P<bad>\S))')
-_PLAIN = re.compile(r'[^\s=!"]+')
+_UNQUOTED = re.compile(r'[^\s=!"]+')
 
 
 def apart(service: str | ServiceView, other: str | ServiceView, *, by: str = "node", hard: bool = True) -> Term:
@@ -269,4 +269,4 @@ def _is_bare(name: str) -> bool:
 
 
 def _quoted(value: str) -> str:
-    return value if _PLAIN.fullmatch(value) else f'"{value}"'
+    return value if _UNQUOTED.fullmatch(value) else f'"{value}"'

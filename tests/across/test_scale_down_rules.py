@@ -160,7 +160,7 @@ def test_a_rule_without_a_preference_leaves_dockers_order(seed):
     kept = [slot for slot in slots if slot not in removals]
     running = {slot: own for slot, own in slots.items() if own[0].status.state is api.TaskState.RUNNING}
     assert len(kept) == count
-    assert [slot for slot in kept if slot in running] == choose_slots_to_keep(running, count, context.find_branch)
+    assert [slot for slot in kept if slot in running] == choose_slots_to_keep(running, count, context.find_domains)
     assert ReplicatedOrchestrator(rng)._choose_slots(slots, count, context) == kept
 
 

@@ -359,7 +359,7 @@ class Host(HookCalls):
             return None
         return self.traits_of(self.strategy).shortcuts
 
-    def find_plain_traits(self) -> StrategyTraits | None:
+    def find_simple_traits(self) -> StrategyTraits | None:
         """Return the traits for all groups without labels, if a round may do without their plans; else None."""
         if not self.is_unwatched or self.registry.pools:
             return None

@@ -22,7 +22,7 @@ MOST_VALUES = 200_000
 #: Bytes of an array that count as one value, and the values of a `Random`.
 _ARRAY_BYTES, _RANDOM_VALUES = 1000, 625
 #: Packages whose classes may be the bases of a recorded object.
-_PLAIN_PACKAGES = frozenset({"abc", "builtins", "collections", "msgspec", "types", "typing"})
+_BASE_PACKAGES = frozenset({"abc", "builtins", "collections", "msgspec", "types", "typing"})
 _PRODUCT = ("swarmlab", *SHIPPED)
 _CONTAINERS = (OrderedDict, dict, list, deque, set, tuple, frozenset)
 _ATOMS = frozenset({bool, bytes, float, int, str, type(None)})
@@ -98,7 +98,7 @@ class StateRecord:
         elif kind is np.ndarray:
             if self._reserve(value.nbytes // _ARRAY_BYTES):
                 self._undo.append(partial(_restore_array, value, value.copy()))
-        elif value is self._owner or all(map(self._is_plain, kind.__mro__)):
+        elif value is self._owner or all(map(self._is_restorable, kind.__mro__)):
             return self._record_instance(value)
         elif _is_resource(kind):
             self._resources[id(value)] = value
@@ -146,8 +146,8 @@ class StateRecord:
         self._undo.append(partial(_restore_class, cls, attributes))
         return attributes.values()
 
-    def _is_plain(self, cls: type) -> bool:
-        return _to_package(cls) in _PLAIN_PACKAGES or self._is_own(cls)
+    def _is_restorable(self, cls: type) -> bool:
+        return _to_package(cls) in _BASE_PACKAGES or self._is_own(cls)
 
     def _is_own(self, cls: type) -> bool:
         """Return whether the class is from the owner's package, or from a file that is not installed."""

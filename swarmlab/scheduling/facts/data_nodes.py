@@ -155,7 +155,7 @@ def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = (), written: C
             and (mount.is_writable or normpath(mount.source) in written)
             and not is_below(mount.source, shared)
         ):
-            found[normpath(mount.source)] = mount.is_plain_volume
+            found[normpath(mount.source)] = mount.is_default_volume
     return found
 
 

@@ -62,7 +62,7 @@ class MountedData(NamedTuple):
     #: A template in its source that another node or task fills in differently, so that no storage can share the data.
     template: str = ""
     #: It is a volume of the driver `local` that stands for no folder.
-    is_plain_volume: bool = False
+    is_default_volume: bool = False
 
 
 def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
@@ -82,9 +82,15 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
             # The volume of a plugin is known by its name; one of the driver `local` by its device.
             names = (source,) if is_local or driver.name not in ("", "local") else ()
             template = find_own_name(*names, *driver.options.values())
-            is_plain = kind == "volume" and is_local and driver.name in ("", "local")
+            is_default = kind == "volume" and is_local and driver.name in ("", "local")
             yield MountedData(
-                named or kind, source, mount.target, is_local or bool(template), not mount.readonly, template, is_plain
+                named or kind,
+                source,
+                mount.target,
+                is_local or bool(template),
+                not mount.readonly,
+                template,
+                is_default,
             )
 
 

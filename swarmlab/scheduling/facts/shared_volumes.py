@@ -20,7 +20,7 @@ def find_named_volumes(spec: api.TaskSpec) -> dict[str, bool]:
     """Return {local volume with a fixed name: whether the task writes to it}."""
     mounts = sorted(find_mounted_data(spec), key=lambda mount: mount.is_writable)
     return {
-        one.source: one.is_writable for one in mounts if one.is_plain_volume and one.source and "{{" not in one.source
+        one.source: one.is_writable for one in mounts if one.is_default_volume and one.source and "{{" not in one.source
     }
 
 

@@ -24,7 +24,7 @@ class ReplicaTable(NamedTuple):
     #: For a placed slot, the index of its node; otherwise -1.
     node: Ints
     #: For each spread preference, outermost first: the domain of a placed slot; otherwise -1.
-    branches: Ints
+    domains: Ints
     #: How much the hard affinity of other tasks needs the replica.
     weight: Ints
 
@@ -92,8 +92,8 @@ def sort_replicas(replicas: ReplicaTable, scores: ReplicaScores | None = None) -
     docker = count_ahead(replicas.node, (*safety, *policies, replicas.slot)), replicas.slot
     # 5. The fullest domain of each spread preference. The later keys choose the replica within it.
     spread: tuple[Ints, ...] = ()
-    for domains in replicas.branches[::-1]:
-        spread = count_ahead(domains, (*safety, *spread, *policies, *docker)), *spread
+    for codes in replicas.domains[::-1]:
+        spread = count_ahead(codes, (*safety, *spread, *policies, *docker)), *spread
     key = (*safety, *spread, *policies, *docker)
     return np.lexsort(key[::-1])[::-1]
 
@@ -113,17 +113,17 @@ def sort_slot_nodes(slots: Slots, replicas: ReplicaTable, scores: ReplicaScores 
 
 
 def read_replicas(
-    slots: Slots, find_branch: Callable[[api.NodeId], tuple[str, ...]], find_index: Callable[[api.NodeId], int | None]
+    slots: Slots, find_domains: Callable[[api.NodeId], tuple[str, ...]], find_index: Callable[[api.NodeId], int | None]
 ) -> ReplicaTable:
     """Return the table of the slots, in their order.
 
     Args:
         slots: The slots of one service.
-        find_branch: Returns a node's value for each spread preference.
+        find_domains: Returns a node's value for each spread preference.
         find_index: Returns a number for a node; None if there is no such node.
     """
-    levels = len(find_branch(api.NodeId("")))
-    nodes, branches = np.full(len(slots), -1, np.int64), np.full((levels, len(slots)), -1, np.int64)
+    levels = len(find_domains(api.NodeId("")))
+    nodes, domains = np.full(len(slots), -1, np.int64), np.full((levels, len(slots)), -1, np.int64)
     rows_on: dict[api.NodeId, list[int]] = {}
     for row, (task, *others) in enumerate(slots.values()):
         if not others:
@@ -131,10 +131,10 @@ def read_replicas(
     codes: dict[tuple[str, ...], int] = {}
     for node, rows in rows_on.items():
         if (index := find_index(node)) is not None:
-            nodes[rows], path = index, find_branch(node)
+            nodes[rows], path = index, find_domains(node)
             for level in range(levels):
-                branches[level, rows] = codes.setdefault(path[: level + 1], len(codes))
+                domains[level, rows] = codes.setdefault(path[: level + 1], len(codes))
 
     running = {task.slot for tasks in slots.values() for task in tasks if task.status.state is api.TaskState.RUNNING}
     is_running = np.array([number in running for number in slots], np.bool_)
-    return ReplicaTable(np.array([*slots], np.int64), is_running, nodes >= 0, nodes, branches, np.zeros_like(nodes))
+    return ReplicaTable(np.array([*slots], np.int64), is_running, nodes >= 0, nodes, domains, np.zeros_like(nodes))

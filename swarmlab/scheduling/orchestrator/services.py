@@ -167,10 +167,10 @@ class ReplicatedOrchestrator(Orchestrator):
     def _choose_slots(self, slots: Mapping[int, Sequence[api.Task]], count: int, context: ServiceContext) -> list[int]:
         """Return the slots that a scale-down keeps, ascending, if no policy has a preference."""
         if not context.prepares_first:
-            return choose_slots_to_keep(slots, count, context.find_branch)
+            return choose_slots_to_keep(slots, count, context.find_domains)
         nodes = dict.fromkeys(tasks[0].node_id for tasks in slots.values())
         indexes = {node: index for index, node in enumerate(nodes) if node}
-        replicas = read_replicas(slots, context.find_branch, indexes.get)
+        replicas = read_replicas(slots, context.find_domains, indexes.get)
         weights = self._weigh(
             context.service.id, sort_slot_nodes(slots, replicas), self._removing, self._view, context.now
         )
@@ -377,27 +377,27 @@ def _without_new_move_task(tasks: Sequence[api.Task]) -> Sequence[api.Task]:
 def choose_slots_to_keep(
     slots: Mapping[int, Sequence[api.Task]],
     count: int,
-    find_branch: Callable[[api.NodeId], tuple[str, ...]] = lambda _: (),
+    find_domains: Callable[[api.NodeId], tuple[str, ...]] = lambda _: (),
 ) -> list[int]:
     """Return the numbers of the `count` slots that stay in a simulation of Docker, ascending.
 
     Slots with a running task come before others, low numbers before high ones. In that order, each slot is the n-th
     copy on its node; then all first copies come before all second ones, and so on. A slot without a node, or with more
     than one task, comes last. Ties keep their order. Source: SwarmKit `replicated/services.go`, with a stable sort.
-    Unlike there, the same is then done for the branches of each placement preference, the outermost last.
+    Unlike there, the same is then done for the domains of each placement preference, the outermost last.
 
     `slots`: {number: active tasks of the slot}, at least `count` of them.
     """
     order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
     nodes = {number: slots[number][0].node_id for number in order if len(slots[number]) == 1}
-    paths = {number: (*find_branch(node), node) for number, node in nodes.items() if node}
+    paths = {number: (*find_domains(node), node) for number, node in nodes.items() if node}
     placed = list(paths)
     deepest = max(map(len, paths.values()), default=0)
     for depth in range(deepest, 0, -1):
         copies, rank = dict[tuple[str, ...], int](), {}
         for number in placed:
-            branch = paths[number][:depth]
-            rank[number] = copies[branch] = copies.get(branch, 0) + 1
+            domain = paths[number][:depth]
+            rank[number] = copies[domain] = copies.get(domain, 0) + 1
         placed.sort(key=rank.__getitem__)
     ranking = [*placed, *(number for number in order if number not in paths)]
     return sorted(ranking[:count])

@@ -344,7 +344,7 @@ class ServiceContext:
         is_running = task.status.state is api.TaskState.RUNNING and is_live(task)
         return is_running and self.prepares_first and not node_is_lost(self.view.node(task.node_id))
 
-    def find_branch(self, node_id: api.NodeId) -> tuple[str, ...]:
+    def find_domains(self, node_id: api.NodeId) -> tuple[str, ...]:
         """Return the node's value for each placement preference. Docker reads none when it scales down."""
         placement, node = self.service.spec.task.placement, self.view.node(node_id)
         if placement is None or not placement.preferences or is_attached(self.view):

@@ -67,15 +67,15 @@ def random_jobs(rng):
 @pytest.fixture
 def planned(monkeypatch):
     """Return the list of all groups that strategies have got."""
-    groups, plan_groups, place_plain_tasks = [], Host.plan_groups, scheduling_round.place_plain_tasks
+    groups, plan_groups, place_simple_tasks = [], Host.plan_groups, scheduling_round.place_simple_tasks
 
-    def place_plain(batches, *others):
-        unplaced = place_plain_tasks(batches, *others)
+    def place_simple(batches, *others):
+        unplaced = place_simple_tasks(batches, *others)
         if unplaced is not None:
             groups.extend(batches)
         return unplaced
 
-    monkeypatch.setattr(scheduling_round, "place_plain_tasks", place_plain)
+    monkeypatch.setattr(scheduling_round, "place_simple_tasks", place_simple)
     monkeypatch.setattr(Host, "plan_groups", lambda *given: groups.extend(given[1]) or plan_groups(*given))
     monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", 1)
     return groups

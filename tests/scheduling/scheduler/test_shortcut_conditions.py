@@ -28,23 +28,23 @@ def load_host(*plugins, **options):
 
 
 def test_a_yardstick_needs_plans():
-    assert load_host().find_plain_traits() is not None
-    assert load_host(yardstick="binpack").find_plain_traits() is None
+    assert load_host().find_simple_traits() is not None
+    assert load_host(yardstick="binpack").find_simple_traits() is None
 
 
 def test_a_cost_needs_plans_until_its_hook_is_removed(tmp_path):
     path = tmp_path / "costly.py"
     path.write_text("from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_cost(node): return 1.0\n")
     host = load_host(str(path))
-    assert host.find_plain_traits() is None
+    assert host.find_simple_traits() is None
     host.registry.hooks = host.hooks.without("swarmlab_cost")
-    assert host.find_plain_traits() is not None
+    assert host.find_simple_traits() is not None
 
 
 def test_shipped_terms_need_plans_unless_they_need_labels(monkeypatch):
-    assert load_host("affinity").find_plain_traits() is not None
+    assert load_host("affinity").find_simple_traits() is not None
     monkeypatch.delattr(affinity, "needs_labels")
-    assert load_host("affinity").find_plain_traits() is None
+    assert load_host("affinity").find_simple_traits() is None
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ class PoolCluster:
         self.trace, self.node, self.host = trace, node, host
         self._specs = specs
         #: No plugin of such a run has a say in where tasks fit, so the samples need not ask them.
-        self._plain_host = Host(host.strategy, catalog=host.registry.catalog)
+        self._host_without_plugins = Host(host.strategy, catalog=host.registry.catalog)
         #: {job: when it began to wait}, and {job: its end}
         self.waiting: dict[int, api.Instant] = {}
         self.running: dict[int, int] = {}
@@ -112,7 +112,7 @@ class PoolCluster:
     def current_view(self) -> SchedulerView:
         """Return the view that a scheduler would have now, without the pending tasks."""
         columns, snapshot = self.placement()
-        return columns.cluster_view(snapshot, self.events.now, random.Random(0), self._plain_host)
+        return columns.cluster_view(snapshot, self.events.now, random.Random(0), self._host_without_plugins)
 
     def count_waiting(self) -> int:
         """Return the number of jobs that wait."""

@@ -33,7 +33,7 @@ from swarmlab.plugin.views import ClusterView
 
 _T = TypeVar("_T")
 _V = TypeVar("_V", bound=api.Value)
-_PLAIN_MOVE: tuple[type, ...] = (str, str, str, float, float)
+_MOVE_TYPES: tuple[type, ...] = (str, str, str, float, float)
 
 
 def describe_type(value: object) -> str:
@@ -140,7 +140,7 @@ def to_moves(given: object) -> Moves:
         raise InvalidResult(f"gave {describe_type(several)}, wanted Moves, one Move, several or None")
     moves: dict[api.TaskId, Move] = {}
     for each in several:  # A generator without an end soon repeats a task.
-        move = _to_plain_move(check_type(each, Move, "has a move that is"))
+        move = _to_exact_types(check_type(each, Move, "has a move that is"))
         if move.task in moves:
             raise InvalidResult(f"moves the task {move.task} twice")
         moves[move.task] = move
@@ -148,9 +148,9 @@ def to_moves(given: object) -> Moves:
     return replace(whole, moves=tuple(moves.values()), kept=kept)
 
 
-def _to_plain_move(move: Move) -> Move:
+def _to_exact_types(move: Move) -> Move:
     """Return the move with ids for objects, and without scalars of numpy, which the log cannot encode."""
-    if (type(move.task), type(move.to), type(move.reason), type(move.gain), type(move.cost)) == _PLAIN_MOVE:
+    if (type(move.task), type(move.to), type(move.reason), type(move.gain), type(move.cost)) == _MOVE_TYPES:
         return move
     for name in ("task", "to", "reason", "gain", "cost"):
         if isinstance(value := getattr(move, name), np.generic):

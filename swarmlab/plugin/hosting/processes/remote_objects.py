@@ -21,7 +21,7 @@ from swarmlab.plugin.views import EqualTargets, ServiceMapping
 #: The counts of all services are read at once after single reads have cost as much. One costs as much as so many tasks.
 FEW_READS, TASKS_PER_READ = 3, 200
 #: Arguments of these types are compared by value.
-_PLAIN_TYPES = (str, int, float)
+_SCALAR_TYPES = (str, int, float)
 #: Members of a view or node table that all its branches share.
 _SHARED = frozenset(
     (
@@ -67,7 +67,7 @@ class RemoteObject:
         arguments = tuple(map(to_argument, arguments))
         cache = self._shared if name in _SHARED else self._own
         # Arguments are stored with the value, so that no other object gets their id.
-        key = (function, *[one if isinstance(one, _PLAIN_TYPES) else id(one) for one in arguments])
+        key = (function, *[one if isinstance(one, _SCALAR_TYPES) else id(one) for one in arguments])
         if key not in cache:
             path = name if self._view is None else f"nodes.{name}"
             result = types_of(function)[1]

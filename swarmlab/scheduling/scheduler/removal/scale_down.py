@@ -36,7 +36,7 @@ def choose_removals(
     service, limit = context.service.id, _TimeLimit(host)
     stopping = (task for task in view.snapshot.tasks_of(service) if view.is_on_node(task) and not is_active(task))
     view, group = view.with_rooms([*map(room_of, stopping)], 1), view.group_of(service)
-    replicas, scorer = read_replicas(slots, context.find_branch, view.nodes.index), ReplicaScorer(group, view, host)
+    replicas, scorer = read_replicas(slots, context.find_domains, view.nodes.index), ReplicaScorer(group, view, host)
     is_ordered = not scorer.has_rules and _removes_in_order(group, host)
     hooks = {each.plugin for each in host.hooks.scale_downs}
     removals: dict[int, str] = {}

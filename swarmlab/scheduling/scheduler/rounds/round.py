@@ -22,7 +22,6 @@ from swarmlab.scheduling.scheduler.pending.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks, RoundTasks, TaskBatch
 from swarmlab.scheduling.scheduler.rounds.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.rounds.placer import StepPlacer, UnplacedTasks
-from swarmlab.scheduling.scheduler.rounds.plain_tasks import place_plain_tasks
 from swarmlab.scheduling.scheduler.rounds.refusals import (
     GivesUp,
     MissedTurn,
@@ -33,6 +32,7 @@ from swarmlab.scheduling.scheduler.rounds.refusals import (
     find_tasks_to_stop,
 )
 from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges, StaysPending
+from swarmlab.scheduling.scheduler.rounds.simple_tasks import place_simple_tasks
 from swarmlab.scheduling.scheduler.rounds.steps import DataReturn, RoundStep, Stage, StepQueue, are_all_new
 from swarmlab.scheduling.scheduler.views.decision_history import DecisionHistory
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
@@ -72,12 +72,12 @@ class SchedulingRound:
             self._decide_new(tasks.unassigned, pending, backlog)
 
     def _decide_new(self, batches: list[TaskBatch], pending: PendingTasks, backlog: Backlog | None) -> None:
-        """Place new tasks, which need only one step and no claims. In a simulation, try `plain_tasks` first."""
+        """Place new tasks, which need only one step and no claims. In a simulation, try `simple_tasks` first."""
         changes, before = self.changes, self.changes.view
         unplaced: list[UnplacedTasks] = []
         placer = None
         for offer in self._offer(batches, backlog) if backlog else [batches]:
-            left = place_plain_tasks(offer, pending, changes, self._host)
+            left = place_simple_tasks(offer, pending, changes, self._host)
             if left is None:
                 placer = placer or StepPlacer(changes, self._host, ())
                 left = placer.plan(RoundStep(Stage.NEW, offer))

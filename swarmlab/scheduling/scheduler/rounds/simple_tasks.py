@@ -13,14 +13,14 @@ from swarmlab.scheduling.scheduler.rules.filters import RESOURCES
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
-def place_plain_tasks(
+def place_simple_tasks(
     batches: Sequence[TaskBatch], pending: PendingTasks, changes: RoundChanges, host: Host
 ) -> list[UnplacedTasks] | None:
     """Do what `StepPlacer.plan` would, group by group. None, without any effect: that is not known to be the same.
 
     The result lacks the tasks that only go on waiting for resources.
     """
-    traits = host.find_plain_traits()
+    traits = host.find_simple_traits()
     if traits is None or changes.records_reasons or changes.view.has_ties:
         return None
     snapshot, strategy = changes.view.snapshot, traits.strategy
