@@ -55,6 +55,8 @@ class TroubleTracker:
         #: {service: when to look at it}
         self._due: dict[api.ServiceId, api.Instant] = {}
         self._earliest = _NEVER
+        #: {service with a trouble: its latest change}, if it has not been looked at since. Empty in a live cluster.
+        self._changed_at: dict[api.ServiceId, api.Instant] = {}
         self._failures = Counter(task.service_id for task in history.view.tasks() if task.status.state in FAILED)
         #: When the next services may be looked at.
         self._next = now
@@ -82,10 +84,13 @@ class TroubleTracker:
                 case api.Service() as service:
                     # Its update may have failed, or the service is gone.
                     self._look(service.id, now)
+                    changed[service.id] = None
                 case api.Node() as node if isinstance(change.old, api.Node) and change.old.status != node.status:
                     changed |= {task.service_id: None for task in committed.view.tasks_on(node.id) if task.service_id}
         for service_id in changed:
             self._look_soon(service_id, now)
+            if service_id in self.present and not self._is_live:
+                self._changed_at[service_id] = now
 
     def check(self, now: api.Instant) -> Iterator[tuple[api.Instant, ServiceTrouble]]:
         """Yield what has changed until now, each with its instant and with `at` 0. Call this before each commit."""
@@ -96,8 +101,10 @@ class TroubleTracker:
                     break
                 del self._due[service]
                 seen += len(self._history.view.tasks_of(service))
-                if trouble := self._update(service, at, lost):
-                    yield at, trouble
+                # What is found has held since the change. A playback that stops there must not show the earlier text.
+                since = self._changed_at.pop(service, at)
+                if trouble := self._update(service, since, lost):
+                    yield since, trouble
             self._next = api.after(at, api.Duration(PAUSE * min(seen, TASKS) // TASKS))
             self._earliest = min(self._due.values(), default=_NEVER)
 

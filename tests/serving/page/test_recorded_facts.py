@@ -131,6 +131,23 @@ def test_the_loss_of_a_node_alone_begins_a_trouble():
     assert [(one.wanted, one.say) for one in recorder.troubles] == [(1, "web.1 is on a node that is not ready")]
 
 
+@pytest.mark.parametrize(("is_live", "end"), [(False, 620), (True, 621)])
+def test_a_trouble_ends_with_its_cause_and_on_a_live_page_a_second_later(is_live, end):
+    recorder = a_recorder(WEB, RUNNING, is_live=is_live)
+    update(recorder, 600, api.Node, "w1", status=api.NodeStatus(state=api.NodeState.DOWN))
+    update(recorder, 620, api.Node, "w1", status=api.NodeStatus(state=api.NodeState.READY))
+    recorder.advance(at(630))
+    assert [(one.at, bool(one.say)) for one in recorder.troubles] == [(601, True), (end, False)]
+
+
+def test_a_trouble_changes_no_earlier_than_its_service():
+    recorder = a_recorder(a_service("web", 3), RUNNING, now=at(600))
+    update(recorder, 610, api.Task, "old", status=api.TaskStatus(state=State.RUNNING, message="still"))
+    commit(recorder, 610.001, api.Delete(api.Service, "web"))
+    recorder.advance(at(630))
+    assert [(one.at, one.removed) for one in recorder.troubles[1:]] == [(610.001, True)]
+
+
 def test_an_exit_explains_only_the_next_wait_of_its_slot():
     recorder = a_recorder(WEB, RUNNING)
     for second, old, new, state in [(1, "old", "next", State.COMPLETE), (3, "next", "last", State.SHUTDOWN)]:
