@@ -47,6 +47,7 @@ class _Task:
     has_ended: bool = False
     #: Whether it replaces a replica that was lost less than `RESTART_AFTER` ago.
     is_held: bool = False
+    held_until: int = 0
     #: Meanwhile, the node on which its predecessor has failed, if that is up.
     failed_on: str = ""
     #: Or the node that was lost with its predecessor. It waits only while that node stays lost.
@@ -158,10 +159,16 @@ class _WorkloadRun:
             task.is_accepted = task.runs = False
             self._tasks.append(self._tasks.pop(self._tasks.index(task)))  # Older pending tasks are placed first.
             if task.is_replica:
-                task.is_held, task.failed_on, task.lost_on = True, failed_on, lost_on
-                self._schedule(self._now + RESTART_AFTER, self._release, task)
+                earlier = task.failed_on if task.is_held else ""  # It has not run since that failure.
+                task.is_held, task.failed_on, task.lost_on = True, failed_on or earlier, lost_on
+                task.held_until = self._now + RESTART_AFTER
+                self._schedule(task.held_until, self._end_delay, task)
             elif task.end is not None:
                 task.lifetime, task.end = task.end - self._now, None
+
+    def _end_delay(self, task: _Task) -> None:
+        if task.held_until == self._now:  # A further loss begins the delay again.
+            self._release(task)
 
     def _release(self, task: _Task) -> None:
         was_held, task.is_held = task.is_held, False
