@@ -26,7 +26,6 @@ from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, is_shipped
 from swarmlab.plugin.hosting.hooks.shortcuts import find_changing, places_singly
 from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
-from swarmlab.plugin.hosting.notes.plugin_notes import CORRECTED
 from swarmlab.plugin.hosting.placement.ladders import compute_ladder
 from swarmlab.testing.check_report import UNUSUAL, Report, Result
 from swarmlab.testing.cluster_checks import CHECKS, ClusterCheck, StrategyUnderTest
@@ -341,8 +340,8 @@ def _find_correction(subject: StrategyUnderTest, tried: Sequence[AnyCase]) -> li
             groups, view = subject.find_groups(case)
             if any(group.preferences for group in groups):
                 host.place(groups, view)
-        if notes := [text for _, text in host.list_notes() if text.startswith(CORRECTED)]:
-            return notes[:1]
+        if note := host.plugin_notes.find_correction(host.strategy):
+            return [note]
     return []
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.control_plane.recording.frames import MovesPlanned, RoundFrame
+from swarmlab.control_plane.recording.frames import MovesPlanned, RoundFrame, format_deferrals
 from swarmlab.framework.component import Effect, Event
 from swarmlab.framework.store import BecameLeader, Committed
 from swarmlab.plugin import Host
@@ -12,6 +12,7 @@ from swarmlab.plugin.hosting.calls.caller import GROUP_HOOKS
 from swarmlab.plugin.hosting.usage_history import SlotSamples
 from swarmlab.scheduling.rebalancer import PlanWithContext
 from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord
+from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral
 
 
 class CommitSeen(NamedTuple):
@@ -72,11 +73,12 @@ class DecisionRecorder:
         if self._subscribers:
             self._notify(TermEnded(now))
 
-    def on_round(self, now: api.Instant, put_off: tuple[str, ...], turn: TurnRecord | None) -> None:
-        """Publish a scheduling round. `put_off`: the groups that it did not decide yet."""
+    def on_round(self, now: api.Instant, deferred: tuple[Deferral, ...], turn: TurnRecord | None) -> None:
+        """Publish a scheduling round. `deferred`: the tasks that it did not decide yet."""
         if self._subscribers:
             host = self._host
             usage = host.usage(now) if host.hooks.usages else None
+            put_off = format_deferrals(deferred)
             self._notify(RoundFrame(at=now, put_off=put_off, left_out=host.missing_hooks, usage=usage, turn=turn))
 
     def on_usage(self, samples: SlotSamples) -> None:

@@ -110,10 +110,10 @@ class ShadowScheduler:
         view = self._columns.cluster_view(self._view, now, self._rng, self.host)
         scheduling_round = SchedulingRound(self._columns, view, self.host, DecisionHistory())
         if self._queue is None:
-            scheduling_round.decide(self._pending_tasks, frame.put_off)
+            scheduling_round.decide(self._pending_tasks, frame.deferrals)
         else:
             self._queue.decide(
-                scheduling_round, self._pending_tasks, frame.put_off, frame.turn.at if frame.turn else None
+                scheduling_round, self._pending_tasks, frame.deferrals, frame.turn.at if frame.turn else None
             )
         placed = {
             action.object.id: action.object.node_id

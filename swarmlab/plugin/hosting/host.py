@@ -451,7 +451,7 @@ class Host(HookCalls):
     ) -> _T | _U:
         """Return the result of `work`, which calls a method of the strategy; `otherwise` if that fails."""
         if not is_shipped(type(strategy)):
-            work = partial(self.plugin_notes.record, strategy.name, work)
+            work = partial(self.plugin_notes.names.record, strategy.name, work)
         result = self.caller.call(work, strategy.name, hook, otherwise, timeout=timeout, arguments=arguments)
         if self.caller.pop_interrupted(strategy.name):
             reset_strategy(strategy)

@@ -57,6 +57,7 @@ from swarmlab.scheduling.scheduler.queue.job_plans import reserved_nodes
 from swarmlab.scheduling.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.scheduling.scheduler.removal.replica_scores import ReplicaScorer
 from swarmlab.scheduling.scheduler.removal.scale_down import RemovalPace, choose_removals
+from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral, DeferredGroup
 from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
 from swarmlab.scheduling.scheduler.views.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
@@ -112,7 +113,7 @@ class Scheduler:
         debounce: Time without such commits before a round begins.
         latency: Longest time from the first such commit to the round.
         memory: Failure history of an earlier scheduler, for the first leader term.
-        on_round: Called after each round, with its time, the ids of the deferred groups, and the queue's turn.
+        on_round: Called after each round, with its time, the tasks that it has deferred, and the queue's turn.
         explains: Record the reasons of decisions, and update the text of a pending task whenever its reasons change,
             not only once.
         places: Assign tasks to nodes. If not, a round only finds why pending tasks have no node.
@@ -128,7 +129,7 @@ class Scheduler:
         debounce: api.Duration = api.Duration(50 * api.MILLISECOND),  # noqa: B008 - an integer
         latency: api.Duration = api.SECOND,
         memory: FailureHistory | None = None,
-        on_round: Callable[[api.Instant, tuple[str, ...], TurnRecord | None], None] | None = None,
+        on_round: Callable[[api.Instant, tuple[Deferral, ...], TurnRecord | None], None] | None = None,
         explains: bool = True,
         places: bool = True,
     ) -> None:
@@ -489,7 +490,8 @@ class Scheduler:
             pending = self._pending_tasks.tasks.values()
             if self._on_round is not None and any(OBSERVED in task.annotations.labels for task in pending):
                 # Shadows decide about these tasks before they get their nodes, and about the others later.
-                self._on_round(now, tuple(batch.id for batch in self._pending_tasks.for_round().unassigned), None)
+                others = self._pending_tasks.for_round().unassigned
+                self._on_round(now, tuple(DeferredGroup(batch.id) for batch in others), None)
             return ()
         self._dirty = False
         if not self._pending_tasks.tasks and not self._has_elastic_jobs():

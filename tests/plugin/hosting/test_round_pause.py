@@ -9,6 +9,7 @@ from swarmlab_plugins import gang
 
 from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
+from swarmlab.control_plane.recording.frames import format_deferrals
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
 from swarmlab.plugin import Host, apart, hookimpl, together
 from swarmlab.plugin.hosting.discovery.loading import load_installed
@@ -60,7 +61,7 @@ def test_each_round_is_short_and_all_decide_as_a_single_one(sizes):
     for (_, view, now, later), (_, after, *_) in pairwise(rounds):
         shadow = ShadowScheduler(a_host(score=lambda node: node.free_cpus), view, FailureHistory(), random.Random(1))
         placed = {task.id: task.node_id for task in after.tasks() if task.node_id != view.task(task.id).node_id}
-        assert shadow.decide(RoundFrame(at=now, put_off=later), None).placed == placed != {}
+        assert shadow.decide(RoundFrame(at=now, put_off=format_deferrals(later)), None).placed == placed != {}
 
 
 def test_a_job_is_placed_whole():
@@ -112,7 +113,9 @@ def test_failover_waits_neither_for_a_deployment_nor_for_a_larger_failover(label
     restart = a_task("zz", crashed, desired=api.TaskState.READY)
     tasks = [*tasks_of(large, 50), *tasks_of(new, 1), *lost(many, 50), *lost(web, 1), restart]
     harness, rounds = SlowPlugin().start([large, many, web, new, crashed], tasks), []
-    harness.scheduler._on_round = lambda now, later, _: rounds.append((harness.view, RoundFrame(at=now, put_off=later)))
+    harness.scheduler._on_round = lambda now, later, _: rounds.append(
+        (harness.view, RoundFrame(at=now, put_off=format_deferrals(later)))
+    )
     harness.lead()
     assert [sum(counts(harness, name)) for name in ("large", "new", "many", "web", "crashed")] == [8, 0, 3, 1, 1]
     [(view, frame)] = rounds

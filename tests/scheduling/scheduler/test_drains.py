@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
+from swarmlab.control_plane.recording.frames import format_deferrals
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
 from swarmlab.plugin import Host, Move
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO
@@ -180,7 +181,9 @@ def test_a_move_waits_for_the_search_of_a_drain_also_in_a_replay():
     move = replace(new, annotations=api.Annotations(labels={MOVE_FROM: old.id, MOVE_TO: "n1"}))
     objects = [DRAINED, a_node("n1"), a_node("n2"), web, other, old, move, *replaced(web)]
     harness = SchedulerHarness(objects, host=Host(Patient(), strict=True), hurried=True, debounce=1, lead=False)
-    harness.scheduler._on_round = lambda now, later, _: rounds.append(RoundFrame(at=now, put_off=later))
+    harness.scheduler._on_round = lambda now, later, _: rounds.append(
+        RoundFrame(at=now, put_off=format_deferrals(later))
+    )
     shadow = ShadowScheduler(Host.load(), harness.lead().view, FailureHistory(), Random(1))
     assert shadow.decide(rounds[0], None).placed == {}
     harness.pass_time(api.seconds(1.05))

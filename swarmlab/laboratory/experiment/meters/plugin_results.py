@@ -68,7 +68,7 @@ def _with_effects(reasons: RunReasons, host: Host) -> RunReasons:
         reasons,
         effective_hooks=tuple(notes.list_effective()),
         idle_plugins=idle,
-        unknown_names={plugin: notes.describe_unknown(plugin) for plugin in idle},
+        unknown_names={plugin: notes.names.describe_unknown(plugin) for plugin in idle},
         strategy=host.strategy.name,
         mover_parameters=tuple(host.registry.sources.rebalance_parameters),
         movers={name: dict(notes.move_refusals[name]) for name in host.registry.proposer_names},

@@ -103,13 +103,15 @@ def _accumulate(operation: np.ufunc, rows: NDArray[Any]) -> NDArray[Any]:
 def _find_best(values: Floats, most: int) -> NextTasks | None:
     """Return where tasks go that each take the best score. -inf: the node has no room; NaN: unknown.
 
-    A task reaches a row only after those below it. So each entry counts as much as the lowest one up to it, and all
-    entries that then count more than another one are taken before it.
+    `values[k, n]` is the score of node n once it has got k tasks, so a node's entries are taken in their order. An
+    entry is therefore *worth* the lowest score up to it: the scores 5, 2, 9 are worth 5, 2, 2, since no task gets the
+    9 before one has accepted the 2. Tasks take the entries by falling worth. If another node has 4, 3, 1, then three
+    tasks take the 5, the 4 and the 3.
     """
     unknown = np.isnan(values)
     worth = _accumulate(np.minimum, np.where(unknown, np.inf, values))
     is_beyond = _accumulate(np.logical_or, unknown)
-    #: The most that an unknown entry of each node may count.
+    # The most that an unknown entry of each node may be worth.
     bounds = np.where(is_beyond, worth, -np.inf).max(axis=0)
     worth[is_beyond] = -np.inf
     entries = worth.ravel()

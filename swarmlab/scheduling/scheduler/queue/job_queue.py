@@ -41,6 +41,7 @@ from swarmlab.scheduling.scheduler.queue.job_plans import (
 from swarmlab.scheduling.scheduler.queue.node_units import free_units, sum_units, total_units
 from swarmlab.scheduling.scheduler.queue.queue_places import describe_places
 from swarmlab.scheduling.scheduler.queue.turn_draft import BUDGET_WINDOW, JOB_BUDGET, TurnDraft
+from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral
 from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
 from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
@@ -84,7 +85,7 @@ class JobQueue:
         self,
         scheduling_round: SchedulingRound,
         pending_tasks: PendingTasks,
-        deferred: Collection[str] = (),
+        recorded: Collection[Deferral] = (),
         at: api.Instant | None = None,
     ) -> None:
         """Add the decisions about all pending tasks to the round. `at`: the time of the turn, to repeat one."""
@@ -99,9 +100,9 @@ class JobQueue:
         self.is_due = bool(round_changes.actions)
         if held:
             with round_changes.refusing(reserved_nodes(held, round_changes.view)):
-                scheduling_round.decide(pending_tasks, deferred)
+                scheduling_round.decide(pending_tasks, recorded)
         elif len(pending_tasks) > index.pending or index.has_services:
-            scheduling_round.decide(pending_tasks, deferred)
+            scheduling_round.decide(pending_tasks, recorded)
         if index.has_services:
             pending_tasks.set_codes((task, "turn") for tasks in index.tasks.values() for task in tasks)
         if self.is_due or index.broken:

@@ -24,8 +24,9 @@ from swarmlab.scheduling.scheduler.pending.awaited_tasks import weigh_replicas
 from swarmlab.scheduling.scheduler.removal.replica_scores import ReplicaScorer
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: An answer serves one more removal for each multiple of this in the product of replicas and remaining removals.
-#: Otherwise the time would grow with the square of the replicas.
+#: The replicas are scored again after each removal while `replicas * remaining removals` is below this. Above it, one
+#: order serves several removals, or the time would grow with the square of the replicas. To remove 500 of 1,000
+#: replicas, the first order serves 1 + 500 * 1,000 // 100,000 = 6 removals.
 MOST_EXACT = 100_000
 
 

@@ -21,6 +21,7 @@ from swarmlab.scheduling.scheduler.pending.arrival_order import has_several_arri
 from swarmlab.scheduling.scheduler.pending.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks, RoundTasks, TaskBatch
 from swarmlab.scheduling.scheduler.rounds.claims import Claim, Claims
+from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral
 from swarmlab.scheduling.scheduler.rounds.placer import StepPlacer, UnplacedTasks
 from swarmlab.scheduling.scheduler.rounds.refusals import (
     GivesUp,
@@ -45,8 +46,8 @@ class SchedulingRound:
     retry_after: api.Duration | None = None
     #: When the first replica stops waiting for the node with its data; None if no such wait has a limit.
     retry_at: api.Instant | None = None
-    #: Ids of the groups that are left to a later round, such as those that a strategy plans in the background.
-    deferred: tuple[str, ...] = ()
+    #: The tasks that are left to a later round, such as those that a strategy plans in the background.
+    deferred: tuple[Deferral, ...] = ()
     #: Whether the round has used up its time. Then no round may begin before `retry_after`.
     is_paused = False
     #: Whether a plugin has rejected a task that has room, and may accept it after the next placement.
@@ -56,63 +57,25 @@ class SchedulingRound:
         view.begin_round()
         self.changes = RoundChanges(columns, view, host, history)
         self._host = host
+        #: The tasks that get room only if others stop.
         self._blocked: list[NeedsStop] = []
         self._delays: list[api.Duration] = []
 
-    def decide(self, pending: PendingTasks, deferred: Collection[str] = (), backlog: Backlog | None = None) -> None:
+    def decide(
+        self, pending: PendingTasks, recorded: Collection[Deferral] = (), backlog: Backlog | None = None
+    ) -> None:
         """Decide about all pending tasks. Jobs are left to the queue, if the host has one.
 
-        `deferred`: ids of the groups that a later round decides.
-        `backlog`: an index of tasks that did not fit in earlier rounds, to skip those that still do not.
+        Args:
+            pending: The tasks.
+            recorded: If the round is a replay, the tasks that the recorded one has left to a later round.
+            backlog: An index of the tasks that did not fit in earlier rounds, to skip those that still do not.
         """
         tasks, backlog = self._list_tasks(pending, backlog)
-        if deferred or not are_all_new(tasks, self.changes.view, self._host):
-            self._decide_in_stages(tasks, pending, deferred, backlog)
+        if recorded or not are_all_new(tasks, self.changes.view, self._host):
+            self._decide_in_stages(tasks, pending, recorded, backlog)
         else:
             self._decide_new(tasks.unassigned, pending, backlog)
-
-    def _decide_new(self, batches: list[TaskBatch], pending: PendingTasks, backlog: Backlog | None) -> None:
-        """Place new tasks, which need only one step and no claims. In a simulation, try `simple_tasks` first."""
-        changes, before = self.changes, self.changes.view
-        unplaced: list[UnplacedTasks] = []
-        placer = None
-        for offer in self._offer(batches, backlog) if backlog else [batches]:
-            left = place_simple_tasks(offer, pending, changes, self._host)
-            if left is None:
-                placer = placer or StepPlacer(changes, self._host, ())
-                left = placer.plan(RoundStep(Stage.NEW, offer))
-            unplaced += left
-        if unplaced:
-            rules = RefusalRules(RoundStep(Stage.NEW, batches), changes.view, before, {}, {})
-            for outcome in self._judge(unplaced, rules):
-                assert isinstance(outcome, StaysPending), "a new task without data can only wait"
-                self._leave_pending(outcome, pending)
-        if placer is not None:
-            self._set_next_round(placer)
-
-    def _decide_in_stages(
-        self, tasks: RoundTasks, pending: PendingTasks, deferred: Collection[str], backlog: Backlog | None
-    ) -> None:
-        changes = self.changes
-        changes.end_tasks(tasks.ending)
-        claims = Claims(changes, self._host)
-        steps = StepQueue(tasks, changes, self._host, claims.predecessors)
-        placer = StepPlacer(changes, self._host, deferred)
-        for step in filter(placer.admit, steps):
-            with claims.open_to(step) as closed:
-                unplaced = placer.check(step) if step.nodes else self._plan(step, placer, backlog)
-                rules = RefusalRules(step, changes.view, closed, claims.predecessors, changes.displaced)
-                for outcome in self._judge(unplaced, rules):
-                    self._apply(outcome, pending, steps, claims)
-        changes.stop_tasks(find_tasks_to_stop(changes.view, self._blocked))
-        if steps.held_back:
-            self._delays.append(api.SECOND)
-        self._set_next_round(placer)
-
-    def _judge(self, unplaced: list[UnplacedTasks], rules: RefusalRules) -> Iterator[RefusalOutcome]:
-        self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
-        for each in filter(self._needs_reason, unplaced):
-            yield from rules.judge(each)
 
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:
         """Return the tasks to decide, and the backlog if it holds the others. A round with replacements needs all."""
@@ -129,25 +92,80 @@ class SchedulingRound:
             tasks = replace(tasks, unassigned=order_by_arrival(tasks.unassigned, self.changes.view))
         return tasks, None
 
+    # --- the steps
+
+    def _decide_in_stages(
+        self, tasks: RoundTasks, pending: PendingTasks, recorded: Collection[Deferral], backlog: Backlog | None
+    ) -> None:
+        """Decide any tasks, by the four parts that the module's docstring lists."""
+        changes = self.changes
+        changes.end_tasks(tasks.ending)
+        claims = Claims(changes, self._host)
+        steps = StepQueue(tasks, changes, self._host, claims.predecessors)
+        placer = StepPlacer(changes, self._host, recorded)
+        for step in filter(placer.admit, steps):
+            with claims.open_to(step) as closed:
+                unplaced = placer.check(step) if step.nodes else self._plan(step, placer, backlog)
+                rules = RefusalRules(step, changes.view, closed, claims.predecessors, changes.displaced)
+                for outcome in self._judge(unplaced, rules):
+                    self._apply(outcome, pending, steps, claims)
+        changes.stop_tasks(find_tasks_to_stop(changes.view, self._blocked))
+        if steps.held_back:
+            self._delays.append(api.SECOND)
+        self._set_next_round(placer)
+
+    def _decide_new(self, batches: list[TaskBatch], pending: PendingTasks, backlog: Backlog | None) -> None:
+        """Do the same for new tasks, which need one step and no claims. A simulation tries `simple_tasks` first."""
+        changes, before = self.changes, self.changes.view
+        unplaced: list[UnplacedTasks] = []
+        placer = None
+        for offer in self._offer(batches, backlog) if backlog else [batches]:
+            left = place_simple_tasks(offer, pending, changes, self._host)
+            if left is None:
+                placer = placer or StepPlacer(changes, self._host, recorded=())
+                left = placer.plan(RoundStep(Stage.NEW, offer))
+            unplaced += left
+        if unplaced:
+            rules = RefusalRules(RoundStep(Stage.NEW, batches), changes.view, before, {}, {})
+            for outcome in self._judge(unplaced, rules):
+                assert isinstance(outcome, StaysPending), "a new task without data can only wait"
+                self._leave_pending(outcome, pending)
+        if placer is not None:
+            self._set_next_round(placer)
+
     def _plan(self, step: RoundStep, placer: StepPlacer, backlog: Backlog | None) -> list[UnplacedTasks]:
+        """Have the strategies place the tasks of a step, and with new tasks also those of the backlog."""
         if not (backlog and step.stage is Stage.NEW):
             return placer.plan(step)
         offers = self._offer(step.batches, backlog)
         return [each for batches in offers for each in placer.plan(RoundStep(Stage.NEW, batches))]
 
     def _offer(self, batches: Sequence[TaskBatch], backlog: Backlog) -> Iterator[list[TaskBatch]]:
+        """Add the batches to the backlog, and yield those of its tasks that may fit after the earlier placements."""
         backlog.add(batches, self.changes.view.snapshot)
         return backlog.offer(self._host.shortcuts, lambda: self.changes.view)
 
+    # --- tasks that are left without a node
+
+    def _judge(self, unplaced: list[UnplacedTasks], rules: RefusalRules) -> Iterator[RefusalOutcome]:
+        """Yield what follows for the tasks."""
+        self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
+        for each in filter(self._needs_reason, unplaced):
+            yield from rules.judge(each)
+
     def _may_be_accepted_later(self, unplaced: UnplacedTasks) -> bool:
+        """Return whether the placement of another task may get these a node, although it frees no room."""
         view, strategy = self.changes.view, unplaced.strategy
         if unplaced.shortage and predecessor_of(unplaced.batch.tasks[0]):
             return True  # The other members of its gang may be placed in a later step.
+        # A `place` in the object API may decline nodes, as a filter does.
         has_rules = view.has_refusing_plugins or (strategy and has_plain_form(strategy.place))
         return bool(has_rules and view.needs_filters(unplaced.group))
 
     def _needs_reason(self, unplaced: UnplacedTasks) -> bool:
-        (group, batch, strategy, shortage), changes = unplaced, self.changes
+        """Return whether this round says why the tasks have no node."""
+        changes = self.changes
+        group, batch, strategy, shortage = unplaced
         if group.job and not changes.records_reasons and batch.tasks[-1].status.err:
             return False  # A job keeps its first reason: updating a long queue in each round would be slow.
         if changes.placed and strategy and not shortage and changes.view.has_refusing_plugins:
@@ -162,7 +180,7 @@ class SchedulingRound:
                 claims.add(outcome)
             case DataReturn(task):
                 steps.joint[task.id] = outcome
-            case GivesUp(task, why) if task.id in steps.returns:
+            case GivesUp(task, why) if task.id in steps.returns:  # It leaves its data, and takes any node.
                 self.changes.displaced[task.id] = steps.returns.pop(task.id).home.node, why
             case GivesUp(task, why):
                 self.changes.drop_move(task, why)
@@ -176,12 +194,17 @@ class SchedulingRound:
                 self._delays.append(api.SECOND)
 
     def _leave_pending(self, outcome: StaysPending, pending: PendingTasks) -> None:
+        """Store the reason. `pending` has its code already for the tasks that waited for it in the last round."""
         is_known = pending.code_of(outcome.tasks[0].id) == outcome.reasons[0].code
-        news = outcome._replace(tasks=self.changes.list_unexplained(outcome.tasks)) if is_known else outcome
-        pending.set_codes(news.list_codes())
+        changed = outcome._replace(tasks=self.changes.list_unexplained(outcome.tasks)) if is_known else outcome
+        pending.set_codes(changed.list_codes())
         self.changes.leave_pending(outcome)
 
+    # --- the next round
+
     def _set_next_round(self, placer: StepPlacer) -> None:
-        self.deferred, self.retry_after = tuple(placer.deferred), min(self._delays + placer.delays, default=None)
+        self.deferred = tuple(placer.deferred)
+        self.retry_after = min(self._delays + placer.delays, default=None)
         if placer.pause is not None and placer.pause.stopped:
-            self.retry_after, self.is_paused = placer.pause.find_rest(), True
+            self.retry_after = placer.pause.find_rest()
+            self.is_paused = True

@@ -27,6 +27,7 @@ from swarmlab.plugin import (
     read_only,
 )
 from swarmlab.plugin.decisions import ScoreKind
+from swarmlab.plugin.terms import describe_term
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.rules import filters
@@ -76,9 +77,7 @@ def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNo
             values = 1.0 - values if term.avoid else values
         if term.decides and not (term.avoid or resolved.choices):
             values = values > 0  # One partner is enough, so the strategy chooses among their nodes.
-        by = f"{resolved.plugin}: {format_term(term)}"
-        if resolved.owner != group.service:
-            by += f" (of {resolved.owner})"
+        by = describe_term(resolved, group.service)
         kind: ScoreKind = "tasks" if term.is_about_tasks and not resolved.choices else "nodes"
         kind = "choices" if resolved.choices and term.hard else kind
         found.append(Scores(read_only(values.astype(np.float64, copy=False)), term.weight, by, kind, term.decides))

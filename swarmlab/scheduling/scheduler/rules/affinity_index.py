@@ -77,8 +77,8 @@ class AffinityIndex:
             service = snapshot.service(service_id)
             if service is not None:
                 name, labels = service.spec.annotations.name, service.spec.annotations.labels
-                host.plugin_notes.add_names("service", (service_id, name, to_short_name(name, labels)))
-                host.plugin_notes.add_names("service label", labels)
+                host.plugin_notes.names.add_known("service", (service_id, name, to_short_name(name, labels)))
+                host.plugin_notes.names.add_known("service label", labels)
             if service is not None and host.hooks.affinities:
                 self._add(service, host.affinity(group_of_service(service, 1), view))
                 # Terms are missing, so the plugins are called again next time.

@@ -60,5 +60,5 @@ class SchedulerColumns(NodeColumns):
         """Return the cluster at `view`, the last applied commit, with the filters and plugins of `host`."""
         result = SchedulerView(SharedViewState(BaseColumns(self, view, now), rng, host, self.affinity_index))
         self.affinity_index.refresh(view, host, result)
-        host.plugin_notes.on_nodes(self._node_cache, result.nodes)
+        host.plugin_notes.names.on_nodes(self._node_cache, result.nodes)
         return result
