@@ -30,6 +30,8 @@ _SERVICE_LABELS = "service.labels."
 _NODE_LABELS = ("node.labels.", "engine.labels.")
 _OPTIONS = ("domain", "max", "weight", "symmetric", "decides")
 _TOKEN = re.compile(r'\s*(?:(?P<text>"[^"]*")|(?P<sign>==|!=|=)|(?P<word>[^\s=!"]+)|(?P<bad>\S))')
+#: `Term.node`, unless it is a condition of a pod from `ClusterView.node_conditions`. That is JSON.
+NODE_EXPRESSION = re.compile(r"\s*(?P<key>[^\s=!{]+)\s*(?P<sign>[=!]=)\s*(?P<value>.*?)\s*", re.DOTALL)
 _UNQUOTED = re.compile(r'[^\s=!"]+')
 
 
@@ -250,8 +252,8 @@ def _known_key(text: str, keys: Sequence[str], prefixes: Sequence[str]) -> str:
 
 def _choice_words(choice: Term) -> list[str]:
     if not choice.is_about_tasks:
-        key, sign, value = choice.node.split(" ", 2) if choice.node else ("any", "", "")
-        return [f"{key}{sign}{_quoted(value)}" if sign else key]
+        found = NODE_EXPRESSION.fullmatch(choice.node)
+        return [f"{found['key']}{found['sign']}{_quoted(found['value'])}" if found else choice.node or "any"]
     sign = "!=" if choice.avoid else "=="
     subject, value = (
         ("service", choice.service) if choice.service else (_SERVICE_LABELS + choice.label[0], choice.label[1])

@@ -96,3 +96,15 @@ def test_labels_carry_terms_under_names() -> None:
     assert added == {"swarmlab.affinity.2": "service!=cache", "swarmlab.affinity.3": "node.labels.a==1"}
     with pytest.raises(InvalidSpec, match=r"label swarmlab.affinity.x: affinity 'no', character 1: expected service"):
         affinity_terms({"swarmlab.affinity.x": "no"})
+
+
+@pytest.mark.parametrize(
+    ("node", "text"),
+    [
+        ("node.labels.disk!=slow hdd", 'node.labels.disk!="slow hdd"'),
+        (" node.labels.disk  ==ssd ", "node.labels.disk==ssd"),
+        ('{"selector":"a==b"}', '{"selector":"a==b"}'),
+    ],
+)
+def test_a_plugin_may_write_an_expression_about_nodes_with_any_spaces(node: str, text: str) -> None:
+    assert format_term(Term(node=node, avoid=False)) == text
