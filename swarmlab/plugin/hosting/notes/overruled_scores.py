@@ -77,11 +77,13 @@ def describe_group(group: Group) -> str:
 
 def _list_preferences(strategy: Strategy, group: Group, view: ClusterView) -> Iterator[_Preference]:
     """Yield the scores and soft terms of the group that their authors expect this placement to follow."""
-    terms = {describe_term(each, group.service): each for each in view.binding_terms(group)}
+    terms: dict[str, ResolvedTerm] = {}
     for scores in view.score_parts(group):
         is_built_in = scores.plugin == strategy.name and is_shipped(type(strategy))
         if scores.kind in ("pod", "choices") or not scores.weight or is_built_in:
             continue
+        if scores.kind and not terms:  # Only the score of a term has a kind.
+            terms = {describe_term(each, group.service): each for each in view.binding_terms(group)}
         preference = _Preference(scores, terms[scores.plugin] if scores.kind else None)
         is_foreign = preference.resolved is not None and preference.resolved.owner != group.service
         if preference.avoids_tasks or not is_foreign:  # Another service that wants to be near it can still follow.
