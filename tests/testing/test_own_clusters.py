@@ -6,6 +6,7 @@ import random
 from pathlib import Path
 
 import pytest
+from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
@@ -13,7 +14,6 @@ from swarmlab.testing import CHECKS, conformance
 from swarmlab.testing.reference_checker import NodeAccounting
 from swarmlab.testing.sampled_run import MOST_NODES, create_run, sample_run
 from swarmlab.testing.variations import list_unusual, vary
-from tests.command_line import run_command
 
 QUICK = sorted(CHECKS.keys() - {"hash-seed"})
 SCENARIO = """

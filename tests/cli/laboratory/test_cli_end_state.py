@@ -4,9 +4,9 @@ import json
 from pathlib import Path
 
 import pytest
+from support.command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
-from tests.command_line import run_command
 
 BEST_MOVE = str(Path(__file__).parents[3] / "examples/plugins/best_move.py")
 PLUGIN = '''from swarmlab.plugin import hookimpl
