@@ -169,6 +169,8 @@ class _Claims:
             return any(_parse_reason(match[2]) in slot.reasons for slot in current)
         if re.fullmatch(r"\S+ is pending", cause):
             return any(slot.found_at is not None and slot.needs_node for slot in slots)
+        if re.fullmatch(r"\S+ is (assigned|ready)", cause):
+            return any(place and place.state in ("starting", "unknown") for slot in slots for place in slot.places)
         return cause == "its tasks exit repeatedly with code 0" and self._facts.completions.get(service, 0) > 1
 
     @_rule(r"Tasks of (\S+) have failed (?:once|(\d+) times)")
