@@ -171,7 +171,7 @@ class SceneRecorder:
 
     def advance(self, now: api.Instant) -> None:
         """Record what follows from the time alone: a node is stable, a task has not started."""
-        self.troubles += (replace(trouble, at=self._seconds(at)) for at, trouble in self._troubles.check(now))
+        self._add_troubles(self._troubles.check(now))
         while (due := self._arrivals.next_release_time) is not None and due <= now:
             flapping = self._arrivals.flapping
             self._arrivals.release_stable_nodes(due)
@@ -203,6 +203,7 @@ class SceneRecorder:
     def scene(self, name: str, end: api.Instant) -> Scene:
         """Return all that was recorded."""
         self.advance(end)
+        self._add_troubles(self._troubles.catch_up())
         return Scene(
             name=name,
             panels=(self._whole_panel(),),
@@ -210,6 +211,9 @@ class SceneRecorder:
             end=self._seconds(end),
             kubernetes=is_kubernetes(self.history.view.cluster()),
         )
+
+    def _add_troubles(self, found: Iterable[tuple[api.Instant, ServiceTrouble]]) -> None:
+        self.troubles += (replace(trouble, at=self._seconds(at)) for at, trouble in found)
 
     def _remove_ended_owners(self, at: float) -> None:
         """Record the end of each name whose tasks had no service, and are gone. No commit removes such a name."""

@@ -108,6 +108,13 @@ class TroubleTracker:
             self._next = api.after(at, api.Duration(PAUSE * min(seen, TASKS) // TASKS))
             self._earliest = min(self._due.values(), default=_NEVER)
 
+    def catch_up(self) -> Iterator[tuple[api.Instant, ServiceTrouble]]:
+        """Yield as `check` does, for the changes that wait for their look. No look follows the end of a run."""
+        lost, changed, self._changed_at = self._lost_nodes(), self._changed_at, {}
+        for service, since in changed.items():
+            if trouble := self._update(service, since, lost):
+                yield since, trouble
+
     def _update(self, service_id: api.ServiceId, now: api.Instant, lost: set[api.NodeId]) -> ServiceTrouble | None:
         """Find the trouble of a service. Return it if it has changed."""
         service, before = self._history.view.service(service_id), self.present.get(service_id)

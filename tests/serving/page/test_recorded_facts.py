@@ -140,6 +140,14 @@ def test_a_trouble_ends_with_its_cause_and_on_a_live_page_a_second_later(is_live
     assert [(one.at, bool(one.say)) for one in recorder.troubles] == [(601, True), (end, False)]
 
 
+def test_a_trouble_ends_in_the_last_instant_of_a_scene():
+    recorder = a_recorder(WEB, RUNNING)
+    update(recorder, 600, api.Node, "w1", status=api.NodeStatus(state=api.NodeState.DOWN))
+    update(recorder, 620, api.Node, "w1", status=api.NodeStatus(state=api.NodeState.READY))
+    [panel] = recorder.scene("", at(620)).panels
+    assert [(one.at, bool(one.say)) for one in panel.troubles] == [(601, True), (620, False)]
+
+
 def test_a_trouble_changes_no_earlier_than_its_service():
     recorder = a_recorder(a_service("web", 3), RUNNING, now=at(600))
     update(recorder, 610, api.Task, "old", status=api.TaskStatus(state=State.RUNNING, message="still"))
