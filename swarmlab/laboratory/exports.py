@@ -1,6 +1,6 @@
 """The names that notebooks and scripts import from `swarmlab.laboratory`. They stay when modules move."""
 
-from swarmlab.edges.disk.recording import frames_of
+from swarmlab.edges.recording_file import frames_of
 from swarmlab.laboratory.experiment.execution.results import load as load_result
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.python_comparison import ComparisonResult, compare

@@ -3,8 +3,7 @@
 Duty: a manager's Raft log and snapshots; its encryption keys; a worker's accepted tasks. One process at a time uses a
 directory.
 Takes: entries of Raft, tasks and their statuses, a directory.
-Gives: `SqliteRaftStorage`, `KeyFile`, `WorkerStorage`, `RecordingFile`; `StateError` with a message that names the file
-and the fault.
+Gives: `SqliteRaftStorage`, `KeyFile`, `WorkerStorage`; `StateError` with a message that names the file and the fault.
 Never: acknowledges a write that a kill could lose.
 """
 

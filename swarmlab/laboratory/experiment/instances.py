@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.edges.disk.recording import is_recording
+from swarmlab.edges.recording_file import is_recording
 from swarmlab.laboratory.experiment.runs import SEED, fill_seed
 from swarmlab.laboratory.traces.files.text_files import open_content
 from swarmlab.laboratory.traces.generation.generators import GENERATORS

@@ -13,7 +13,7 @@ from swarmlab.attached.kubernetes.released_pods import HASH, MOVE, ReleaseNote
 from swarmlab.control_plane.recording import RecordingEnd
 from swarmlab.control_plane.recording.frame_writer import FrameWriter
 from swarmlab.control_plane.recording.frames import encode_frame
-from swarmlab.edges.disk.recording import RecordingFile, frames_of
+from swarmlab.edges.recording_file import RecordingFile, frames_of
 from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
 from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.laboratory.experiment.runs import Run

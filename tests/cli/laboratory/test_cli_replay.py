@@ -11,7 +11,7 @@ from support.waiting import PATIENCE_SECONDS, wait_until
 from swarmlab.api import Create, Instant, ShadowSummary
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.control_plane.recording.frames import RecordingEnd, SnapshotChunk, SnapshotStart, encode_frame
-from swarmlab.edges.disk.recording import frames_of
+from swarmlab.edges.recording_file import frames_of
 from swarmlab.framework.store import EMPTY, apply, encode_chunks
 
 

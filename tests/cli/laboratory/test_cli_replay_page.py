@@ -10,7 +10,7 @@ from support.browser import node_of, open_browser
 from support.command_line import run_command
 
 from swarmlab.control_plane.recording.frames import encode_frame
-from swarmlab.edges.disk.recording import RecordingFile, frames_of
+from swarmlab.edges.recording_file import RecordingFile, frames_of
 
 RECORDING = Path(__file__).parents[2] / "compat/v13/recording"
 

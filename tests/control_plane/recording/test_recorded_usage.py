@@ -4,7 +4,7 @@ import pytest
 from control_plane.recording.test_replayer import ScenarioRecorder
 
 from swarmlab import api
-from swarmlab.edges.disk.recording import RecordingFile
+from swarmlab.edges.recording_file import RecordingFile
 from swarmlab.laboratory import run_workload
 from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.plugin import Host

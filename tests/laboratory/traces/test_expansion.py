@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from swarmlab import api
-from swarmlab.edges.disk.recording import frames_of
+from swarmlab.edges.recording_file import frames_of
 from swarmlab.laboratory.traces.files import text_files
 from swarmlab.laboratory.traces.sources import open_trace
 

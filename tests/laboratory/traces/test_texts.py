@@ -313,3 +313,17 @@ print([name for name in sys.modules if name.startswith(unneeded)])
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
     assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def test_a_simulation_of_a_file_loads_no_code_of_a_real_node(tmp_path) -> None:
+    """Raft and certificates take a fifth of a short run."""
+    (tmp_path / "tasks.csv").write_text("arrival,lifetime,cpus\n0,5,1\n")
+    script = """
+import sys
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+simulate(Run(workload="tasks.csv", strategy="spread", cluster="3x1cpu/1GiB"))
+print([name for name in ("cryptography", "swarmlab.control_plane.raft") if name in sys.modules])
+"""
+    done = subprocess.run([sys.executable, "-c", script], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("[]\n", "")

@@ -15,7 +15,7 @@ from support.docker_engine import TEST_IMAGE, engine_at  # noqa: F401 - a fixtur
 
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import RoundFrame, SnapshotStart
-from swarmlab.edges.disk.recording import frames_of, is_recording
+from swarmlab.edges.recording_file import frames_of, is_recording
 from swarmlab.laboratory.experiment.replay import replay
 
 #: A job that gets the stop signal saves its work, which takes until the file `saved` appears, and exits with 0.

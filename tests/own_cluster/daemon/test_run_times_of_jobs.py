@@ -12,7 +12,7 @@ from support.command_line import SWARMLAB
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import SnapshotStart
 from swarmlab.control_plane.recording.replayer import FrameReplayer
-from swarmlab.edges.disk.recording import frames_of, is_recording
+from swarmlab.edges.recording_file import frames_of, is_recording
 from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.plugin import RunTimeHistory
 from swarmlab.scheduling.scheduler.views.run_times import load_run_times

@@ -37,7 +37,7 @@ from swarmlab.control_plane.recording.frames import (
     encode_frame,
 )
 from swarmlab.control_plane.recording.replayer import FrameReplayer
-from swarmlab.edges.disk.recording import RecordingFile, frames_of
+from swarmlab.edges.recording_file import RecordingFile, frames_of
 from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
 from swarmlab.laboratory.experiment.replay import replay
 from swarmlab.laboratory.traces import ENDLESS

@@ -12,7 +12,7 @@ from support.waiting import PATIENCE_SECONDS, wait_until
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.control_plane.recording.frames import SnapshotStart
 from swarmlab.control_plane.recording.replayer import FrameReplayer
-from swarmlab.edges.disk.recording import frames_of, is_recording
+from swarmlab.edges.recording_file import frames_of, is_recording
 
 FLAGS = ("--managers", "3", "--workers", "2", "--executor", "sim", "--sim-gpus", "2", "--metrics", "off")
 

@@ -38,7 +38,7 @@ def replay(options: argparse.Namespace) -> int:
         return _otherwise(path, options)
     if options.shadow:
         return _beside(path, options)
-    from swarmlab.edges.disk.recording import frames_of
+    from swarmlab.edges.recording_file import frames_of
     from swarmlab.laboratory.experiment.replay import replay as replay_frames
 
     found = replay_frames(frames_of(path))
@@ -54,7 +54,7 @@ def _play(path: Path, options: argparse.Namespace) -> int:
     from msgspec.structs import replace
 
     from swarmlab.control_plane.recording.frames import Gap, RecordingEnd
-    from swarmlab.edges.disk.recording import frames_of
+    from swarmlab.edges.recording_file import frames_of
     from swarmlab.laboratory.reports.replay_scenes import ReplayArm, replay_scene
     from swarmlab.plugin import parse_choice
 
@@ -81,7 +81,7 @@ def _describe_gaps(missed: int, *, is_whole: bool) -> list[str]:
 def _beside(path: Path, options: argparse.Namespace) -> int:
     """Compare each decision with those of other strategies."""
     from swarmlab.control_plane.recording.shadow_comparison import ShadowComparison, ShadowStatistics
-    from swarmlab.edges.disk.recording import frames_of
+    from swarmlab.edges.recording_file import frames_of
 
     names = shadow_names(options.shadow)
     shadow, accounts = ShadowComparison(names, time.process_time), ShadowStatistics(names)
@@ -94,7 +94,7 @@ def _beside(path: Path, options: argparse.Namespace) -> int:
 
 def _otherwise(path: Path, options: argparse.Namespace) -> int:
     """Simulate the recorded time with another strategy."""
-    from swarmlab.edges.disk.recording import frames_of
+    from swarmlab.edges.recording_file import frames_of
     from swarmlab.laboratory.experiment.counterfactual import compute_counterfactual
 
     found = compute_counterfactual(

@@ -82,7 +82,7 @@ def _kept(path: Path, options: argparse.Namespace) -> int:
     from swarmlab.control_plane.recording import PluginHostConfig
     from swarmlab.control_plane.recording.frame_writer import encode_history
     from swarmlab.control_plane.recording.frames import CURRENT_DEFAULTS, decode_frames
-    from swarmlab.edges.disk.recording import RecordingFile
+    from swarmlab.edges.recording_file import RecordingFile
     from swarmlab.own_cluster.daemon.stored_logs import read_history
     from swarmlab.plugin import with_default_plugins
 
@@ -107,7 +107,7 @@ async def _recorded(
 ) -> tuple[_RecordingStats, int]:
     from swarmlab.control_plane.recording import RecordingEnd
     from swarmlab.control_plane.recording.frames import decode_frames, encode_frame
-    from swarmlab.edges.disk.recording import RecordingFile
+    from swarmlab.edges.recording_file import RecordingFile
 
     count, shown, duration = _RecordingStats(), not options.quiet and on_terminal(), getattr(options, "for") or 0
     with ExitStack() as stack:

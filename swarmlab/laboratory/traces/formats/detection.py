@@ -139,7 +139,7 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         found = found or _with_manifests(_with_stacks(_formats_inside(files, path), path), path)
         seen = ", ".join(file.name for file in files[:5]) or "nothing"
     else:
-        from swarmlab.edges.disk.recording import is_recording
+        from swarmlab.edges.recording_file import is_recording
 
         if is_recording(path):
             return RECORDING, path

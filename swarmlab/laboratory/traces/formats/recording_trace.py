@@ -59,7 +59,7 @@ def read_recording(path: Path) -> Trace:
     Raises:
         InvalidSpec: The file is not a recording, or is damaged.
     """
-    from swarmlab.edges.disk.recording import frames_of  # Slow, and the detection of any format loads this module.
+    from swarmlab.edges.recording_file import frames_of  # Slow, and the detection of any format loads this module.
 
     try:
         last: AnyFrame | None = None

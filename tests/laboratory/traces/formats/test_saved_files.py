@@ -9,7 +9,7 @@ from swarmlab.api import Duration, Instant, InvalidSpec, Resources, generic_amou
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import main
 from swarmlab.control_plane.recording.frames import RecordingEnd, SnapshotStart, encode_frame
-from swarmlab.edges.disk.recording import RecordingFile
+from swarmlab.edges.recording_file import RecordingFile
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import ENDLESS, Trace
@@ -168,7 +168,7 @@ def test_other_files_are_named(data: bytes, message: str, tmp_path: Path) -> Non
 
 def test_a_large_compressed_table_is_no_recording(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the beginning is decompressed to find the format."""
-    from swarmlab.edges.disk import recording
+    from swarmlab.edges import recording_file as recording
 
     parts = 0
     decompress = recording._decompress

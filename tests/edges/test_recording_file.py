@@ -9,7 +9,7 @@ import pytest
 
 from swarmlab.api import Instant, StateError
 from swarmlab.control_plane.recording.frames import CommitFrame, Frame, SnapshotStart, encode_frame
-from swarmlab.edges.disk.recording import RecordingFile, frames_of, is_recording
+from swarmlab.edges.recording_file import RecordingFile, frames_of, is_recording
 
 
 def write(path: Path, frames: Sequence[Frame]) -> None:
