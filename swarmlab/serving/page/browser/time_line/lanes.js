@@ -61,7 +61,8 @@ export function createLanes(scene, axis) {
   const times = labels.length > 1 ? [first, ...labels.map((label) => label.event)] : moments.slice(-MOST_EVENTS);
   const clocks = times.map(({ position, at }) => {
     const text = scene.toClock(at);
-    return { x: axis.toX(position) - axis.textWidth(text) / 2, width: axis.textWidth(text) + 16, text };
+    const width = axis.textWidth(text);
+    return { x: axis.toX(position) - width / 2, width: width + 16, text };
   });
   const ticks = axis
     .thinLabels(clocks)
