@@ -16,7 +16,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.decisions import OWN, ResolvedTerm, Term
+from swarmlab.plugin.decisions import OWN, Term
 from swarmlab.plugin.names import ServiceName
 from swarmlab.plugin.objects import ServiceView
 
@@ -88,12 +88,6 @@ def format_term(term: Term) -> str:
         short = f"{term.weight:g}"
         words.append(f"weight={short if float(short) == term.weight else repr(term.weight)}")
     return " ".join([*words, "decides=yes"] if term.decides else words)
-
-
-def describe_term(resolved: ResolvedTerm, service: api.ServiceId) -> str:
-    """Return the name of the term's score for a service, such as "affinity: service!=db weight=1 (of cache)"."""
-    name = f"{resolved.plugin}: {format_term(resolved.term)}"
-    return name if resolved.owner == service else f"{name} (of {resolved.owner})"
 
 
 def affinity_terms(labels: Mapping[str, str]) -> dict[str, Term]:

@@ -10,7 +10,7 @@ from swarmlab.plugin.hosting.calls.result_forms import to_refusals
 from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer
 from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 
 
 class _Subject(NamedTuple):

@@ -66,10 +66,10 @@ from swarmlab.plugin.hosting.hooks.validation import (
 from swarmlab.plugin.hosting.notes.plugin_notes import PluginNote
 from swarmlab.plugin.hosting.notes.scale_down_notes import warn_of_movers
 from swarmlab.plugin.hosting.placement.stepwise import StepwisePlanner
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
 from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
 from swarmlab.plugin.hosting.queues.job_placer import RunFacts
 from swarmlab.plugin.hosting.queues.queue_runner import MOST_QUICK_TURNS
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.run_times import RunTimeHistory
 from swarmlab.plugin.strategy import Strategy

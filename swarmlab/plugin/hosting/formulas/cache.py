@@ -15,7 +15,7 @@ from swarmlab.plugin.hosting.formulas.formula import (
     find_first_doubt,
 )
 from swarmlab.plugin.hosting.formulas.inputs import InputReader, read_fact
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.views import ClusterView
 
 #: Most formulas that are kept for one function, and their most bytes.

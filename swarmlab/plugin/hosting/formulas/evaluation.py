@@ -23,7 +23,7 @@ from swarmlab.plugin.hosting.formulas.formula import (
 )
 from swarmlab.plugin.hosting.formulas.inputs import InputReader
 from swarmlab.plugin.hosting.formulas.operations import COMPARISONS, OPERATORS, map_over_nodes
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import record_name
 
 #: A block, the nodes that reach it, and the values of the steps before it. None stands for all nodes, and saves passes.

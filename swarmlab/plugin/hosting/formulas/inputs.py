@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.plugin.decisions import Flags
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.formulas.formula import Fact, Input
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import find_stack, list_service_names
 from swarmlab.plugin.nodes import TableReader
 from swarmlab.plugin.objects import CORE, GIB, TaskView

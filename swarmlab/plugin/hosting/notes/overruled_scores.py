@@ -8,9 +8,9 @@ import numpy as np
 from swarmlab.plugin.decisions import Floats, Ints, Placement, ResolvedTerm, Scores
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.strategy import Strategy
-from swarmlab.plugin.terms import describe_term, format_term
-from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin.terms import format_term
 
 #: Scores that differ by less are equal.
 _TOLERANCE = 1e-9
@@ -40,7 +40,7 @@ class _Preference(NamedTuple):
 
 
 def find_overruled(
-    strategy: Strategy, group: Group, view: ClusterView, room: Ints, placement: Placement, noted: Container[str]
+    strategy: Strategy, group: Group, view: StepwiseView, room: Ints, placement: Placement, noted: Container[str]
 ) -> Iterator[tuple[str, str]]:
     """Yield each strategy or plugin whose preference the placement has not followed, and the note for it.
 
@@ -75,18 +75,17 @@ def describe_group(group: Group) -> str:
     return group.service_name or (f"the job {group.job}" if group.job else "a task")
 
 
-def _list_preferences(strategy: Strategy, group: Group, view: ClusterView) -> Iterator[_Preference]:
+def _list_preferences(strategy: Strategy, group: Group, view: StepwiseView) -> Iterator[_Preference]:
     """Yield the scores and soft terms of the group that their authors expect this placement to follow."""
-    terms: dict[str, ResolvedTerm] = {}
     for scores in view.score_parts(group):
         is_built_in = scores.plugin == strategy.name and is_shipped(type(strategy))
-        if scores.kind in ("pod", "choices") or not scores.weight or is_built_in:
-            continue
-        if scores.kind and not terms:  # Only the score of a term has a kind.
-            terms = {describe_term(each, group.service): each for each in view.binding_terms(group)}
-        preference = _Preference(scores, terms[scores.plugin] if scores.kind else None)
-        is_foreign = preference.resolved is not None and preference.resolved.owner != group.service
-        if preference.avoids_tasks or not is_foreign:  # Another service that wants to be near it can still follow.
+        if not scores.kind and scores.weight and not is_built_in:  # Those of terms and of pods have a kind.
+            yield _Preference(scores, None)
+    for each in view.list_term_scores(group):
+        preference = _Preference(each.scores, each.resolved)
+        # Another service that wants to be near the group can still follow it.
+        can_follow = each.resolved.owner != group.service and not preference.avoids_tasks
+        if each.scores.kind != "choices" and each.scores.weight and not can_follow:
             yield preference
 
 

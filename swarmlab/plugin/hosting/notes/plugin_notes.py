@@ -18,6 +18,7 @@ from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, HookImplementations, is_shipped
 from swarmlab.plugin.hosting.notes.overruled_scores import describe_group, find_overruled, places_by_score
 from swarmlab.plugin.hosting.notes.used_names import UsedNames
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
@@ -141,7 +142,7 @@ class PluginNotes:
     # --- placements and moves
 
     def on_placement(
-        self, strategy: Strategy, group: Group, view: ClusterView, room: Ints, placement: Placement
+        self, strategy: Strategy, group: Group, view: StepwiseView, room: Ints, placement: Placement
     ) -> None:
         """Examine a placement, with the view and the room of the nodes before it."""
         for plugin, text in find_overruled(strategy, group, view, room, placement, self._overruled):

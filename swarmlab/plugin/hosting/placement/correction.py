@@ -18,7 +18,7 @@ from swarmlab.plugin.decisions import Flags, Ints, Placement, Plan, Refusals
 from swarmlab.plugin.filling import fill, level, spread_keys
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.calls.round_pause import RoundPause
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.precedence import keep_best
 from swarmlab.plugin.views import ClusterView
 

@@ -12,7 +12,7 @@ import numpy as np
 from swarmlab.plugin.decisions import Flags, Ints, Placement, Plan
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.placement.correction import join_placements
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.precedence import may_improve
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView

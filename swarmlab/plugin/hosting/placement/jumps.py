@@ -12,7 +12,7 @@ from swarmlab.plugin.decisions import Flags, Floats, Ints, Placement, Plan, Refu
 from swarmlab.plugin.filling import fill
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.placement.look_ahead import GroupLadders
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.views import ClusterView
 
 

@@ -32,7 +32,7 @@ from swarmlab.plugin.hosting.placement.correction import NOT_PREFERRED, Placemen
 from swarmlab.plugin.hosting.placement.improvable import find_improvable, join_improvable
 from swarmlab.plugin.hosting.placement.jumps import GroupJumps
 from swarmlab.plugin.hosting.placement.look_ahead import GroupLadders
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.placing import place_on_first_node, place_on_node
 from swarmlab.plugin.precedence import keep_best
 from swarmlab.plugin.strategy import Strategy
@@ -458,7 +458,7 @@ class StepwisePlanner:
         self._retries.append(plan.retry_at)
         return plan
 
-    def _examine(self, group: Group, view: ClusterView, room: Ints, placement: Placement | None) -> Placement | None:
+    def _examine(self, group: Group, view: StepwiseView, room: Ints, placement: Placement | None) -> Placement | None:
         """Add the notes about a placement, and return it."""
         if placement is not None and len(placement.nodes) and not (self._is_trial or view.is_estimate):
             self._calls.plugin_notes.on_placement(self._strategy, group, view, room, placement)

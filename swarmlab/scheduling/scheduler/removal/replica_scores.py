@@ -188,8 +188,8 @@ class ReplicaScorer:
         domains = view.nodes.domain(resolved.term.domain)[0]
         firsts = np.sort(np.unique(domains[holders], return_index=True)[1])
         thinned = view.after(Placement(self._group.id, holders[firsts], np.full(len(firsts), -1)))
-        [scores] = affinity.weighted_scores(self._group, [resolved], thinned.table)
-        return scores
+        [weighted] = affinity.weighted_scores(self._group, [resolved], thinned.table)
+        return weighted.scores
 
     def _compute_ladder(self, function: HookFunction, view: SchedulerView, depths: Ints) -> ResultLadder | None:
         work = partial(compute_ladder, function, self._group, view, self._host.hooks.options, depths, is_filter=False)

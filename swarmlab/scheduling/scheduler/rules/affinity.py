@@ -26,8 +26,7 @@ from swarmlab.plugin import (
     level,
     read_only,
 )
-from swarmlab.plugin.decisions import ScoreKind
-from swarmlab.plugin.terms import describe_term
+from swarmlab.plugin.decisions import ScoreKind, TermScores
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.rules import filters
@@ -50,7 +49,7 @@ def hard_refusals(group: Group, terms: Sequence[ResolvedTerm], table: BranchNode
     return found
 
 
-def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> list[Scores]:
+def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> list[TermScores]:
     """Return a score part for each term that prefers some nodes, named after the term.
 
     Hard terms with several choices score, too, so that a decision shows which choice a node was. So do terms of other
@@ -77,10 +76,13 @@ def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNo
             values = 1.0 - values if term.avoid else values
         if term.decides and not (term.avoid or resolved.choices):
             values = values > 0  # One partner is enough, so the strategy chooses among their nodes.
-        by = describe_term(resolved, group.service)
+        by = f"{resolved.plugin}: {format_term(term)}"
+        if resolved.owner != group.service:
+            by += f" (of {resolved.owner})"
         kind: ScoreKind = "tasks" if term.is_about_tasks and not resolved.choices else "nodes"
         kind = "choices" if resolved.choices and term.hard else kind
-        found.append(Scores(read_only(values.astype(np.float64, copy=False)), term.weight, by, kind, term.decides))
+        scores = Scores(read_only(values.astype(np.float64, copy=False)), term.weight, by, kind, term.decides)
+        found.append(TermScores(scores, resolved))
     return found
 
 

@@ -37,6 +37,7 @@ from swarmlab.plugin import (
     ServiceView,
     TaskView,
 )
+from swarmlab.plugin.decisions import TermScores
 from swarmlab.plugin.move_rules import MovableTasks
 from swarmlab.plugin.placing import place_on_node
 from swarmlab.plugin.views import EqualTargets
@@ -377,6 +378,9 @@ class _TaskStepView(SchedulerView):
 
     def score_parts(self, group: Group) -> tuple[Scores, ...]:
         return self._before.score_parts(self._to_whole(group))
+
+    def list_term_scores(self, group: Group) -> Sequence[TermScores]:
+        return self._before.list_term_scores(self._to_whole(group))
 
     def binding_terms(self, group: Group) -> tuple[ResolvedTerm, ...]:
         return self._before.binding_terms(self._to_whole(group))

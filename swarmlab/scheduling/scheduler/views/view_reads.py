@@ -27,7 +27,7 @@ from swarmlab.plugin import (
     Usage,
 )
 from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
-from swarmlab.plugin.hosting.placement.stepwise_view import StepwiseView
+from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import to_only_service
 from swarmlab.plugin.nodes import UsageSource
 from swarmlab.plugin.views import ServiceChanges

@@ -27,6 +27,7 @@ from swarmlab.plugin import (
     merge_scores,
     read_only,
 )
+from swarmlab.plugin.decisions import TermScores
 from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
 from swarmlab.scheduling.scheduler.pods.group_rules import NO_RULES, GroupRules, condition_mask, rules_of
 from swarmlab.scheduling.scheduler.pods.pod_batches import split_batch
@@ -47,7 +48,18 @@ from swarmlab.scheduling.scheduler.views.view_reads import StoreReads
 class GroupCache:
     """Cached values of one group on one branch; None until they are computed."""
 
-    __slots__ = ("capacity", "filtered", "group", "keys", "limits", "parts", "refusals", "rules", "scores")
+    __slots__ = (
+        "capacity",
+        "filtered",
+        "group",
+        "keys",
+        "limits",
+        "parts",
+        "refusals",
+        "rules",
+        "scores",
+        "term_scores",
+    )
 
     def __init__(self, group: Group, rules: GroupRules) -> None:
         self.group = group
@@ -57,6 +69,8 @@ class GroupCache:
         self.limits: tuple[Limit, ...] | None = None
         self.capacity: Ints | None = None
         self.parts: tuple[Scores, ...] | None = None
+        #: Those of `parts` that come from terms.
+        self.term_scores: Sequence[TermScores] = ()
         self.scores: Floats | None = None
         self.keys: list[Floats] | None = None
 
@@ -398,8 +412,15 @@ class PlacementRules(StoreReads):
             is_unfiltered = group.job and host.hooks.filters and not self.needs_filters(group)
             parts = (() if is_unfiltered else host.score(group, self)) + cached.rules.scores(self.table)
             terms = self.binding_terms(group)
-            cached.parts = (*parts, *affinity.weighted_scores(group, terms, self.table)) if terms else parts
+            if terms:
+                cached.term_scores = affinity.weighted_scores(group, terms, self.table)
+                parts = (*parts, *(each.scores for each in cached.term_scores))
+            cached.parts = parts
         return cached.parts
+
+    def list_term_scores(self, group: Group) -> Sequence[TermScores]:
+        self.score_parts(group)
+        return self._cache_of(group).term_scores
 
     def list_deciders(self, group: Group) -> list[str]:
         """Return the names of the scores and soft terms that take precedence for the group."""

@@ -4,7 +4,7 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 
-from swarmlab.plugin.decisions import Flags, Ints, Move, Moves, Placement, Plan, Refusals
+from swarmlab.plugin.decisions import Flags, Ints, Move, Moves, Placement, Plan, Refusals, TermScores
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.views import ClusterView
 
@@ -34,6 +34,10 @@ class StepwiseView(ClusterView):
     @abstractmethod
     def read_filters(self, group: Group) -> Sequence[Refusals]:
         """Return the results of the plugins' filters."""
+
+    @abstractmethod
+    def list_term_scores(self, group: Group) -> Sequence[TermScores]:
+        """Return those of `score_parts` that come from terms, each with its term."""
 
     @abstractmethod
     def with_step(
