@@ -30,8 +30,6 @@ _SERVICE_LABELS = "service.labels."
 _NODE_LABELS = ("node.labels.", "engine.labels.")
 _OPTIONS = ("domain", "max", "weight", "symmetric", "decides")
 _TOKEN = re.compile(r'\s*(?:(?P<text>"[^"]*")|(?P<sign>==|!=|=)|(?P<word>[^\s=!"]+)|(?P<bad>\S))')
-#: `Term.node`, unless it is a condition of a pod from `ClusterView.node_conditions`. That is JSON.
-NODE_EXPRESSION = re.compile(r"\s*(?P<key>[^\s=!{]+)\s*(?P<sign>[=!]=)\s*(?P<value>.*?)\s*", re.DOTALL)
 _UNQUOTED = re.compile(r'[^\s=!"]+')
 
 
@@ -246,8 +244,10 @@ def _known_key(text: str, keys: Sequence[str], prefixes: Sequence[str]) -> str:
 
 def _choice_words(choice: Term) -> list[str]:
     if not choice.is_about_tasks:
-        found = NODE_EXPRESSION.fullmatch(choice.node)
-        return [f"{found['key']}{found['sign']}{_quoted(found['value'])}" if found else choice.node or "any"]
+        if not choice.node:
+            return ["any"]
+        key, sign, value = (part.strip() for part in re.split("([=!]=)", choice.node, maxsplit=1))
+        return [f"{key}{sign}{_quoted(value)}"]
     sign = "!=" if choice.avoid else "=="
     subject, value = (
         ("service", choice.service) if choice.service else (_SERVICE_LABELS + choice.label[0], choice.label[1])

@@ -103,7 +103,6 @@ def test_labels_carry_terms_under_names() -> None:
     [
         ("node.labels.disk!=slow hdd", 'node.labels.disk!="slow hdd"'),
         (" node.labels.disk  ==ssd ", "node.labels.disk==ssd"),
-        ('{"selector":"a==b"}', '{"selector":"a==b"}'),
     ],
 )
 def test_a_plugin_may_write_an_expression_about_nodes_with_any_spaces(node: str, text: str) -> None:

@@ -1,13 +1,13 @@
 """Placement constraints, such as "node.labels.zone == a", and the attributes of nodes that they compare."""
 
 import ipaddress
-import re
 from collections.abc import Callable, Iterable, Sequence
 
 import numpy as np
 import numpy.typing as npt
 
 from swarmlab import api
+from swarmlab.api.constraint_syntax import split_constraint
 from swarmlab.plugin import NODE_KEYS
 
 NODE_LABELS = "node.labels."
@@ -18,9 +18,6 @@ ATTRIBUTES = NODE_KEYS
 #: a line "type<space>name" for each driver; "" if the node reported no engine.
 PLATFORM, DRIVERS = " platform", " drivers"
 
-_KEY = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE | re.ASCII)
-_VALUE = re.compile(r"[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+", re.IGNORECASE | re.ASCII)
-_OPERATORS = ("==", "!=")
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -98,11 +95,9 @@ class Constraints(api.Value, frozen=True):
 
     @classmethod
     def parse(cls, expressions: Iterable[str]) -> "Constraints":
-        """Parse the expressions. Raises InvalidSpec with the position of the first mistake.
-
-        Source: SwarmKit `manager/constraint/constraint.go`; "==" has priority over "!=".
-        """
-        return cls(tuple(_parse_constraint(number, text) for number, text in enumerate(expressions, 1)))
+        """Parse the expressions. Raises InvalidSpec with the position of the first mistake."""
+        parts = (split_constraint(text, f"constraint {number}") for number, text in enumerate(expressions, 1))
+        return cls(tuple(Constraint(*each) for each in parts))
 
     def match(self, node: api.Node) -> bool:
         """Return whether all expressions hold on `node`. One with an unknown key never holds."""
@@ -127,40 +122,6 @@ class Constraints(api.Value, frozen=True):
             codes, texts = column(key)
             result &= np.fromiter((item.accepts(text) for text in texts), np.bool_, len(texts))[codes]
         return result
-
-
-def _parse_constraint(number: int, text: str) -> Constraint:
-    def error_at(at: int, problem: str) -> api.InvalidSpec:
-        return api.InvalidSpec(f"constraint {number} {text!r}, character {at + 1}: {problem}")
-
-    for operator in _OPERATORS:
-        at = text.find(operator)
-        if at >= 0:
-            break
-    else:
-        raise error_at(len(text), "expected == or != between a key and a value, found neither")
-    left, right = text[:at], text[at + len(operator) :]
-    key, value = left.strip(), right.strip()
-    key_at = len(left) - len(left.lstrip())
-    if not _KEY.fullmatch(key):
-        offset = _first_invalid_index(_KEY, key, "ab")
-        problem = (
-            "expected a key such as node.labels.zone, found nothing" if not key else f"the key {key!r} is not valid"
-        )
-        raise error_at(key_at + offset, problem)
-    value_at = at + len(operator) + len(right) - len(right.lstrip())
-    if not _VALUE.fullmatch(value):
-        problem = "expected a value, found nothing" if not value else f"the value {value!r} is not valid"
-        raise error_at(value_at + _first_invalid_index(_VALUE, value, "a"), problem)
-    return Constraint(key, operator == "==", value)
-
-
-def _first_invalid_index(pattern: re.Pattern[str], text: str, tail: str) -> int:
-    """Return the index of the first character that no valid text has there. `tail` completes a valid beginning."""
-    for end in range(1, len(text) + 1):
-        if not pattern.fullmatch(text[:end] + tail):
-            return end - 1
-    return 0
 
 
 def unmet_constraints(constraints: Sequence[str], node: api.Node) -> list[Constraint]:

@@ -83,7 +83,9 @@ def test_a_weight_may_be_a_number_of_numpy() -> None:
         (lambda: Terms(("x",)), "has a term that is of the type str, wanted Term"),  # type: ignore[arg-type]
         (lambda: Terms((Term(service="x", avoid=True, hard=False, weight=-1.0),)), "the weight of a term is -1.0"),
         (lambda: Terms((Term(service="x", node="y", avoid=True),)), "a term with service and node, wanted one of them"),
-        (lambda: Terms((Term(node="node.role = worker", avoid=False),)), "'node.role = worker', wanted: KEY == VALUE"),
+        (lambda: Terms((Term(node="node.role = worker", avoid=False),)), "character 19: expected == or !="),
+        (lambda: Terms((Term(node='disk == "ssd"', avoid=False),)), """the value '"ssd"' is not valid"""),
+        (lambda: Terms((Term(node="disk ==", avoid=False),)), "character 20: expected a value"),
         (
             lambda: Terms((Term(service="x", avoid=False, most=2),)),
             "a term with most=2, wanted 1 or more in a term that avoids tasks",

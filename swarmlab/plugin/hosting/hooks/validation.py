@@ -12,6 +12,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.constraint_syntax import split_constraint
 from swarmlab.framework.reductions import find_range
 from swarmlab.plugin.decisions import (
     DeferredGroups,
@@ -47,7 +48,6 @@ from swarmlab.plugin.power import NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import FASTEST, LONGEST_DELAY, SLOWEST
 from swarmlab.plugin.sorting_strategy import SORTS_ONCE, SortingStrategy
 from swarmlab.plugin.strategy import AIMS, API, POD_SPREADINGS, Strategy
-from swarmlab.plugin.terms import NODE_EXPRESSION
 from swarmlab.plugin.views import ClusterView
 
 _METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
@@ -334,8 +334,8 @@ def validate_terms(given: object, _: int, __: str) -> tuple[Term, ...]:
             subjects = [name for name in ("service", "label", "node") if getattr(choice, name) not in ("", ("", ""))]
             if len(subjects) > 1:
                 raise InvalidResult(f"has a term with {' and '.join(subjects)}, wanted one of them")
-            if choice.node and not (NODE_EXPRESSION.fullmatch(choice.node) or choice.node.startswith("{")):
-                raise InvalidResult(f"has a term with node={choice.node!r}, wanted: KEY == VALUE or KEY != VALUE")
+            if choice.node:
+                _check_node_expression(choice.node)
             if choice.most and not (choice.avoid and choice.is_about_tasks and choice.most > 0):
                 raise InvalidResult(f"has a term with most={choice.most}, wanted 1 or more in a term that avoids tasks")
         if term.hard and term.decides:
@@ -345,6 +345,13 @@ def validate_terms(given: object, _: int, __: str) -> tuple[Term, ...]:
         if not term.hard and not _is_amount(term.weight, _NUMBER):
             raise InvalidResult(f"the weight of a term is {term.weight!r}, wanted a number >= 0")
     return given.terms
+
+
+def _check_node_expression(text: str) -> None:
+    try:
+        split_constraint(text, "has a term with the node expression")
+    except api.InvalidSpec as error:
+        raise InvalidResult(str(error)) from None
 
 
 def validate_plan(given: object, groups: Sequence[Group], view: ClusterView) -> Plan:
