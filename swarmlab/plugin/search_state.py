@@ -96,6 +96,9 @@ class RuleCounters:
         #: Number of rules of each group.
         self.degree = np.bincount(groups, minlength=width)
         self._first = self.degree.cumsum() - self.degree
+        for rule in rules:
+            if rule.form not in _FORMULAS:
+                raise ValueError(f"a rule has the form {rule.form!r}, wanted one of {', '.join(_FORMULAS)}")
         forms = np.array([rule.form for rule in rules])
         #: {form that some rule has: which rules have it}
         self._forms = {form: forms == form for form in _FORMULAS if form in forms}

@@ -4,7 +4,8 @@ import numpy as np
 import pytest
 from support.suite.size_limits import SAMPLES, with_tiny
 
-from swarmlab.plugin import LocalSearch, SearchProblem
+from swarmlab.plugin import DomainRule, LocalSearch, SearchProblem
+from swarmlab.plugin.search_state import RuleCounters
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 
@@ -40,3 +41,8 @@ def test_a_callback_always_gets_a_task_to_send(seed):
 
     search.finish(search.descend(accepts, heights=lambda load: fixed + load[0] - 3))
     assert search.best.sum(axis=1).tolist() == [0, 0] + [3] * 10
+
+
+def test_a_rule_with_an_unknown_form_is_refused():
+    with pytest.raises(ValueError, match="the form 'squared', wanted one of over, beside, few, square, together"):
+        RuleCounters([DomainRule("squared", None, [], [0], 0, 0)], nodes=2, width=2)
