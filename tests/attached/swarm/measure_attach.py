@@ -1,4 +1,4 @@
-"""Measures `swarmlab attach` beside a large swarm: python tests/attached/swarm/measure_attach.py
+"""Measures `swarmlab attach` beside a large swarm: PYTHONPATH=tests python tests/attached/swarm/measure_attach.py
 
 A server gives the answers of a recorded Engine, copied to 200 nodes and 5,000 tasks. One node is down, then it returns.
 Prints the processor time of an attached process when nothing happens, the seconds until it has seen the returned node,

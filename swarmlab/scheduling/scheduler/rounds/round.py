@@ -194,7 +194,7 @@ class SchedulingRound:
                 self._delays.append(api.SECOND)
 
     def _leave_pending(self, outcome: StaysPending, pending: PendingTasks) -> None:
-        """Store the reason. `pending` has its code already for the tasks that waited for it in the last round."""
+        """Store the reason. If it is the same as in the last round, only the tasks without one get its code."""
         is_known = pending.code_of(outcome.tasks[0].id) == outcome.reasons[0].code
         changed = outcome._replace(tasks=self.changes.list_unexplained(outcome.tasks)) if is_known else outcome
         pending.set_codes(changed.list_codes())
