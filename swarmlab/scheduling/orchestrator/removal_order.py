@@ -90,7 +90,7 @@ def sort_replicas(replicas: ReplicaTable, scores: ReplicaScores | None = None) -
     )
     # 10. Docker's rule: the node with the most replicas, and then the highest slot.
     docker = count_ahead(replicas.node, (*safety, *policies, replicas.slot)), replicas.slot
-    # 5. The fullest domain of each spread preference. The later keys choose the replica within it.
+    # 5. The fullest domain of each spread preference. It is computed last, since keys 6 to 10 choose the replica in it.
     spread: tuple[Ints, ...] = ()
     for codes in replicas.domains[::-1]:
         spread = count_ahead(codes, (*safety, *spread, *policies, *docker)), *spread

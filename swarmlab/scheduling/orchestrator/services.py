@@ -166,7 +166,7 @@ class ReplicatedOrchestrator(Orchestrator):
 
     def _choose_slots(self, slots: Mapping[int, Sequence[api.Task]], count: int, context: ServiceContext) -> list[int]:
         """Return the slots that a scale-down keeps, ascending, if no policy has a preference."""
-        if not context.prepares_first:
+        if not context.prepares_first:  # Only the simulation of Docker does not, and it has Docker's own order.
             return choose_slots_to_keep(slots, count, context.find_domains)
         nodes = dict.fromkeys(tasks[0].node_id for tasks in slots.values())
         indexes = {node: index for index, node in enumerate(nodes) if node}

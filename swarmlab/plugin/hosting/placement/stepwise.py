@@ -245,7 +245,7 @@ class StepwisePlanner:
         room = capacity > 0
         if not room.any():
             return None
-        # A plan has passed the check of the service's rules, so only scores keep a task from its nodes.
+        # A plan has passed the check of the service's rules. So its nodes are narrowed only if a score decides.
         planned = room & (wanted > 0)
         is_planned = planned.any()
         keys = view._list_deciding_keys(group) if is_planned else view._list_keys(group, room)
