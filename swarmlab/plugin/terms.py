@@ -16,6 +16,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.constraint_syntax import split_constraint
 from swarmlab.plugin.decisions import OWN, Term
 from swarmlab.plugin.names import ServiceName
 from swarmlab.plugin.objects import ServiceView
@@ -154,11 +155,11 @@ class _Reader:
         return replace(chain[0], otherwise=tuple(chain[1:]))
 
     def _choice(self) -> Term:
-        kind, subject, at = self._next()
+        kind, subject, start = self._next()
         about = _known_key(subject, ("service", *NODE_KEYS), (_SERVICE_LABELS, *_NODE_LABELS)) if kind == "word" else ""
         if not about:
             found = repr(subject) if subject else "nothing"
-            raise self._wrong(at, f"expected service, service.labels.KEY or node.labels.KEY, found {found}")
+            raise self._wrong(start, f"expected service, service.labels.KEY or node.labels.KEY, found {found}")
         _, sign, at = self._next()
         if sign not in ("==", "!="):
             raise self._wrong(at, f"expected == or != after {subject}, found {repr(sign) if sign else 'nothing'}")
@@ -167,7 +168,12 @@ class _Reader:
             return self._options(Term(service=value, avoid=avoid))
         if about.startswith(_SERVICE_LABELS):
             return self._options(Term(label=(about.removeprefix(_SERVICE_LABELS), value), avoid=avoid))
-        return self._options(Term(node=f"{about} {sign} {value}", avoid=avoid))
+        expression = f"{about} {sign} {value}"
+        try:
+            split_constraint(expression, "in the constraint")
+        except api.InvalidSpec as error:
+            raise self._wrong(start, str(error)) from None
+        return self._options(Term(node=expression, avoid=avoid))
 
     def _options(self, choice: Term) -> Term:
         """Return the choice with the options that follow it."""

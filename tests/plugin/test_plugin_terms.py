@@ -68,6 +68,11 @@ def test_a_text_is_a_term(text: str, term: Term) -> None:
         ),
         ("service==db else any foo", 22, "expected the end after any, found 'foo'"),
         ("service==db weight=1 else any weight=2", 31, "weight is given twice"),
+        (
+            "service==db else node.labels.a/b==1",
+            18,
+            "in the constraint 'node.labels.a/b == 1', character 14: the key 'node.labels.a/b' is not valid",
+        ),
         ('service=="db', 10, "unexpected '\"'"),
     ],
 )

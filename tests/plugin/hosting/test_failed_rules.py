@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 from plugin.hosting.test_plugin_faults import CallRunner, Plain, call_for, plugin
+from swarmlab_plugins import affinity
 
 from swarmlab import api
 from swarmlab.plugin import (
@@ -472,3 +473,14 @@ def test_a_trial_call_fails_if_the_second_implementation_of_the_hook_does():
     harness.pass_time(11 * api.SECOND)
     harness.create(a_task("later", PAY))
     assert [(each.faults, each.state) for each in harness.host.caller.breakers] == [(4, "open")]
+
+
+@pytest.mark.parametrize(
+    "label", ["nonsense", "node.labels.example.com/disk==ssd weight=1", "node.labels.city==Zürich"]
+)
+def test_an_invalid_label_that_nobody_has_refused_is_no_fault_of_the_affinity_plugin(label):
+    """A stock Docker Swarm stores any label."""
+    web = a_service("web", labels={"swarmlab.affinity.1": "node.id==n2", "swarmlab.affinity.2": label})
+    harness = start({"affinity": affinity}, web)
+    harness.create(*tasks_of(web, 2))
+    assert (harness.on("web")["n2"], count_events(harness, "plugin-failed")) == (2, 0)

@@ -20,7 +20,7 @@ from swarmlab.control_plane.manager.controlapi.lookup import (
     require_free_name,
 )
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import AFFINITY_LABEL, affinity_terms
+from swarmlab.plugin import affinity_terms
 from swarmlab.plugin.run_times import parse_run_time
 from swarmlab.scheduling.allocator import PREDEFINED, find_network, is_ingress
 from swarmlab.scheduling.facts.constraint import Constraints
@@ -145,12 +145,7 @@ def _check_labels(labels: Mapping[str, str]) -> None:
     parse_run_time(labels)
     parse_priority(labels)
     parse_return(labels)
-    for name, term in affinity_terms(labels).items():
-        for choice in (term, *term.otherwise):
-            try:
-                Constraints.parse((choice.node,) if choice.node else ())
-            except api.InvalidSpec as error:
-                raise api.InvalidSpec(f"label {AFFINITY_LABEL}{name}: {error}") from error
+    affinity_terms(labels)
 
 
 def _updated(view: Snapshot, service: api.Service, spec: api.ServiceSpec) -> api.Service:
