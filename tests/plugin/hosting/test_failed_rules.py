@@ -484,3 +484,18 @@ def test_an_invalid_label_that_nobody_has_refused_is_no_fault_of_the_affinity_pl
     harness = start({"affinity": affinity}, web)
     harness.create(*tasks_of(web, 2))
     assert (harness.on("web")["n2"], count_events(harness, "plugin-failed")) == (2, 0)
+
+
+@pytest.mark.parametrize(
+    ("terms", "pending"),
+    [
+        ([Term(node='disk == "ssd"', avoid=False)], 2),
+        ([apart("pay", "pay"), Term(node='disk == "ssd"', avoid=False, hard=False)], 2),
+        ([Term(service="shop", avoid=False, most=2)], 2),
+        ([Term(node='disk == "ssd"', avoid=False, hard=False)], 0),
+    ],
+)
+def test_a_hard_term_holds_its_service_also_if_the_first_answer_is_invalid(terms, pending):
+    harness = start({"rule": plugin("swarmlab_affinity", lambda group: terms)}, PAY)
+    harness.create(*tasks_of(PAY, 2))
+    assert len(harness.pending()) == pending

@@ -40,7 +40,6 @@ from swarmlab.plugin.hosting.calls.result_forms import (
     to_plan,
     to_refusals,
     to_scores,
-    to_terms,
 )
 from swarmlab.plugin.hosting.plain.plain_form import PLAIN_ARGUMENTS, adapt_method, has_plain_form
 from swarmlab.plugin.nodes import NodeTable, Sample, Samples
@@ -326,10 +325,9 @@ def validate_order(given: object, n: int) -> tuple[Ints | Floats, ...]:
     return tuple([validate_standing(key, n) for key in given])
 
 
-def validate_terms(given: object, _: int, __: str) -> tuple[Term, ...]:
-    """Return the affinity terms of a plugin."""
-    given = to_terms(given)
-    for term in given.terms:
+def validate_terms(terms: Sequence[Term]) -> None:
+    """Raise InvalidResult if one of a plugin's affinity terms contradicts itself, or cannot be evaluated."""
+    for term in terms:
         for choice in (term, *term.otherwise):
             subjects = [name for name in ("service", "label", "node") if getattr(choice, name) not in ("", ("", ""))]
             if len(subjects) > 1:
@@ -344,7 +342,6 @@ def validate_terms(given: object, _: int, __: str) -> tuple[Term, ...]:
             )
         if not term.hard and not _is_amount(term.weight, _NUMBER):
             raise InvalidResult(f"the weight of a term is {term.weight!r}, wanted a number >= 0")
-    return given.terms
 
 
 def _check_node_expression(text: str) -> None:
