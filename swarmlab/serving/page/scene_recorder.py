@@ -137,7 +137,7 @@ class SceneRecorder:
                 case api.Node() as node:
                     self._arrivals.apply_change(change, now)
                     changed_nodes.append(node)
-                    if node.id in self._silent and self._has_rejoined(node.id):
+                    if node.id in self._silent and self._was_away(node.id):
                         self._silent = dict.fromkeys(other for other in self._silent if other != node.id)
                 case api.Service() as service:
                     removed = change.kind is api.ChangeKind.REMOVED
@@ -256,10 +256,9 @@ class SceneRecorder:
             if node.state == "gone":
                 del self._nodes[node.id]
 
-    def _has_rejoined(self, node: api.NodeId) -> bool:
-        """Return whether the last commit has brought a node back. That is later news than that of `set_silent`."""
-        was_away = node in self._nodes and self._nodes[node].state in AWAY
-        return was_away and self.history.states.get(node) not in AWAY
+    def _was_away(self, node: api.NodeId) -> bool:
+        """Return whether a node was away before the last commit. A rejoin is later news than that of `set_silent`."""
+        return node in self._nodes and self._nodes[node].state in AWAY
 
     def _find_state(self, node: api.NodeId) -> str:
         state = self.history.states.get(node, "gone")
