@@ -14,6 +14,7 @@ from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
 from swarmlab.plugin import Host, apart, hookimpl, together
 from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
+from swarmlab.scheduling.scheduler.rounds.deferrals import DeferredGroup, DeferredStep
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place
 
@@ -182,3 +183,9 @@ def test_successors_whose_predecessors_have_stopped_are_not_paused():
     labels = [api.Annotations(labels={"swarmlab.replaces": task.id}) for task in old]
     new = [a_task(f"z{slot}", web, slot=slot, annotations=own) for slot, own in enumerate(labels, 1)]
     assert not SlowPlugin().start(web, old, new).lead().pending()
+
+
+def test_deferrals_are_recorded_in_the_notation_of_earlier_releases():
+    deferrals = [DeferredGroup("web@3"), DeferredGroup("one-off:t1", placed=2), DeferredStep("db@0")]
+    assert format_deferrals(deferrals) == ("web@3", "one-off:t1 after 2", "step:db@0")
+    assert RoundFrame(at=0, put_off=format_deferrals(deferrals)).deferrals == deferrals
