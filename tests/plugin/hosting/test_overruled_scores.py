@@ -121,3 +121,17 @@ class MovingToo(LastNode):
 def test_a_strategy_is_idle_if_it_has_only_a_score_that_has_preferred_no_node(strategy, nodes, is_idle):
     host = place_one(strategy(), nodes)
     assert (strategy.name in host.plugin_notes.find_idle(host.hooks, host.strategy)) == is_idle
+
+
+def test_an_estimate_adds_no_note():
+    host, web = Host(OwnPlace(), {"first": FirstNodeScore()}, strict=True), a_service("web")
+    host.is_estimate = True
+    SchedulerHarness([a_node("n0"), a_node("n1")], [web], host=host).create(*tasks_of(web, 1))
+    assert not [text for _, text in host.list_notes() if "overruled" in text]
+
+
+def test_a_built_in_strategy_gets_no_note_about_its_own_score():
+    host, web = Host(Host.load("kube").strategy, {"first": FirstNodeScore()}, strict=True), a_service("web", cpus=1)
+    harness = SchedulerHarness([a_node("n0", cpus=2), a_node("n1", cpus=64)], [web], host=host)
+    harness.create(*tasks_of(web, 1))
+    assert (harness.on("web")["n0"], host.list_notes()) == (1, [])

@@ -189,3 +189,11 @@ def test_deferrals_are_recorded_in_the_notation_of_earlier_releases():
     deferrals = [DeferredGroup("web@3"), DeferredGroup("one-off:t1", placed=2), DeferredStep("db@0")]
     assert format_deferrals(deferrals) == ("web@3", "one-off:t1 after 2", "step:db@0")
     assert RoundFrame(at=0, put_off=format_deferrals(deferrals)).deferrals == deferrals
+
+
+def test_a_group_is_a_failover_also_if_only_its_youngest_task_is():
+    large, web = a_service("large", 50), a_service("web", 2)
+    tasks = [*tasks_of(large, 50), a_task("y-web.2", web, slot=2), *lost(web, 1)]
+    harness = SlowPlugin().start([large, web], tasks).lead()
+    assert sum(counts(harness, "large")) < 50
+    assert sum(counts(harness, "web")) == 2

@@ -1,11 +1,24 @@
 """Each task gets the filters and scores of the cluster as it then is, in both forms and under any strategy."""
 
 import random
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
-from swarmlab.plugin import MINUTE, Placement, Refusals, Scores, Strategy, TaskState, apart, together
+from swarmlab.plugin import (
+    MINUTE,
+    Host,
+    Placement,
+    Plan,
+    Refusals,
+    Scores,
+    Strategy,
+    TaskState,
+    apart,
+    hookimpl,
+    together,
+)
 from swarmlab.testing import SchedulerHarness, a_node, a_service, plan_rebalance, tasks_of
 from swarmlab.testing.cases import Case, Machine, ServiceCase
 from swarmlab.testing.shortcut_checks import find_wrong_shortcuts
@@ -191,3 +204,22 @@ def declaring(cls, name):
 def test_the_check_finds_a_shortcut_that_does_not_hold(create, words):
     host, case = create(), Case((Machine(),) * 3, (ServiceCase(count=2, cpus=1),) * 2)
     assert words in next(find_wrong_shortcuts(host, *case.groups(case.desk(host, lead=False), host)))
+
+
+def test_a_corrected_planner_that_reads_only_free_cpus_gets_the_best_nodes():
+    class Roomiest(Strategy):
+        name = "roomiest"
+
+        def place(self, groups, view):
+            [group] = groups
+            return Plan((Placement(group.id, np.array([view.nodes.cpu_free.argmax()]), np.array([group.count])),))
+
+    nodes = [a_node(f"n{at}", cpus=cpus, labels={"zone": "ab"[at // 2]}) for at, cpus in enumerate((9, 4, 8, 4))]
+    small = SimpleNamespace(swarmlab_score=hookimpl(lambda node: -node.cpus))
+    web = a_service("web", 4, cpus=1, preferences=("node.labels.zone",))
+    assert counts(place(Host(Roomiest(), {"small": small}, strict=True), nodes, web), "web") == [0, 2, 0, 2]
+
+
+def test_a_vectorized_rebalancer_may_return_nothing():
+    host = a_host(rebalance=lambda view: None)
+    assert plan_rebalance(place(host, [a_node("n0")], a_service("web"))).moves == ()
