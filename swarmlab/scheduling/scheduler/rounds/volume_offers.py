@@ -74,18 +74,21 @@ def _find_unsuitable(batch: TaskBatch, followers: Sequence[TaskBatch], view: Sch
     """Return the nodes that take the batch, but not its followers too.
 
     The followers' constraints come first, and then the room for them. For a task of 2 CPUs with followers of 1 and 3
-    CPUs, a node needs 3 free CPUs to suit the first, and 6 to suit both. A wish that leaves too few nodes is ignored.
+    CPUs, a node needs 3 free CPUs to suit the first, and 6 to suit both.
+    A preference that leaves too few nodes is ignored.
     """
     group, *others = (view.register_group(each.to_group(view.snapshot)) for each in (batch, *followers))
     possible = view.capacity(group) > 0
-    wishes = [allowed_nodes(other, view.table) for other in others]
+    preferences = [allowed_nodes(other, view.table) for other in others]
     cpus, memory = group.reservation.nano_cpus, group.reservation.memory_bytes
     for other in others:
         cpus += other.reservation.nano_cpus
         memory += other.reservation.memory_bytes
-        wishes.append((view.capacity(other) > 0) & (view.nodes.cpu_free >= cpus) & (view.nodes.memory_free >= memory))
+        preferences.append(
+            (view.capacity(other) > 0) & (view.nodes.cpu_free >= cpus) & (view.nodes.memory_free >= memory)
+        )
     suitable = possible
-    for wish in wishes:
-        if (suitable & wish).sum() >= group.count:
-            suitable = suitable & wish
+    for preferred in preferences:
+        if (suitable & preferred).sum() >= group.count:
+            suitable = suitable & preferred
     return Refusals(read_only(possible & ~suitable), "unsuitable for a service with the same volume", plugin=DATA)
