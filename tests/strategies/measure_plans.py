@@ -15,7 +15,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from importlib.util import find_spec
+from importlib.metadata import distributions
 from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -229,7 +229,8 @@ def measure_traffic() -> None:
 
 def measure_balance(node_counts: Sequence[int] = (8, 30, 100)) -> None:
     """Print the mean balance of clusters of equal and of mixed nodes, of which a tenth have returned empty."""
-    has_meta = find_spec("rebalancer") is not None
+    # Under pytest, the folder tests/scheduling/rebalancer can be imported by this name, too.
+    has_meta = any(distributions(name="rebalancer"))
     if not has_meta:
         print("NOT MEASURED: Meta's Rebalancer needs Python 3.12 and `pip install rebalancer==1.0.4`")
     figures = defaultdict(list)
