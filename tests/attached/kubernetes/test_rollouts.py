@@ -1,10 +1,15 @@
 """The new pods of a rollout are placed for the cluster after it, but only where they fit now."""
 
+from collections import Counter
+from itertools import count
+
 import pytest
 from attached.kubernetes.placer_harness import PlacerHarness, owned
 from attached.kubernetes.test_default_spread import nodes_of
 from support.kubernetes.builders import node, pod
 from swarmlab_strategies.kube import Kube
+
+from swarmlab import api
 
 
 def replica(app, version, number=0, memory="4Gi", **fields):
@@ -50,3 +55,26 @@ def test_the_old_pod_counts_for_hard_rules(kind, wanted):
     term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "web-a"}}}
     new = replica("web", "b", affinity={kind: {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
     assert roll([replica("web", "a", nodeName="n1")], [new]) == [wanted]
+
+
+class SteppingClock:
+    """A runner of deadlines for which 10 ms pass between two readings."""
+
+    def __init__(self):
+        self.now = count(0, 10 * api.MILLISECOND).__next__
+
+    def run(self, work, _):
+        return work()
+
+
+def test_a_rollout_that_takes_several_rounds_ignores_the_old_pods_in_each(tmp_path):
+    plugin = tmp_path / "emptiest.py"
+    plugin.write_text(
+        "from swarmlab.plugin import hookimpl\n\n@hookimpl\ndef swarmlab_score(node):\n    return node.free_memory\n"
+    )
+    old = [replica("web", "a", number, "128Mi", nodeName="n1") for number in range(40)]
+    cluster = PlacerHarness(node("n1"), node("n2"), *old, plugins=(str(plugin),), watch=SteppingClock())
+    cluster.settle()
+    cluster.create(*(replica("web", "b", number, "128Mi") for number in range(40)))
+    cluster.settle(5)
+    assert Counter(nodes_of(cluster, "web-b")) == {"n1": 20, "n2": 20}
