@@ -5,7 +5,7 @@ node.labels.dc==2". A term to keep apart applies to both services, whichever is 
 'swarmlab help affinity' explains the terms.
 """
 
-from swarmlab.plugin import AFFINITY_LABEL, Group, InvalidSpec, Terms, hookimpl, parse_term
+from swarmlab.plugin import AFFINITY_LABEL, Group, InvalidSpec, Term, Terms, affinity_terms, hookimpl
 
 is_stateless = True
 #: The host need not call it for a group without affinity labels. In a copy of this file, that has no effect.
@@ -15,11 +15,11 @@ needs_labels = True
 @hookimpl
 def swarmlab_affinity(group: Group) -> Terms | None:
     """Return the terms in the labels of the group's service."""
-    terms = []
+    terms: list[Term] = []
     for label in sorted(group.labels):
         if label.startswith(AFFINITY_LABEL):
             try:
-                terms.append(parse_term(group.labels[label]))
+                terms += affinity_terms({label: group.labels[label]}).values()
             except InvalidSpec:
                 # Requests with invalid terms are rejected. If one is stored all the same, it has no effect.
                 continue

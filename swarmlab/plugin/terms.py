@@ -95,10 +95,22 @@ def affinity_terms(labels: Mapping[str, str]) -> dict[str, Term]:
     for label in sorted(labels):
         if label.startswith(AFFINITY_LABEL):
             try:
-                found[label.removeprefix(AFFINITY_LABEL)] = parse_term(labels[label])
+                found[label.removeprefix(AFFINITY_LABEL)] = _parse_label(labels[label])
             except api.InvalidSpec as error:
                 raise api.InvalidSpec(f"label {label}: {error}") from error
     return found
+
+
+def _parse_label(text: str) -> Term:
+    """Parse a term whose choices about nodes must be valid constraints.
+
+    `parse_term` must not check them: if it raised inside a hook, the host would not see the hook's hard terms.
+    """
+    term = parse_term(text)
+    for choice in (term, *term.otherwise):
+        if choice.node:
+            split_constraint(choice.node, "constraint")
+    return term
 
 
 def affinity_labels(terms: Sequence[str], present: Mapping[str, str]) -> dict[str, str]:
@@ -155,11 +167,11 @@ class _Reader:
         return replace(chain[0], otherwise=tuple(chain[1:]))
 
     def _choice(self) -> Term:
-        kind, subject, start = self._next()
+        kind, subject, at = self._next()
         about = _known_key(subject, ("service", *NODE_KEYS), (_SERVICE_LABELS, *_NODE_LABELS)) if kind == "word" else ""
         if not about:
             found = repr(subject) if subject else "nothing"
-            raise self._wrong(start, f"expected service, service.labels.KEY or node.labels.KEY, found {found}")
+            raise self._wrong(at, f"expected service, service.labels.KEY or node.labels.KEY, found {found}")
         _, sign, at = self._next()
         if sign not in ("==", "!="):
             raise self._wrong(at, f"expected == or != after {subject}, found {repr(sign) if sign else 'nothing'}")
@@ -168,12 +180,7 @@ class _Reader:
             return self._options(Term(service=value, avoid=avoid))
         if about.startswith(_SERVICE_LABELS):
             return self._options(Term(label=(about.removeprefix(_SERVICE_LABELS), value), avoid=avoid))
-        expression = f"{about} {sign} {value}"
-        try:
-            split_constraint(expression, "in the constraint")
-        except api.InvalidSpec as error:
-            raise self._wrong(start, str(error)) from None
-        return self._options(Term(node=expression, avoid=avoid))
+        return self._options(Term(node=f"{about} {sign} {value}", avoid=avoid))
 
     def _options(self, choice: Term) -> Term:
         """Return the choice with the options that follow it."""

@@ -68,11 +68,6 @@ def test_a_text_is_a_term(text: str, term: Term) -> None:
         ),
         ("service==db else any foo", 22, "expected the end after any, found 'foo'"),
         ("service==db weight=1 else any weight=2", 31, "weight is given twice"),
-        (
-            "service==db else node.labels.a/b==1",
-            18,
-            "in the constraint 'node.labels.a/b == 1', character 14: the key 'node.labels.a/b' is not valid",
-        ),
         ('service=="db', 10, "unexpected '\"'"),
     ],
 )
@@ -112,3 +107,13 @@ def test_labels_carry_terms_under_names() -> None:
 )
 def test_a_plugin_may_write_an_expression_about_nodes_with_any_spaces(node: str, text: str) -> None:
     assert format_term(Term(node=node, avoid=False)) == text
+
+
+@pytest.mark.parametrize("text", ["node.labels.a/b==1", "service==db else node.labels.a/b==1"])
+def test_a_label_about_nodes_must_be_a_valid_constraint(text: str) -> None:
+    with pytest.raises(InvalidSpec) as caught:
+        affinity_terms({"swarmlab.affinity.1": text})
+    assert str(caught.value) == (
+        "label swarmlab.affinity.1: constraint 'node.labels.a/b == 1', character 14: "
+        "the key 'node.labels.a/b' is not valid"
+    )

@@ -75,7 +75,7 @@ def _has_own_companions(spec: api.ServiceSpec) -> bool:
     try:
         terms = affinity_terms(labels).values()
     except api.InvalidSpec:
-        return True  # An earlier version has stored the label, and the plugin reports it.
+        return True  # An earlier version has stored the label. It may be meant as a hard term.
     return GANG_LABEL in labels or any(term.hard and term.service != OWN for term in terms)
 
 

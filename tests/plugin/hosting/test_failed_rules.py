@@ -492,6 +492,10 @@ def test_an_invalid_label_that_nobody_has_refused_is_no_fault_of_the_affinity_pl
         ([Term(node='disk == "ssd"', avoid=False)], 2),
         ([apart("pay", "pay"), Term(node='disk == "ssd"', avoid=False, hard=False)], 2),
         ([Term(service="shop", avoid=False, most=2)], 2),
+        (["node.labels.a/b==1"], 2),
+        ([apart("pay", "pay"), "node.labels.a/b==1 weight=1"], 2),
+        ([Term(owner="pay", node="node.labels.a/b == 1", avoid=False)], 2),
+        ([Term(owner="shop", node="node.labels.a/b == 1", avoid=False)], 0),
         ([Term(node='disk == "ssd"', avoid=False, hard=False)], 0),
     ],
 )

@@ -14,7 +14,7 @@ from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.meters.measures import EXPOSED_NODE, EXPOSED_ZONE, OUTAGES
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.plugin import AFFINITY_LABEL, OWN, parse_term
+from swarmlab.plugin import AFFINITY_LABEL, OWN, affinity_terms
 from swarmlab.scheduling.facts.constraint import NODE_LABELS
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
@@ -153,7 +153,7 @@ def _list_self_affinity(service: api.Service) -> Iterator[str]:
     for key, text in labels.items():
         if key.startswith(AFFINITY_LABEL):
             with suppress(api.InvalidSpec):  # The scheduler ignores an invalid term, too.
-                term = parse_term(text)
+                [term] = affinity_terms({key: text}).values()
                 if term.service in (OWN, service.spec.annotations.name) and not term.avoid:
                     yield term.domain
     if rules := pod_rules(labels):
