@@ -23,6 +23,11 @@ from swarmlab.settings import IGNORED_KEYS, REFUSED_KEYS, SERVICE_SETTINGS, Serv
 
 #: Key with the affinity terms of a service; other tools ignore keys that begin with `x-`.
 AFFINITY = "x-swarmlab-affinity"
+#: {path: reason} of the places beside Docker's placement rules. There it would be skipped like another tool's key.
+_MISPLACED_AFFINITY = dict.fromkeys(
+    (f"deploy.{AFFINITY}", f"deploy.placement.{AFFINITY}"),
+    "it has no effect here; move it to the service, beside image",
+)
 #: Label with the networks of a service, by full name.
 NETWORKS_LABEL = "swarmlab.networks"
 
@@ -62,6 +67,7 @@ def read_service(section: Section, key: str, declared: Declared) -> ServiceReque
     if section.get("image") is None:
         raise section.error("image is missing; a swarm cannot build images")
     section.refuse(REFUSED_KEYS)
+    section.refuse(_MISPLACED_AFFINITY)
     spec = api.ServiceSpec(task=api.TaskSpec(container=api.ContainerSpec()), **_mode(section))
     for path, field in _PRESENT.items():
         if section.at(path) is not None:

@@ -590,3 +590,9 @@ deploy:
         InvalidInput, match=r"stack.yml:5.*affinity 'service', character 8: expected == or != after service"
     ):
         web("x-swarmlab-affinity: [service]")
+
+
+@pytest.mark.parametrize("deploy", ["{x-swarmlab-affinity: %s}", "{placement: {x-swarmlab-affinity: %s}}"])
+def test_affinity_terms_under_deploy_are_refused(deploy: str) -> None:
+    with pytest.raises(InvalidInput, match=r"x-swarmlab-affinity: it has no effect here; move it to the service"):
+        web(f"deploy: {deploy % '[service!=web]'}")
