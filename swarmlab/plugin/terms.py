@@ -122,7 +122,7 @@ def affinity_labels(terms: Sequence[str], present: Mapping[str, str]) -> dict[st
     found: dict[str, str] = {}
     number = 1
     for text in terms:
-        words = format_term(parse_term(text))
+        words = format_term(_parse_label(text))
         if words in known:
             continue
         known.add(words)

@@ -117,3 +117,5 @@ def test_a_label_about_nodes_must_be_a_valid_constraint(text: str) -> None:
         "label swarmlab.affinity.1: constraint 'node.labels.a/b == 1', character 14: "
         "the key 'node.labels.a/b' is not valid"
     )
+    with pytest.raises(InvalidSpec, match="is not valid"):
+        affinity_labels([text], {})

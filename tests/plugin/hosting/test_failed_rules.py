@@ -13,6 +13,7 @@ from swarmlab.plugin import (
     Limit,
     Placement,
     Plan,
+    PluginError,
     Refusals,
     Strategy,
     Term,
@@ -494,8 +495,6 @@ def test_an_invalid_label_that_nobody_has_refused_is_no_fault_of_the_affinity_pl
         ([Term(service="shop", avoid=False, most=2)], 2),
         (["node.labels.a/b==1"], 2),
         ([apart("pay", "pay"), "node.labels.a/b==1 weight=1"], 2),
-        ([Term(owner="pay", node="node.labels.a/b == 1", avoid=False)], 2),
-        ([Term(owner="shop", node="node.labels.a/b == 1", avoid=False)], 0),
         ([Term(node='disk == "ssd"', avoid=False, hard=False)], 0),
     ],
 )
@@ -503,3 +502,18 @@ def test_a_hard_term_holds_its_service_also_if_the_first_answer_is_invalid(terms
     harness = start({"rule": plugin("swarmlab_affinity", lambda group: terms)}, PAY)
     harness.create(*tasks_of(PAY, 2))
     assert len(harness.pending()) == pending
+
+
+INVALID_FOR_PAY = {"rule": plugin("swarmlab_affinity", lambda group: Term(owner="pay", node="a/b == 1", avoid=False))}
+
+
+def test_an_invalid_term_holds_only_the_service_that_has_it():
+    harness = start(INVALID_FOR_PAY, PAY, SHOP)
+    harness.create(*tasks_of(PAY, 2), *tasks_of(SHOP, 2))
+    assert sorted(harness.pending()) == [task.id for task in tasks_of(PAY, 2)]
+
+
+def test_a_strict_host_reports_an_invalid_term_of_a_service_that_it_lacks():
+    harness = SchedulerHarness(NODES, [SHOP], host=Host(Host.load("spread").strategy, INVALID_FOR_PAY, strict=True))
+    with pytest.raises(PluginError, match=r"the key 'node\.labels\.a/b' is not valid"):
+        harness.create(*tasks_of(SHOP, 2))
