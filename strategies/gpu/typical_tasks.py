@@ -20,6 +20,7 @@ from swarmlab.plugin import (
     ServiceId,
     Strategy,
     Term,
+    affinity_labels,
     parse_term,
     place_in_turn,
     split_device_request,
@@ -223,6 +224,7 @@ def parse_typical_tasks(text: str, strategy: str = "fgd", *, with_memory: bool =
 def _parse_constraint(text: str, strategy: str) -> str:
     try:
         found = parse_term(text)
+        affinity_labels([text], {})  # It also refuses an invalid constraint, which all nodes would meet.
     except InvalidSpec as error:
         raise PluginError(strategy, "", f"typical: {error}") from error
     if not found.node or found.otherwise:

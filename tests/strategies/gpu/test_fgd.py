@@ -180,6 +180,7 @@ def test_the_other_strategies_of_the_paper_conform(strategy: str) -> None:
         ("nan/1=2", "typical has 'nan/1=2'"),
         (" , ", "typical is ' , ', wanted"),
         ("3/1 & gpu = 2", "typical: affinity ' gpu ', character 2: expected service"),
+        ("3/1 & node.labels.a/b==T4 = 2", "typical: constraint .* the key 'node.labels.a/b' is not valid"),
         ("3/1&service==web=2", "typical has 'service==web', wanted a constraint, such as node.labels.gpu==T4"),
     ],
 )
