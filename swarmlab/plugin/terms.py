@@ -95,13 +95,13 @@ def affinity_terms(labels: Mapping[str, str]) -> dict[str, Term]:
     for label in sorted(labels):
         if label.startswith(AFFINITY_LABEL):
             try:
-                found[label.removeprefix(AFFINITY_LABEL)] = _parse_label(labels[label])
+                found[label.removeprefix(AFFINITY_LABEL)] = parse_label(labels[label])
             except api.InvalidSpec as error:
                 raise api.InvalidSpec(f"label {label}: {error}") from error
     return found
 
 
-def _parse_label(text: str) -> Term:
+def parse_label(text: str) -> Term:
     """Parse a term whose choices about nodes must be valid constraints.
 
     `parse_term` must not check them: if it raised inside a hook, the host would not see the hook's hard terms.
@@ -122,7 +122,7 @@ def affinity_labels(terms: Sequence[str], present: Mapping[str, str]) -> dict[st
     found: dict[str, str] = {}
     number = 1
     for text in terms:
-        words = format_term(_parse_label(text))
+        words = format_term(parse_label(text))
         if words in known:
             continue
         known.add(words)

@@ -131,10 +131,11 @@ def _affinity(item: Item | None, present: dict[str, str], declared: Declared) ->
     """Return the labels for the affinity terms: a list, or {name: term}. Services of the file are named by key."""
     if item is None:
         return {}
-    from swarmlab.plugin import AFFINITY_LABEL, affinity_labels, format_term, parse_term
+    from swarmlab.plugin import AFFINITY_LABEL, affinity_labels, format_term
+    from swarmlab.plugin.terms import parse_label
 
     def full_term(one: Item) -> str:
-        term = one.read(parse_term)
+        term = one.read(parse_label)
         chain = [
             replace(part, service=declared.services.get(part.service, part.service), otherwise=())
             for part in (term, *term.otherwise)

@@ -592,6 +592,12 @@ deploy:
         web("x-swarmlab-affinity: [service]")
 
 
+@pytest.mark.parametrize("terms", ["[node.labels.a/b==1]", "{disk: node.labels.a/b==1}"])
+def test_an_affinity_term_that_is_no_valid_constraint_is_refused_at_its_line(terms: str) -> None:
+    with pytest.raises(InvalidInput, match=r"stack.yml:5: services.web.x-swarmlab-affinity.*'node.labels.a/b' is not"):
+        web(f"x-swarmlab-affinity: {terms}")
+
+
 @pytest.mark.parametrize("deploy", ["{x-swarmlab-affinity: %s}", "{placement: {x-swarmlab-affinity: %s}}"])
 def test_affinity_terms_under_deploy_are_refused(deploy: str) -> None:
     with pytest.raises(InvalidInput, match=r"x-swarmlab-affinity: it has no effect here; move it to the service"):
