@@ -97,12 +97,29 @@ def to_limits(given: object) -> list[Limit]:
     return [_with_arrays(check_type(each, Limit), places=int, room=int, have=int) for each in _to_list(given)]
 
 
-def to_terms(given: object) -> Terms:
+class GivenTerms(api.Value, frozen=True):
+    """`Terms` in which a text that does not parse is kept: the host must see a hard term before it fails."""
+
+    terms: tuple[Term | str, ...] = ()
+
+
+def to_given_terms(given: object) -> GivenTerms:
     """Return the result of `swarmlab_affinity`: `Terms`, or one or several terms, also as texts."""
-    return Terms(tuple(map(_to_term, _to_list(given.terms if isinstance(given, Terms) else given))))
+    entries = _to_list(given.terms if isinstance(given, Terms | GivenTerms) else given)
+    return GivenTerms(tuple(map(_to_term_or_text, entries)))
 
 
-def _to_term(given: object) -> Term:
+def _to_term_or_text(given: object) -> Term | str:
+    try:
+        return to_term(given)
+    except InvalidResult:
+        if not isinstance(given, str):
+            raise
+        return str(given)
+
+
+def to_term(given: object) -> Term:
+    """Return a term, or its text, as a `Term` with full names and keys. Raises InvalidResult."""
     try:
         term = parse_term(given) if isinstance(given, str) else given
     except api.InvalidSpec as error:
@@ -114,7 +131,7 @@ def _to_term(given: object) -> Term:
         for name in ("domain", "node")
     }
     return replace(
-        term, service=to_service_text(term.service), otherwise=tuple(map(_to_term, _to_list(term.otherwise))), **texts
+        term, service=to_service_text(term.service), otherwise=tuple(map(to_term, _to_list(term.otherwise))), **texts
     )
 
 
@@ -189,7 +206,7 @@ CONVERSIONS: Mapping[str, Callable[[object], object]] = {
     "swarmlab_scale_down": to_scores,
     "swarmlab_filter": to_refusals,
     "swarmlab_limit": to_limits,
-    "swarmlab_affinity": to_terms,
+    "swarmlab_affinity": to_given_terms,
     "swarmlab_cost": lambda given: _to_array(given, float),
 }
 
