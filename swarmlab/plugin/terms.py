@@ -31,7 +31,7 @@ _SERVICE_LABELS = "service.labels."
 _NODE_LABELS = ("node.labels.", "engine.labels.")
 _OPTIONS = ("domain", "max", "weight", "symmetric", "decides")
 _TOKEN = re.compile(r'\s*(?:(?P<text>"[^"]*")|(?P<sign>==|!=|=)|(?P<word>[^\s=!"]+)|(?P<bad>\S))')
-_SOFT_OPTION = re.compile(r"\s(weight\s*=|decides\s*=\s*yes)")
+_SOFT_OPTION = re.compile(r'\s(weight\s*=(?!=)|decides\s*=\s*"?yes)')
 _UNQUOTED = re.compile(r'[^\s=!"]+')
 
 
@@ -80,7 +80,11 @@ def parse_term(text: str) -> Term:
 
 def is_hard(term: Term | str) -> bool:
     """Return whether a term is hard. A text need not be valid: it is hard unless it has an option of soft terms."""
-    return term.hard if isinstance(term, Term) else not _SOFT_OPTION.search(term)
+    if isinstance(term, Term):
+        return term.hard
+    if not term.strip():  # It states no rule.
+        return False
+    return not _SOFT_OPTION.search(term)
 
 
 def format_term(term: Term) -> str:

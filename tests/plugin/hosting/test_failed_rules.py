@@ -498,10 +498,13 @@ def test_an_invalid_label_that_nobody_has_refused_is_no_fault_of_the_affinity_pl
         (["node.labels.disk=ssd"], 2),
         (["node.labels.weight=1"], 2),
         (["disk==ssd decides=no"], 2),
+        (["node.labels.disk==ssd else weight==heavy"], 2),
         ([apart("pay", "pay"), "disk==ssd weight=1"], 2),
         ([Term(node='disk == "ssd"', avoid=False, hard=False)], 0),
         (["disk==ssd weight=1"], 0),
         (["disk==ssd decides=yes"], 0),
+        (['disk==ssd decides="yes"'], 0),
+        ([" "], 0),
     ],
 )
 def test_a_hard_term_holds_its_service_also_if_the_first_answer_is_invalid(terms, pending):
