@@ -526,3 +526,4 @@ def test_a_strict_host_reports_an_invalid_term_of_a_service_that_it_lacks():
     harness = SchedulerHarness(NODES, [SHOP], host=Host(Host.load("spread").strategy, INVALID_FOR_PAY, strict=True))
     with pytest.raises(PluginError, match=r"the key 'node\.labels\.a/b' is not valid"):
         harness.create(*tasks_of(SHOP, 2))
+    assert "rule" not in harness.host.hard_terms, "a fault ends the run, so no history is needed"
