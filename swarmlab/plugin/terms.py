@@ -82,7 +82,7 @@ def is_hard(term: Term | str) -> bool:
     """Return whether a term is hard. A text need not be valid: it is hard unless it has an option of soft terms."""
     if isinstance(term, Term):
         return term.hard
-    if not term.strip():  # It states no rule.
+    if "=" not in term:  # Without an operator, it states no rule.
         return False
     return not _SOFT_OPTION.search(term)
 
