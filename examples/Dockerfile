@@ -2,7 +2,7 @@
 #
 #     git archive HEAD | docker build -t swarmlab -f examples/Dockerfile -
 #     docker stack deploy -c examples/attach.yml swarmlab
-ARG BASE=python:3.12-slim
+ARG BASE=python:3.14-slim
 FROM ${BASE} AS build
 
 # To build without a package index, pass a directory with wheels and PIP_NO_INDEX=1.

@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from functools import reduce
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from grafana_foundation_sdk.builders import bargauge, heatmap, stat, table, timeseries
 from grafana_foundation_sdk.builders.common import (
@@ -86,8 +86,6 @@ _COLUMNS = 100
 #: Shortest step of such a picture. It replaces that of the data source, by default 15 s.
 _STEP = "5s"
 _NO_COLOUR = ValueMappingResult(color="transparent")
-
-P = TypeVar("P", timeseries.Panel, stat.Panel, heatmap.Panel, table.Panel, bargauge.Panel)
 
 
 def query(expr: str, legend: str = "", *, instant: bool = False, as_table: bool = False) -> Dataquery:
@@ -266,7 +264,9 @@ def collapsed(title: str, *panels: Builder[Panel]) -> Row:
     return reduce(Row.with_panel, panels, Row(title))
 
 
-def repeated(panel: P, variable: str) -> P:
+def repeated[P: (timeseries.Panel, stat.Panel, heatmap.Panel, table.Panel, bargauge.Panel)](
+    panel: P, variable: str
+) -> P:
     """Return the panel, repeated side by side for each value of a variable."""
     return panel.span(24).repeat(variable).repeat_direction("h").max_per_row(4)
 
@@ -451,7 +451,7 @@ def _legend(mode: LegendDisplayMode, *values: str) -> VizLegendOptions:
     return VizLegendOptions().display_mode(mode).placement(LegendPlacement.BOTTOM).show_legend(True).calcs(list(values))
 
 
-def _panel(
+def _panel[P: (timeseries.Panel, stat.Panel, heatmap.Panel, table.Panel, bargauge.Panel)](
     panel: P,
     title: str,
     about: str,

@@ -83,7 +83,7 @@ def parse_limits(text: str) -> dict[str, dict[str, int]]:
             scale = BINARY.get(amount[-1:].lower(), 0) if kind == "memory" else 0
             try:
                 limits[kind] = int(float(amount[:-1] if scale else amount) * (scale or KINDS[kind][1]))
-            except (KeyError, ValueError, OverflowError):
+            except KeyError, ValueError, OverflowError:
                 wanted = "tasks=N, cpus=N or memory=N[k|m|g|t]"
                 raise InvalidSpec(f"quota.limits: {word!r} for {entry[0]}, wanted {wanted}") from None
     return found

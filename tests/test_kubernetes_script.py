@@ -39,7 +39,7 @@ def test_after_a_failed_start_the_shell_has_no_cluster(shell, tmp_path):
 def command_line_of(pid):
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return b""
 
 

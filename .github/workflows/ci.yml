@@ -22,7 +22,11 @@ jobs:
           fetch-depth: 0 # tests start earlier releases
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
+      - uses: actions/setup-node@v6
+        if: matrix.part == 'check'
+        with:
+          node-version: "26"
       - uses: mamba-org/setup-micromamba@v3 # for Kubernetes
         if: startsWith(matrix.part, 'slow')
         with:
@@ -41,9 +45,9 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { os: macos-latest, python: "3.13", libraries: highest }
+          - { os: macos-latest, python: "3.15", libraries: highest }
           - { os: ubuntu-latest, python: "3.x", libraries: highest }
-          - { os: ubuntu-latest, python: "3.11", libraries: lowest-direct }
+          - { os: ubuntu-latest, python: "3.14", libraries: lowest-direct }
     steps:
       - uses: actions/checkout@v6
       - uses: actions/setup-python@v6
@@ -52,5 +56,5 @@ jobs:
           check-latest: true
       - run: python -m pip install --constraint .ci/constraints.txt uv
       - run: uv pip install --system --resolution ${{ matrix.libraries }} --editable .
-      - run: uv pip install --system 'pytest<9' pytest-asyncio pytest-timeout # a later one would replace the lowest pluggy
+      - run: uv pip install --system pytest pytest-asyncio pytest-timeout
       - run: python -m pytest --noconftest -o pythonpath=tests tests/systems -k native

@@ -17,5 +17,5 @@ jobs:
           fetch-depth: 0 # tests start earlier releases
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make soak MINUTES=60

@@ -52,7 +52,7 @@ class Definition(NamedTuple):
             arguments = re.sub(r"^(self|cls)\b(, )?", "", arguments)
         return f"{self.name}({arguments})"
 
-    def list_members(self) -> list["Definition"]:
+    def list_members(self) -> list[Definition]:
         """Return the public attributes and methods of a class in source order."""
         assert isinstance(self.node, ast.ClassDef)
         members: dict[str, Definition] = {}

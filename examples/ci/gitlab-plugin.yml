@@ -12,7 +12,7 @@ workflow:
     - when: always
 
 compare-plugin:
-  image: python:3.12
+  image: python:3.14
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
   variables:

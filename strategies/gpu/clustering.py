@@ -80,7 +80,7 @@ class GpuClustering(Strategy):
                 self._count(self._services.pop(gone), -1)
         return {kind: tasks > 0 for kind, tasks in self._tasks.items()}
 
-    def _count(self, state: "_ServiceState | None", sign: int) -> None:
+    def _count(self, state: _ServiceState | None, sign: int) -> None:
         if state is not None and state.kind:
             tasks = self._tasks.get(state.kind)
             self._tasks[state.kind] = sign * state.tasks.astype(np.int64) + (0 if tasks is None else tasks)

@@ -209,7 +209,7 @@ def parse_typical_tasks(text: str, strategy: str = "fgd", *, with_memory: bool =
         try:
             numbers = round(float(cpus) * 1e9), int(amount), round(float(memory) * MIB)
             value = float(weight)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             numbers, value = (-1, -1, -1), -1.0
         if not (0 <= min(numbers) <= max(numbers) < 2**63 and 0 < value < float("inf")):
             raise PluginError(strategy, "", f"typical has {entry!r}, wanted {form}, such as 3.5/460=12")

@@ -11,7 +11,6 @@ A node label `image.NAME` has the size of an image that the node has. A weighted
 """
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 import numpy as np
 
@@ -43,11 +42,11 @@ HOST = "node.id"
 MILLI = 10**6
 
 #: Thousandths of a core, and bytes.
-Requests: TypeAlias = tuple[int, int]
+type Requests = tuple[int, int]
 #: Requests that NodeResourcesFit assumes where a task has none.
 DEFAULT_REQUESTS: Requests = (100, 200 * MIB)
 #: Returns the scores for (requested, allocatable), each with a row for CPU and one for memory.
-FitFunction: TypeAlias = Callable[[Ints, Ints], Ints]
+type FitFunction = Callable[[Ints, Ints], Ints]
 
 
 class PodScores:

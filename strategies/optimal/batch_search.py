@@ -68,7 +68,7 @@ class BatchSearch:
             yield from leave_local_minimum(search)
         return False
 
-    def to_plan(self, why: str, source: "BatchSearch | None" = None) -> Plan:
+    def to_plan(self, why: str, source: BatchSearch | None = None) -> Plan:
         """Return the best plan so far of this search, or of one on an earlier view. `why`: if it is not proven."""
         source = source or self
         found, state = source._search, self._search.state
@@ -98,7 +98,7 @@ class BatchSearch:
         """Return the values of the goals from those of the search."""
         return [value + constant for value, constant in zip(values[:-1], self._constants, strict=True)]
 
-    def _translate(self, counts: Counts, source: "BatchSearch") -> Counts:
+    def _translate(self, counts: Counts, source: BatchSearch) -> Counts:
         """Return the tasks of an earlier search for the present nodes and groups."""
         rows = [-1 if at is None else at for at in map(source.view.nodes.index, self.view.nodes.ids)]
         columns = {group.id: at for at, group in enumerate(source.groups)}

@@ -54,7 +54,7 @@ class MisplacedTasks(NamedTuple):
     breaks_spread: bool = False
 
 
-def find_violations(plan: "RestoringPlan") -> Iterator[MisplacedTasks]:
+def find_violations(plan: RestoringPlan) -> Iterator[MisplacedTasks]:
     """Find the tasks that violate a constraint or a hard term."""
     found: dict[ServiceId, dict[TaskId, Violation]] = {}
     for violation in plan.state.violations():
@@ -65,7 +65,7 @@ def find_violations(plan: "RestoringPlan") -> Iterator[MisplacedTasks]:
         yield MisplacedTasks(plan.view.services[service], causes, plan.state.nodes.ready, -1, breaks_spread=is_spread)
 
 
-def find_returns(plan: "RestoringPlan", default: bool) -> Iterator[MisplacedTasks]:
+def find_returns(plan: RestoringPlan, default: bool) -> Iterator[MisplacedTasks]:
     """Find the tasks that could follow a better ranked choice. `default`: whether they move if no label says it."""
     for service in plan.view.services.values():
         state = plan.state
@@ -139,7 +139,7 @@ class RestoringPlan:
         known = self.unmoved.get(service.id)
         self.unmoved[service.id] = reason if known is None or known == reason else f"{known}; {reason}"
 
-    def restore(self, find: Callable[["RestoringPlan"], Iterator[MisplacedTasks]]) -> None:
+    def restore(self, find: Callable[[RestoringPlan], Iterator[MisplacedTasks]]) -> None:
         """Move the misplaced tasks that `find` returns. Each pass may enable further ones."""
         kept = self.unmoved
         passes = 0

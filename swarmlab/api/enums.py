@@ -7,7 +7,7 @@ class OpenEnum(IntEnum):
     """Base class of enums that accept unknown numbers, as protobuf's open enums do."""
 
     @classmethod
-    def _missing_(cls, value: object) -> "OpenEnum | None":
+    def _missing_(cls, value: object) -> OpenEnum | None:
         if not isinstance(value, int):
             return None
         unknown = int.__new__(cls, value)

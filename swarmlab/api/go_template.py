@@ -71,7 +71,7 @@ class TemplateScope(NamedTuple):
     #: Evaluate each block of `if` and `with`, to find all errors.
     is_check: bool = False
 
-    def inner(self, dot: Any) -> "TemplateScope":
+    def inner(self, dot: Any) -> TemplateScope:
         """Return the scope of a block."""
         return TemplateScope(dot, self.variables.new_child(), self.is_check)
 
@@ -113,7 +113,7 @@ class GoTemplate:
         with _limited_depth():
             self._evaluate(TemplateScope(_ANY_TASK, ChainMap({"$": _ANY_TASK}), is_check=True))
 
-    def _block(self) -> "tuple[Evaluate, _Action | None]":
+    def _block(self) -> tuple[Evaluate, _Action | None]:
         """Parse up to `else`, `end` or the end of the text. Return the block, and the action that ends it."""
         parts: list[Evaluate] = []
         end = None
@@ -127,7 +127,7 @@ class GoTemplate:
                 parts.append(self._control(piece) if piece.word in _CONTROLS else piece.output())
         return lambda scope: "".join([part(scope) for part in parts]), end
 
-    def _control(self, action: "_Action") -> Evaluate:
+    def _control(self, action: _Action) -> Evaluate:
         """Parse an `if`, `with` or `range` with its blocks and its `end`."""
         word = action.next().text
         names = action.loop_variables() if word == "range" else []

@@ -481,7 +481,7 @@ class RebalanceNote(Value, frozen=True):
     blocked_tasks: int = 0
 
     @classmethod
-    def of(cls, code: str, state: str, *parts: NotePart | str) -> "RebalanceNote":
+    def of(cls, code: str, state: str, *parts: NotePart | str) -> RebalanceNote:
         """Return a note. A string stands for a part that is only text."""
         return cls(code, state, tuple(NotePart(part) if isinstance(part, str) else part for part in parts))
 

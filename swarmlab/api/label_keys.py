@@ -2,12 +2,9 @@
 
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import TypeVar
 
 #: Label of Kubernetes whose key is `zone`.
 KUBERNETES_ZONE = "topology.kubernetes.io/zone"
-
-_Value = TypeVar("_Value")
 
 
 @lru_cache(1024)
@@ -17,7 +14,7 @@ def to_label_key(name: str) -> str:
     return "zone" if name == KUBERNETES_ZONE else name.replace("/", ".")
 
 
-def with_label_keys(labels: Mapping[str, _Value]) -> dict[str, _Value]:
+def with_label_keys[Value](labels: Mapping[str, Value]) -> dict[str, Value]:
     """Return the labels under their keys, and under the names as written, which plugins may read.
 
     Of several names of one label, the key itself takes precedence, and then the first in alphabetical order.

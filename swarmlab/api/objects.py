@@ -323,16 +323,16 @@ class Changes(Value, frozen=True):
         return (*self.groups, *assigned)
 
     @classmethod
-    def atomic(cls, *actions: Action) -> "Changes":
+    def atomic(cls, *actions: Action) -> Changes:
         """Return changes with all actions in one group."""
         return cls((actions,)) if actions else cls()
 
     @classmethod
-    def each(cls, actions: Iterable[Action]) -> "Changes":
+    def each(cls, actions: Iterable[Action]) -> Changes:
         """Return changes with one group per action."""
         return cls(tuple([(action,) for action in actions]))
 
-    def __add__(self, other: "Changes") -> "Changes":
+    def __add__(self, other: Changes) -> Changes:
         return Changes(self.groups + other.groups, self.assignments + other.assignments)
 
     def __bool__(self) -> bool:

@@ -41,7 +41,7 @@ class JoinToken(RedactedValue, frozen=True):
     fips: bool = False
 
     @classmethod
-    def parse(cls, text: str) -> "JoinToken":
+    def parse(cls, text: str) -> JoinToken:
         """Parse a join token.
 
         Raises:

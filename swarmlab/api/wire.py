@@ -18,7 +18,6 @@ is faster than a loop over a table of fields.
 from collections.abc import Callable
 from functools import cache
 from importlib import import_module
-from typing import Generic, TypeVar
 
 from google.protobuf.any_pb2 import Any as AnyMessage
 from google.protobuf.descriptor import Descriptor
@@ -28,8 +27,6 @@ from google.protobuf.message_factory import GetMessageClass
 from swarmlab.api.codec_generator import Read, Write, generate_codec
 from swarmlab.api.errors import InvalidSpec
 from swarmlab.api.value import AnyValue, Value
-
-V = TypeVar("V", bound=Value)
 
 #: Modules of the messages that have classes.
 _FILES = [
@@ -63,7 +60,7 @@ NESTED = {
 }
 
 
-class Codec(Generic[V]):
+class Codec[V: Value]:
     """Codec between one class and one message type."""
 
     def __init__(self, cls: type[V], descriptor: Descriptor) -> None:
@@ -76,7 +73,7 @@ class Codec(Generic[V]):
 
 
 @cache
-def codec(cls: type[V], descriptor: Descriptor | None = None) -> Codec[V]:
+def codec[V: Value](cls: type[V], descriptor: Descriptor | None = None) -> Codec[V]:
     """The codec of a class, with the message of its name unless another is given.
 
     Raises:
@@ -110,7 +107,7 @@ def fill(message: Message, value: Value) -> None:
         raise InvalidSpec(f"{type(value).__name__} cannot be sent: {error}") from error
 
 
-def decode(cls: type[V], message: Message) -> V:
+def decode[V: Value](cls: type[V], message: Message) -> V:
     """Convert a message into a value."""
     value: V = codec(cls, message.DESCRIPTOR).read(message)
     return value
@@ -121,7 +118,7 @@ def to_bytes(value: Value) -> bytes:
     return encode(value).SerializeToString()
 
 
-def from_bytes(cls: type[V], data: bytes) -> V:
+def from_bytes[V: Value](cls: type[V], data: bytes) -> V:
     """Decode a value from the bytes of its message. Raises `InvalidSpec` if the bytes are not such a message."""
     made = codec(cls)
     try:

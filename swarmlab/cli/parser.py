@@ -4,7 +4,7 @@ import argparse
 import re
 import sys
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, NoReturn
 
 from swarmlab.cli.exit_codes import MEANING, Exit, exit_table
 from swarmlab.formats.notation.errors import UsageError, quote
@@ -13,7 +13,6 @@ from swarmlab.formats.notation.numbers import count, memory, span, whole_number
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.runs import CandidateLimits
 
-R = TypeVar("R")
 
 FORMATS = ("table", "wide", "json", "jsonl", "yaml", "name")
 
@@ -424,7 +423,7 @@ def add_preemption_cost(parser: Parser) -> None:
     parser.value("--checkpoint", "DURATION", what, span)
 
 
-def limits_of(options: argparse.Namespace) -> "CandidateLimits":
+def limits_of(options: argparse.Namespace) -> CandidateLimits:
     """Return the limits that the user chose."""
     from swarmlab import api
     from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
@@ -440,7 +439,7 @@ def limits_of(options: argparse.Namespace) -> "CandidateLimits":
     )
 
 
-def call_with_flags(function: Callable[..., R], options: argparse.Namespace, **more: object) -> R:
+def call_with_flags[R](function: Callable[..., R], options: argparse.Namespace, **more: object) -> R:
     """Call `function` with the given flags that are named as its parameters, and with `more`.
 
     Without a flag, or with an empty text, the function uses its default.

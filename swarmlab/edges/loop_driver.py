@@ -5,11 +5,9 @@ import gc
 import secrets
 import time
 from collections.abc import Callable
-from typing import Any, ParamSpec
+from typing import Any
 
 from swarmlab import api
-
-P = ParamSpec("P")
 
 
 class LiveClock:
@@ -32,7 +30,7 @@ class FailureSignal:
     def __init__(self) -> None:
         self._failure: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
-    def guard(self, action: Callable[P, object]) -> Callable[P, None]:
+    def guard[**P](self, action: Callable[P, object]) -> Callable[P, None]:
         """Return `action` as a callback that records its exception."""
 
         def guarded(*args: P.args, **kwargs: P.kwargs) -> None:

@@ -24,7 +24,7 @@ class Address(NamedTuple):
         return self.host in ("", "0.0.0.0", "::")  # noqa: S104  # compared, not bound
 
     @property
-    def local(self) -> "Address":
+    def local(self) -> Address:
         """Where a process of this machine reaches a server that listens on this address."""
         return self._replace(host="::1" if self.host == "::" else LOOPBACK) if self.is_wildcard else self
 

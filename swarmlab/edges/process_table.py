@@ -53,7 +53,7 @@ def stat_of(pid: int) -> ProcessStat | None:
     """Return the state of a process, or None if it does not exist or is hidden from this user."""
     try:
         text = _read(pid, "stat")
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return None
     fields = text.rpartition(b")")[2].split()  # the name before it may contain blanks and parentheses
     return ProcessStat(
@@ -193,7 +193,7 @@ def _marks_of(pid: int) -> list[bytes]:
     """Return the directories in `MARK` of a process. Each is named after its task."""
     try:
         environment = _read(pid, "environ").split(b"\0")
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return []  # ended, or of another user
     name = MARK.encode() + b"="
     return [
@@ -209,7 +209,7 @@ def _kill(pid: int, marks: tuple[bytes, ...], sessions: frozenset[int]) -> None:
     try:
         if _is_selected(pid, marks, sessions):  # the pid may have been reused before the pidfd was opened
             pidfd_send_signal(descriptor, signal.SIGKILL)
-    except (ProcessLookupError, PermissionError):
+    except ProcessLookupError, PermissionError:
         return
     finally:
         os.close(descriptor)

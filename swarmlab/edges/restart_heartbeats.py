@@ -101,7 +101,7 @@ async def send_heartbeats(node: StoppedNode) -> None:
                     loading = asyncio.to_thread(import_module, "swarmlab.edges.docker")
                     await asyncio.gather(asyncio.sleep(answer.period / api.SECOND), loading)
                     request = replace(request, lacks_engine=await _lacks_engine())
-        except (api.InvalidSpec, api.NotFound, api.Forbidden):
+        except api.InvalidSpec, api.NotFound, api.Forbidden:
             return
         except api.SwarmlabError:  # This manager is away, or there is no leader.
             await asyncio.sleep(_RETRY_SECONDS)

@@ -80,7 +80,7 @@ def _clear(root: Path) -> None:
             with _locked(path), DirectoryLock(path / _LOCK):
                 kill_all_of([path])
                 shutil.rmtree(path, ignore_errors=True)
-        except (FileNotFoundError, BlockingIOError, api.StateError):
+        except FileNotFoundError, BlockingIOError, api.StateError:
             # Its process has just deleted it, or runs, or another start deletes it now.
             continue
 

@@ -108,7 +108,7 @@ def _read_imports(code: CodeType, package: str | None) -> Iterator[object]:
     for name in _list_imported_names(code):
         try:
             sources = read_module_code(resolve_name(name, package))
-        except (ImportError, SyntaxError):  # There is no such package, or its name is no identifier.
+        except ImportError, SyntaxError:  # There is no such package, or its name is no identifier.
             sources = {}
         if sources:
             yield list(sources.values()), list_edited_modules(sources)

@@ -195,7 +195,7 @@ def compare(
         return _run_trial(experiment, plan, own, reuse)
 
 
-def _run_trial(experiment: Experiment, plan: TrialPlan, own: "_OwnCode", reuse: ReuseSettings) -> ComparisonResult:
+def _run_trial(experiment: Experiment, plan: TrialPlan, own: _OwnCode, reuse: ReuseSettings) -> ComparisonResult:
     folder = _open_folder(reuse.directory, experiment, plan) if reuse.directory else None
     objects = own.hash_objects() if folder else []
     edited = list(map(hash_object, list_edited_modules(experiment.snapshot.sources))) if folder else []
@@ -257,7 +257,7 @@ def _check_numbers(seeds: int | None, windows: int | None, floor: float, confide
             raise api.InvalidSpec(f"{name} is {share!r}, wanted: a share of at least {least} and less than 1")
 
 
-def _run_job(own: "_OwnCode", job: RunJob) -> RunResult | FailedRun:
+def _run_job(own: _OwnCode, job: RunJob) -> RunResult | FailedRun:
     """Execute a run. Its errors reach the caller with their traceback, except the one that is a verdict."""
     try:
         with job.freeze():

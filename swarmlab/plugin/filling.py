@@ -1,7 +1,7 @@
 """Algorithms that distribute equal tasks over nodes."""
 
 from collections.abc import Callable
-from typing import TypeAlias, cast
+from typing import cast
 
 import numpy as np
 
@@ -10,7 +10,7 @@ from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 from swarmlab.plugin.nodes import NodeTable
 
 #: One number per node, lowest first; or a tuple of such columns, in which later columns break ties.
-Key: TypeAlias = Ints | Counts | Floats | tuple[Ints | Counts | Floats, ...]
+type Key = Ints | Counts | Floats | tuple[Ints | Counts | Floats, ...]
 
 #: Up to so many keys are sorted at once; with more it is faster to exclude most of them first.
 FEW = 500

@@ -88,7 +88,7 @@ class ServiceName(str):
     @classmethod
     def of(
         cls, service: api.ServiceId, name: str, labels: Mapping[str, str], find: Callable[[api.ServiceId], object]
-    ) -> "ServiceName":
+    ) -> ServiceName:
         """Return the name of a service. `find` returns the service, whose members the name has, too."""
         short = cls(to_short_name(name, labels))
         short.id, short.full_name, short._find = service, name, find

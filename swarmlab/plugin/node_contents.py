@@ -36,7 +36,7 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
             read_only(column)
 
     @classmethod
-    def of(cls, nodes: NodeTable, services: Mapping[str, api.ServiceId]) -> "NodeContents":
+    def of(cls, nodes: NodeTable, services: Mapping[str, api.ServiceId]) -> NodeContents:
         """Return what the nodes of a table hold. `services`: {name: id}."""
         counts = np.array([*map(nodes.tasks_of, services.values()), np.zeros(len(nodes))], np.int32)
         return cls(

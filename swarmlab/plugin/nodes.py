@@ -106,7 +106,7 @@ class NodeTable(ABC):
         return list(self)
 
     @cached_property
-    def _reader(self) -> "TableReader":
+    def _reader(self) -> TableReader:
         return TableReader(self)
 
     def _bind(self, node: NodeView, index: int) -> NodeView:

@@ -7,7 +7,7 @@ The fields are what the cluster stores. Properties and methods are for the objec
 
 from collections.abc import Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from msgspec import field
 
@@ -22,12 +22,12 @@ _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, 
 CORE, GIB = 10**9, 2**30
 
 if TYPE_CHECKING:  # In the object API, these members are strings that also equal the members of the enum.
-    _Role: TypeAlias = Any
-    _NodeState: TypeAlias = Any
-    _Availability: TypeAlias = Any
-    _TaskState: TypeAlias = api.TaskState | Any
+    type _Role = Any
+    type _NodeState = Any
+    type _Availability = Any
+    type _TaskState = api.TaskState | Any
     #: There it is a `ServiceName` with all members of its service.
-    _Service: TypeAlias = Any
+    type _Service = Any
 else:
     _Service = api.ServiceId
     _Role, _NodeState, _Availability, _TaskState = api.NodeRole, api.NodeState, api.Availability, api.TaskState
@@ -52,7 +52,7 @@ class ObjectReader:
     def free_memory_gib(self) -> list[float]:
         _refuse()
 
-    def count(self, at: int, service: "str | ServiceView") -> int:
+    def count(self, at: int, service: str | ServiceView) -> int:
         """Return the tasks of a service on a node."""
         _refuse()
 
@@ -64,19 +64,19 @@ class ObjectReader:
         """Return those that are not reserved."""
         _refuse()
 
-    def list_tasks(self, at: int | None = None) -> "list[TaskView]":
+    def list_tasks(self, at: int | None = None) -> list[TaskView]:
         """Return the tasks of a node, or of all."""
         _refuse()
 
-    def list_replicas(self, service: api.ServiceId, *, only_movable: bool) -> "list[TaskView]":
+    def list_replicas(self, service: api.ServiceId, *, only_movable: bool) -> list[TaskView]:
         """Return the tasks of a service."""
         _refuse()
 
-    def find_node(self, task: "TaskView") -> "NodeView":
+    def find_node(self, task: TaskView) -> NodeView:
         """Return the node of a task."""
         _refuse()
 
-    def find_targets(self, task: "TaskView") -> "list[NodeView]":
+    def find_targets(self, task: TaskView) -> list[NodeView]:
         """Return the nodes that a task may move to."""
         _refuse()
 
@@ -84,7 +84,7 @@ class ObjectReader:
         """Return the nano-CPUs and bytes that a node uses."""
         _refuse()
 
-    def measure_task(self, task: "TaskView") -> tuple[int, int]:
+    def measure_task(self, task: TaskView) -> tuple[int, int]:
         """Return the nano-CPUs and bytes that a task uses."""
         _refuse()
 
@@ -186,11 +186,11 @@ class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
         return self._reader.measure_node(self._at)[1] / GIB
 
     @property
-    def tasks(self) -> "list[TaskView]":
+    def tasks(self) -> list[TaskView]:
         """Active tasks on the node, including those placed earlier in this decision."""
         return self._reader.list_tasks(self._at)
 
-    def count(self, service: "str | ServiceView") -> int:
+    def count(self, service: str | ServiceView) -> int:
         """Return the number of active tasks of one service or task kind."""
         return self._reader.count(self._at, service)
 
@@ -246,12 +246,12 @@ class ServiceView(api.Value, frozen=True, kw_only=True):
         return self.reservation.memory_bytes / GIB
 
     @property
-    def tasks(self) -> "list[TaskView]":
+    def tasks(self) -> list[TaskView]:
         """Active tasks of the service."""
         return self._reader.list_replicas(self.id, only_movable=False)
 
     @property
-    def movable_tasks(self) -> "list[TaskView]":
+    def movable_tasks(self) -> list[TaskView]:
         """Tasks that may move now, newest first."""
         return self._reader.list_replicas(self.id, only_movable=True)
 
@@ -306,7 +306,7 @@ class TaskView(api.Value, frozen=True, kw_only=True):
         return self.desired_state <= _COMPLETE and _ASSIGNED <= self.state <= _RUNNING and not self.replaced
 
     @staticmethod
-    def of_group(group: Group, node: str = "") -> "TaskView":
+    def of_group(group: Group, node: str = "") -> TaskView:
         """Return one of the identical tasks of a `Group` of the vectorized API. This is a static method."""
         return TaskView(
             id=api.TaskId(""),

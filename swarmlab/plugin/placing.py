@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from functools import cache
-from typing import TypeAlias, cast
+from typing import cast
 
 import numpy as np
 
@@ -14,7 +14,7 @@ from swarmlab.plugin.precedence import find_failing_nodes
 from swarmlab.plugin.views import ClusterView
 
 #: Columns with a number for each node. The lowest comes first, later columns break ties, and then the lower id wins.
-SortKeys: TypeAlias = tuple[Ints | Counts | Floats, ...]
+type SortKeys = tuple[Ints | Counts | Floats, ...]
 #: Counts of a placement of one task.
 _ONE = read_only(np.ones(1, np.int64))
 _REMEDY = 'for other keys, use a SortingStrategy with sorts_once = ""'

@@ -5,14 +5,12 @@ import random
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial, wraps
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from swarmlab import api
 from swarmlab.plugin.names import ServiceName, record_name, to_only_service
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 from swarmlab.plugin.views import ClusterView
-
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 
 class ClusterReader(Protocol):
@@ -20,7 +18,7 @@ class ClusterReader(Protocol):
 
     view: ClusterView
 
-    def find_latest(self) -> "ClusterReader": ...
+    def find_latest(self) -> ClusterReader: ...
 
     def list_nodes(self, *, only_ready: bool) -> list[NodeView]: ...
 
@@ -119,7 +117,7 @@ class PlainCluster:
         return call()
 
 
-def with_followed_moves(function: _F) -> _F:
+def with_followed_moves[F: Callable[..., Any]](function: F) -> F:
     """Return a rebalancer that lets its `cluster` make the call, for any caller. Anything else stays as it is."""
     if not inspect.isfunction(function) or "cluster" not in inspect.signature(function).parameters:
         return function
@@ -132,4 +130,4 @@ def with_followed_moves(function: _F) -> _F:
         clusters = [each for each in (*arguments, *named.values()) if isinstance(each, PlainCluster)]
         return clusters[0]._call_rebalancer(run) if clusters else run()
 
-    return cast("_F", call)
+    return cast("F", call)

@@ -32,7 +32,7 @@ class NodeTargets(NamedTuple):
     levels: Floats
 
     @classmethod
-    def of_mean(cls, amounts: Floats, sizes: Floats) -> "NodeTargets":
+    def of_mean(cls, amounts: Floats, sizes: Floats) -> NodeTargets:
         """Return the targets if any load can go to any node whose size is not 0."""
         means = (amounts * (sizes > 0)).sum(axis=1) / np.maximum(sizes.sum(axis=1), 1.0)
         shares = means[:, None].repeat(sizes.shape[1], axis=1)

@@ -81,7 +81,7 @@ class SearchProblem:
     @classmethod
     def of_resources(
         cls, groups: Sequence[Group], nodes: NodeTable, limits: Sequence[Ints], held: Counts | None = None
-    ) -> "SearchProblem":
+    ) -> SearchProblem:
         """Return a problem with the resources as its only rule. `held`: those of its tasks that `nodes` includes."""
         wanted = [group.reservation for group in groups]
         rows = [
@@ -100,7 +100,7 @@ class SearchProblem:
         return cls(groups, need, free, np.array(limits, np.int32).T, np.zeros(len(groups), np.bool_))
 
     @classmethod
-    def of(cls, groups: Sequence[Group], view: ClusterView, *, in_order: bool = False) -> "SearchProblem":
+    def of(cls, groups: Sequence[Group], view: ClusterView, *, in_order: bool = False) -> SearchProblem:
         """Return the problem of adding the groups to the view, with ports, limits and hard terms, but without costs.
 
         Groups with other hard terms are frozen: ranked choices, and affinity to their own service. `in_order`: tasks

@@ -34,11 +34,11 @@ class TaskSwaps(NamedTuple):
     target: Ints
     returned: Ints
 
-    def select(self, which: Ints) -> "TaskSwaps":
+    def select(self, which: Ints) -> TaskSwaps:
         """Return the candidates with these indices."""
         return TaskSwaps(self.source[which], self.sent[which], self.target[which], self.returned[which])
 
-    def reverse(self, which: Flags) -> "TaskSwaps":
+    def reverse(self, which: Flags) -> TaskSwaps:
         """Return the same swaps, with source and target exchanged in these."""
         return TaskSwaps(*np.where(which, (self.target, self.returned, self.source, self.sent), self))
 

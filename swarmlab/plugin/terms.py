@@ -11,7 +11,6 @@ Blanks separate the words; a value with blanks needs double quotes. 'swarmlab he
 import math
 import re
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -26,7 +25,6 @@ AFFINITY_LABEL = "swarmlab.affinity."
 #: Keys of single node attributes. They are matched in any case, unlike label names.
 NODE_KEYS = ("node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch")
 
-_Number = TypeVar("_Number", int, float)
 _SERVICE_LABELS = "service.labels."
 _NODE_LABELS = ("node.labels.", "engine.labels.")
 _OPTIONS = ("domain", "max", "weight", "symmetric", "decides")
@@ -238,7 +236,7 @@ class _Reader:
             raise self._wrong(at, f"expected a value after {after}, found {repr(value) if value else 'nothing'}")
         return value
 
-    def _number(self, name: str, value: str, at: int, of: type[_Number], wanted: str) -> _Number:
+    def _number[Number: (int, float)](self, name: str, value: str, at: int, of: type[Number], wanted: str) -> Number:
         try:
             number = of(value)
         except ValueError:

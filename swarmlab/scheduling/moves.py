@@ -85,7 +85,7 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     #: The service's own rollouts start the new task first, so two may run together even of a single replica.
     surges: bool = False
     #: If `objection` is that the owner has not opted in to moves: the promise after that.
-    if_opted_in: "MovePromise | None" = None
+    if_opted_in: MovePromise | None = None
 
 
 _DEFAULT_PROMISE = MovePromise()

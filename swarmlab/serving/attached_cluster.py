@@ -55,7 +55,7 @@ from swarmlab.serving.shared_state import STATE_FILE, SharedState, StateObject
 _FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
 
 #: Returns the log lines of tasks.
-LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage, None]]
+LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage]]
 #: The labels `instance` and `node_role` of the process, which is no node.
 ATTACH = "attach"
 

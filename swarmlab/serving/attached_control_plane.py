@@ -3,7 +3,6 @@
 import random
 from collections.abc import Mapping
 from functools import partial
-from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.control_plane.node.decision_core import Request
@@ -11,8 +10,6 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.rebalancer.state import load_state, release_pause, resume
 from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.serving.shared_state import SharedState
-
-T = TypeVar("T")
 
 #: Kinds of objects that are not those of the cluster.
 _OWN_KINDS = (api.Resource, api.Extension)
@@ -42,7 +39,7 @@ class AttachedControlPlane:
     def managers(self) -> Mapping[api.NodeId, api.ManagerStatus]:
         return {node.id: node.manager_status for node in self.view.nodes() if node.manager_status is not None}
 
-    async def mutate(self, request: Request[T]) -> T:
+    async def mutate[T](self, request: Request[T]) -> T:
         """Commit the changes of `request`.
 
         Raises:
@@ -59,7 +56,7 @@ class AttachedControlPlane:
             raise api.Precondition(f"the change is not stored: {self._shared.error}")
         return answer  # type: ignore[return-value]  # None is the result of a request without one
 
-    def _check(
+    def _check[T](
         self, request: Request[T], view: Snapshot, ids: random.Random, now: api.Instant
     ) -> tuple[api.Changes, T]:
         changes, answer = request(view, ids, now)

@@ -46,7 +46,7 @@ class DecisionFeed:
         self._has_ended = False
         self._updated = asyncio.Event()
 
-    async def read(self) -> AsyncGenerator[bytes, None]:
+    async def read(self) -> AsyncGenerator[bytes]:
         """Yield whole frames, one or more at a time, until the manager stops leading."""
         if not self._core.is_leader:
             return

@@ -4,7 +4,7 @@ import asyncio
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, aclosing
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import grpc
 
@@ -35,8 +35,6 @@ CONTACT_CHECKS, CONTACT_PAUSE_SECONDS = 30, 0.2
 PIECE = 500
 #: Most ids in an error about an ambiguous prefix.
 SHOWN = 5
-
-T = TypeVar("T")
 
 
 class LabService:
@@ -122,7 +120,7 @@ class LabService:
     def shadows(self) -> tuple[api.ShadowSummary, ...]:
         return self.shadowing.summaries
 
-    def record(self, environment: bool) -> AsyncGenerator[bytes, None]:
+    def record(self, environment: bool) -> AsyncGenerator[bytes]:
         return DecisionFeed(self._core, self._host, environment=environment).read()
 
 
@@ -152,7 +150,7 @@ class Forecaster:
         managers = self._managers()
         return await self._run_in_thread(lambda state: self._forecast(state, what, managers))
 
-    async def compute(self, work: Callable[[Snapshot, Host, api.Instant], T]) -> T:
+    async def compute[T](self, work: Callable[[Snapshot, Host, api.Instant], T]) -> T:
         """Return what `work` makes of the present state, with the plugins of forecasts."""
         return await self._run_in_thread(lambda state: work(state.snapshot, self._current_clone(), state.now))
 
@@ -171,7 +169,7 @@ class Forecaster:
             "try again when 'swarmlab node ls' shows them as Ready or Down"
         )
 
-    async def _run_in_thread(self, work: Callable[[DecisionState], T]) -> T:
+    async def _run_in_thread[T](self, work: Callable[[DecisionState], T]) -> T:
         def run(state: DecisionState) -> T:
             with self._thread_lock:
                 return work(state)
@@ -270,7 +268,7 @@ def lab_handler(control: ControlPlane, lab: LabService) -> grpc.GenericRpcHandle
             version = control.view.version
             try:
                 return await control.mutate(lambda view, _, __: change(view))
-            except (api.OutOfSequence, api.AlreadyExists):
+            except api.OutOfSequence, api.AlreadyExists:
                 if control.view.version == version:
                     raise
 

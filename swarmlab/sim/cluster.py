@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 from swarmlab import api
 from swarmlab.control_plane.agent.exec import Described, Persist, TaskRecord
@@ -40,7 +40,6 @@ from swarmlab.sim.worker_network import NetworkModel, SimManager, WorkerConnecti
 if TYPE_CHECKING:
     from swarmlab.sim.managers.replicated_managers import GroupModel, ReplicatedManagers
 
-T = TypeVar("T")
 
 #: Retries of a request that fails because of a concurrent change.
 MAX_RETRIES = 20
@@ -100,7 +99,7 @@ class SimClusterConfig(api.Value, frozen=True, kw_only=True):
     #: With several managers, Raft replicates the changes and `commits` has no effect.
     managers: int = 1
     #: Their network, disks and Raft settings; None: the default.
-    group: "GroupModel | None" = None
+    group: GroupModel | None = None
 
 
 class FaultModels:
@@ -133,7 +132,7 @@ class SingleManager:
     transient_errors: ClassVar[tuple[type[Exception], ...]] = (api.OutOfSequence, api.ProposalDropped)
     retry_delay: ClassVar[api.Duration] = api.Duration(0)
 
-    def __init__(self, cluster: "SimCluster") -> None:
+    def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
         self._machine = SimManager("manager")
         self.all = (self._machine,)
@@ -280,7 +279,7 @@ class SimCluster:
             raise api.NotFound(f"worker {name!r} not found; there are {', '.join(sorted(self._by_name)) or 'none'}")
         return self._by_name[name]
 
-    def request(self, request: Request[T]) -> T:
+    def request[T](self, request: Request[T]) -> T:
         """Send a client's request to the leader, run the simulation until it is done, and return the result.
 
         Raises the exception that the client would get; `NotLeader` while no manager leads.
@@ -296,7 +295,7 @@ class SimCluster:
             raise error
         return cast(T, answer)
 
-    def request_with_retry(self, request: Request[T]) -> T:
+    def request_with_retry[T](self, request: Request[T]) -> T:
         """Send a request and repeat it after a conflict or a dropped proposal.
 
         With several managers it waits for a leader first. If the leader fails during the request, the change may have
@@ -385,7 +384,7 @@ class SimCluster:
         """Change the machine, such as its memory or engine labels. The agent reports it after its next check."""
         self.worker(name).description = description
 
-    def _new_managers(self) -> "SingleManager | ReplicatedManagers":
+    def _new_managers(self) -> SingleManager | ReplicatedManagers:
         if self.config.managers == 1:
             return SingleManager(self)
         # A simulation with a single manager needs no Raft.

@@ -102,7 +102,7 @@ class Case(api.Value, frozen=True, dict=True, gc=True):
             return "a node without CPUs or memory"
         return ""
 
-    def to_usual(self) -> "Case | None":
+    def to_usual(self) -> Case | None:
         """Return the cluster with some CPUs and memory on each node; None if that is unusual, too."""
         machines = (replace(one, cpus=one.cpus or 1, memory_mib=one.memory_mib or 256) for one in self.machines)
         usual = Case(tuple(machines), self.services)

@@ -23,7 +23,7 @@ class Result(api.Value, frozen=True, kw_only=True):
     #: Whether the failure is allowed.
     allowed: bool = False
 
-    def has_error_of(self, other: "Result") -> bool:
+    def has_error_of(self, other: Result) -> bool:
         """Return whether `other` failed with the error of this result, which it may quote."""
         return self.broken != "" and self.broken in other.broken and self.allowed == other.allowed
 

@@ -60,7 +60,7 @@ class StrategyUnderTest(NamedTuple):
     @classmethod
     def load(
         cls, strategy: str, plugins: Sequence[str], parameters: Mapping[str, Any], catalog: Catalog
-    ) -> "StrategyUnderTest":
+    ) -> StrategyUnderTest:
         """Load the strategy and the plugins. Raises the errors of `Host.load`."""
         chosen, origin = load_strategy_class(strategy, catalog)
         named = {name: (plugin, name) for plugin, name in (load_plugin(spec, catalog) for spec in plugins)}
@@ -69,7 +69,7 @@ class StrategyUnderTest(NamedTuple):
         known = with_offers(catalog, Catalog(strategies={chosen.name: (chosen, origin)}, plugins=named))
         return cls(chosen.name, tuple(named), parameters, known, ([], []), {}, {}, {})
 
-    def for_next_check(self, other: "StrategyUnderTest") -> "StrategyUnderTest":
+    def for_next_check(self, other: StrategyUnderTest) -> StrategyUnderTest:
         """Return `other`, a new load of the same code, with the clusters and plans of this one."""
         return other._replace(placed=self.placed, unplaced=self.unplaced, planned=self.planned)
 

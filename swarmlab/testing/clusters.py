@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from hypothesis.strategies import DrawFn, SearchStrategy
 
 
-def cases(most_nodes: int = 8, most_services: int = 4, most_tasks: int = 9) -> "SearchStrategy[Case]":
+def cases(most_nodes: int = 8, most_services: int = 4, most_tasks: int = 9) -> SearchStrategy[Case]:
     """Return a hypothesis strategy for clusters within these bounds. Running tasks always fit.
 
     Raises ImportError, with the command to install it, if hypothesis is missing.
@@ -40,7 +40,7 @@ def cases(most_nodes: int = 8, most_services: int = 4, most_tasks: int = 9) -> "
     )
 
     @st.composite
-    def case(draw: "DrawFn") -> Case:
+    def case(draw: DrawFn) -> Case:
         machines = tuple(draw(st.lists(machine, max_size=most_nodes)))
         services: list[ServiceCase] = []
         for one in draw(st.lists(wanted, max_size=most_services)):

@@ -84,7 +84,7 @@ class SchedulerHarness(VirtualManager):
         if lead:
             self.lead()
 
-    def lead(self) -> "SchedulerHarness":
+    def lead(self) -> SchedulerHarness:
         self._leads = True
         self.columns.reset(self.store.view)
         self.runner.broadcast(BecameLeader(self.store.view))

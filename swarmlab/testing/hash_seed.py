@@ -70,7 +70,7 @@ def find_hash_differences(
 def run_with_hash_seeds(module: str, request: object) -> list[list[list[str]]] | str:
     """Return the output of the module's `main` for each of `SEEDS`, or the error of one. Input and output are JSON."""
 
-    def run(seed: str) -> "subprocess.CompletedProcess[bytes]":
+    def run(seed: str) -> subprocess.CompletedProcess[bytes]:
         return subprocess.run(  # noqa: S603 - a module of this package
             [sys.executable, "-P", "-c", _PROGRAM.format(module=module)],
             input=msgspec.json.encode(request),

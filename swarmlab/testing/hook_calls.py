@@ -85,7 +85,7 @@ def trace_case(case: AnyCase, host: Host, on_call: Callable[[HookCall], None]) -
     trace_scale_downs(case, host)
 
 
-def trace_run(run: "Run", catalog: Catalog | None, on_call: Callable[[HookCall], None]) -> None:
+def trace_run(run: Run, catalog: Catalog | None, on_call: Callable[[HookCall], None]) -> None:
     """Run a scenario or workload, and pass on each call that serves a decision, and each new value of a measure.
 
     Raises the errors of `simulate`.
@@ -97,7 +97,7 @@ def trace_run(run: "Run", catalog: Catalog | None, on_call: Callable[[HookCall],
     #: {plugin: its last measures}
     measured: dict[str, str] = {}
 
-    def follow(cluster: "CommittingCluster", _: api.Duration) -> None:
+    def follow(cluster: CommittingCluster, _: api.Duration) -> None:
         def record(hook: str, plugin: str, arguments: Mapping[str, Any], answer: object) -> None:
             group = arguments.get("group")
             is_for_metrics = isinstance(group, Group) and not (group.service or group.arrived)
@@ -116,7 +116,7 @@ def trace_run(run: "Run", catalog: Catalog | None, on_call: Callable[[HookCall],
     simulate_with_host(run, host, watch=follow)
 
 
-def draw_variation(run: "Run", catalog: Catalog | None) -> tuple[SampledCase, Host]:
+def draw_variation(run: Run, catalog: Catalog | None) -> tuple[SampledCase, Host]:
     """Return a random variation of a state of the run, and a new host for it. Raises the errors of `sample_run`."""
     from swarmlab.testing.sampled_run import load_host, sample_run
 

@@ -35,7 +35,7 @@ class SampledCase:
     #: Whether the run has proposed moves in the state that this is from.
     has_moves: bool = False
     #: The cluster before the last change.
-    parent: "SampledCase | None" = None
+    parent: SampledCase | None = None
 
     def __str__(self) -> str:
         story = ", then ".join(self.story)
@@ -84,7 +84,7 @@ class SampledCase:
             names[task.id] = task.service_annotations.name + (f".{task.slot}" if task.slot else "")
         return re.sub(r"(\w+)(?:@\d+)?", lambda word: names.get(word[1]) or word[0], text)
 
-    def with_change(self, text: str, actions: Sequence[api.Action] = (), *, oddity: str = "") -> "SampledCase":
+    def with_change(self, text: str, actions: Sequence[api.Action] = (), *, oddity: str = "") -> SampledCase:
         """Return the cluster after these actions. A service gains and loses replicas with its tasks.
 
         `text` says what they do; if it is empty, they are not worth a mention.
@@ -105,7 +105,7 @@ class SampledCase:
             parent=self if text else self.parent,
         )
 
-    def with_wait(self, span: int) -> "SampledCase":
+    def with_wait(self, span: int) -> SampledCase:
         """Return the same cluster at a later time. Its samples of the usage are as recent as before."""
         usage = None
         if self.usage is not None:
@@ -113,7 +113,7 @@ class SampledCase:
             usage.samples = tuple(one._replace(at=api.after(one.at, span)) for one in self.usage.samples)
         return replace(self, now=api.after(self.now, span), usage=usage)
 
-    def with_usage(self, usage: UsageHistory) -> "SampledCase":
+    def with_usage(self, usage: UsageHistory) -> SampledCase:
         """Return the same cluster with other samples."""
         return replace(self, usage=usage)
 

@@ -298,7 +298,7 @@ build-backend = "setuptools.build_meta"
 name = "swarmlab-{name}"
 version = "0.1.0"
 description = "A swarmlab plugin ({kind}) for plugin API {api}"
-requires-python = ">=3.11"
+requires-python = ">=3.14"
 # swarmlab is not listed: on PyPI, that name belongs to another project. Install this package where swarmlab is.
 dependencies = []
 

@@ -9,7 +9,7 @@ import shlex
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from edges.grpc.control_fakes import control_server
 from msgspec.structs import replace
@@ -34,8 +34,6 @@ from swarmlab.serving.lab_service import LabService
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.sim.executor import SimExecutor, TaskModel
 from swarmlab.testing import CPU, MIB
-
-T = TypeVar("T")
 
 #: Virtual time that passes after each command.
 BETWEEN_COMMANDS = "10s"
@@ -73,7 +71,7 @@ class SimulatedSwarm:
         self._stop = asyncio.Event()
         self._thread = threading.Thread(target=lambda: self._loop.run_until_complete(self._serve()), name="swarm")
 
-    def __enter__(self) -> "SimulatedSwarm":
+    def __enter__(self) -> SimulatedSwarm:
         self._thread.start()
         assert self._ready.wait(PATIENCE_SECONDS), "the control server did not start"
         self.pass_time(BETWEEN_COMMANDS)
@@ -126,7 +124,7 @@ class SimulatedSwarm:
         """Advance the virtual time."""
         self.in_server(lambda: self.cluster.run_for(api.Duration(parse_duration(duration))))
 
-    def in_server(self, work: Callable[[], T]) -> T:
+    def in_server[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the thread that has the cluster, and return its result."""
 
         async def call() -> T:
@@ -216,7 +214,7 @@ class _SimControlPlane:
     def managers(self) -> None:
         """Return None: a standalone manager."""
 
-    async def mutate(self, request: Request[T]) -> T:
+    async def mutate[T](self, request: Request[T]) -> T:
         return self._cluster.request_with_retry(request)
 
     def watch(self, since: int | None, deliver: Callable[[Committed], None]) -> CommitSubscription:

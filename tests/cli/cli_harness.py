@@ -5,7 +5,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from edges.grpc.control_fakes import ServedFakes, serving
 from support.command_line import CommandResult, run_command
@@ -35,8 +35,6 @@ from swarmlab.api import (
     TaskStatus,
 )
 
-T = TypeVar("T")
-
 #: Time of all events in these tests.
 NOW = Instant(1_700_000_000_000_000_000)
 
@@ -48,7 +46,7 @@ class CliHarness:
         self.served = served
         self._loop = loop
 
-    def do(self, work: Callable[[], T]) -> T:
+    def do[T](self, work: Callable[[], T]) -> T:
         """Run `work` in the thread of the server and return its result."""
 
         async def call() -> T:

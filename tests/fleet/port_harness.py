@@ -43,7 +43,7 @@ class PortHarness:
         self.callers: dict[str, Credentials | None] = {}
 
     @classmethod
-    async def opened(cls, fleet: FleetHarness) -> "PortHarness":
+    async def opened(cls, fleet: FleetHarness) -> PortHarness:
         """Open the port of the first manager. Stop it briefly, since its log has the root's key."""
         manager = fleet.managers[0]
         manager.stop()

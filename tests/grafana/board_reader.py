@@ -155,7 +155,7 @@ class OpenBoard:
                 self.panels[Template(title).safe_substitute(self._values | local)] = panel, local
 
     @classmethod
-    def of_link(cls, server: Prometheus, link: str, **chosen: str) -> "OpenBoard":
+    def of_link(cls, server: Prometheus, link: str, **chosen: str) -> OpenBoard:
         """Open the link that a command has printed."""
         parts = urllib.parse.urlsplit(link)
         [name] = [name for name, board in BOARDS.items() if parts.path == f"/d/{board['uid']}"]

@@ -205,7 +205,7 @@ def main(words: list[str]) -> int:
             failures = run_chapters(files[0].module, files[0].chapters, Steps(lambda text: print(text, flush=True)))
         else:
             failures = asyncio.run(run_side_by_side(files, int(jobs)))
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         print("\nstopped", file=sys.stderr)
         return 128 + _signals[0]
     for failure in failures:

@@ -232,7 +232,7 @@ def measure_balance(node_counts: Sequence[int] = (8, 30, 100)) -> None:
     # Under pytest, the folder tests/scheduling/rebalancer can be imported by this name, too.
     has_meta = any(distributions(name="rebalancer"))
     if not has_meta:
-        print("NOT MEASURED: Meta's Rebalancer needs Python 3.12 and `pip install rebalancer==1.0.4`")
+        print("NOT MEASURED: Meta's Rebalancer needs `pip install rebalancer==1.0.4`")
     figures = defaultdict(list)
     for count, sizes, seed in product(node_counts, (NODE_SIZES[:1], NODE_SIZES), SEEDS):
         rng = random.Random(seed)

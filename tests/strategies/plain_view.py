@@ -52,7 +52,7 @@ class PlainTable(NodeTable):
     ids = hostnames = ready = suspect = on_hold = tasks = ()
     cpu_total = cpu_free = memory_total = memory_free = generic_kinds = ()
 
-    def __init__(self, view: "PlainView") -> None:
+    def __init__(self, view: PlainView) -> None:
         self.view = view
         self.own = view.own_nodes
         self.ids = [NodeId(node.name) for node in self.own]
@@ -231,7 +231,7 @@ class PlainView(ClusterView):
     def why_infeasible(self, plan: Plan) -> str | None:
         return None
 
-    def after(self, change: Plan | Placement | Moves) -> "PlainView":
+    def after(self, change: Plan | Placement | Moves) -> PlainView:
         branch = PlainView(self.own_nodes, list(self.own_services.values()), [])
         branch.own_tasks = dict(self.own_tasks)
         branch.active = {node: dict(counts) for node, counts in self.active.items()}
@@ -251,7 +251,7 @@ class PlainView(ClusterView):
                         branch.add(counts, self.own_nodes[at].name, service, count)
         return branch
 
-    def moved(self, moves: Moves) -> "PlainView":
+    def moved(self, moves: Moves) -> PlainView:
         """Return the cluster after all moves, with the same slots and new tasks."""
         target = {move.task: move.to for move in moves.moves}
         tasks = [

@@ -35,7 +35,7 @@ _NODE_OF_SQUARE = """square => {
 
 
 @contextmanager
-def start_browser() -> Iterator["object"]:
+def start_browser() -> Iterator[object]:
     """Yield a browser. The test skips without Chromium."""
     chromium = shutil.which("chromium") or shutil.which("google-chrome")
     if chromium is None:
@@ -57,7 +57,7 @@ def start_browser() -> Iterator["object"]:
 @contextmanager
 def open_page(
     browser, width: int = 1400, height: int = 900, reduced_motion: str = "reduce", *, imports: bool = False
-) -> Iterator["object"]:
+) -> Iterator[object]:
     """Yield a new page. The test fails if a script of the page fails.
 
     With `imports`, the test may import modules of a page from a server. Its content policy is then not applied.
@@ -73,7 +73,7 @@ def open_page(
 
 
 @contextmanager
-def open_browser(**options: object) -> Iterator["object"]:
+def open_browser(**options: object) -> Iterator[object]:
     """Yield a new page of a new browser; `options` are those of `open_page`."""
     with start_browser() as browser, open_page(browser, **options) as page:
         yield page

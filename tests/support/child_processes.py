@@ -24,7 +24,7 @@ def children(of: int | None = None) -> set[int]:
                 fields = (entry / "stat").read_text().rpartition(")")[2].split()
                 if fields[0] == "Z" or any(name in (entry / "cmdline").read_bytes() for name in _LASTING):
                     continue
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue
             parents.setdefault(int(fields[1]), []).append(int(entry.name))
     found: set[int] = set()

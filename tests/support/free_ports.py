@@ -12,7 +12,7 @@ _PORTS, _COUNT = range(12_000, 32_000), 1250
 
 
 @cache
-def _candidates() -> "itertools.cycle[int]":
+def _candidates() -> itertools.cycle[int]:
     """Return the ports of this process, again and again."""
     for first in _PORTS[::_COUNT]:
         # The first port of a part is its lock. A lock file would belong to the first user who ran the tests.

@@ -62,7 +62,7 @@ class UpdateOutcome(NamedTuple):
     serving: tuple[str, ...]
 
     @classmethod
-    def parse(cls, text: str) -> "UpdateOutcome":
+    def parse(cls, text: str) -> UpdateOutcome:
         state, *serving = text.split()
         return cls(state, tuple(serving))
 

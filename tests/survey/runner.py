@@ -38,7 +38,7 @@ class RowCost(NamedTuple):
     #: The digest of the decision log, if a command prints it.
     decisions: str = ""
 
-    def followed_by(self, later: "RowCost") -> "RowCost":
+    def followed_by(self, later: RowCost) -> RowCost:
         return RowCost(
             seconds=self.seconds + later.seconds,
             memory_bytes=max(self.memory_bytes, later.memory_bytes),

@@ -29,7 +29,7 @@ inputs:
     description: Further arguments of `swarmlab ab`, with shell quoting.
     default: ""
   requirements:
-    description: A requirements file with the packages that your code needs, also with hashes. The action has its own Python 3.12 and swarmlab.
+    description: A requirements file with the packages that your code needs, also with hashes. The action has its own Python 3.14 and swarmlab.
     default: ""
   name:
     description: Distinguishes the comments if a pull request has several A/B tests.
@@ -65,7 +65,7 @@ runs:
     - uses: actions/setup-python@v6
       id: python
       with:
-        python-version: "3.12"
+        python-version: "3.14"
         update-environment: false # later steps of the caller keep their Python
     # Outside /opt/hostedtoolcache, as on self-hosted runners, this Python finds libpython only through LD_LIBRARY_PATH.
     - name: Withdraw the last verdict # a later step may fail, time out or be canceled

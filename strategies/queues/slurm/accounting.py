@@ -82,7 +82,7 @@ class SlurmQos(LimitOwner):
 class Association(LimitOwner):
     """An account, or a user in an account."""
 
-    def __init__(self, account: str, user: str, row: ExportRow, parent: "Association | None") -> None:
+    def __init__(self, account: str, user: str, row: ExportRow, parent: Association | None) -> None:
         super().__init__(f"user {user}" if user else f"account {account}", row)
         self.account, self.user = account, user
         shares = row.get("Share") or row.get("RawShares", "1")

@@ -6,7 +6,6 @@ nobody else would open that gate.
 
 from collections.abc import Callable, Mapping
 from contextlib import aclosing
-from typing import Generic, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -29,8 +28,6 @@ from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT
 from swarmlab.formats.kubernetes.watchdog import HELD, HELD_BY
 from swarmlab.formats.kubernetes.workloads import find_unknown_fields
 
-T = TypeVar("T", KubernetesNode, Pod)
-
 #: Pods that have ended hold no room. The watch reports them as gone.
 _LIVE_PODS = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
 
@@ -51,7 +48,7 @@ class _GatedPod(KubernetesValue, frozen=True, kw_only=True):
 _NODE, _POD, _GATED_POD = ObjectDecoder(KubernetesNode), ObjectDecoder(Pod), ObjectDecoder(_GatedPod)
 
 
-class KindWatch(Generic[T]):
+class KindWatch[T: (KubernetesNode, Pod)]:
     """The changes of one kind of object.
 
     Args:

@@ -10,7 +10,6 @@ higher priority. The gate opens `RESERVING_TIME` later, when the watch has shown
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import TypeAlias
 
 import numpy as np
 
@@ -28,10 +27,10 @@ from swarmlab.scheduling.scheduler.rules import filters
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Returns the cluster at a commit, as the scheduler sees it.
-ViewFunction: TypeAlias = Callable[[Snapshot, api.Instant], SchedulerView]
+type ViewFunction = Callable[[Snapshot, api.Instant], SchedulerView]
 RESERVING_TIME = api.SECOND
 #: (namespace, name)
-_DeploymentKey: TypeAlias = tuple[str, str]
+type _DeploymentKey = tuple[str, str]
 
 
 def _to_deployment(namespace: str, replica_set: str) -> _DeploymentKey:

@@ -1,7 +1,6 @@
 """Index of the ReplicaSets, Deployments, Services and disruption budgets of a live cluster."""
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Generic, TypeVar
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.messages import KindUnreadable, ObjectsSeen
@@ -23,34 +22,31 @@ REPLICA_SETS, DEPLOYMENTS = "/apis/apps/v1/replicasets", "/apis/apps/v1/deployme
 SERVICES, BUDGETS = "/api/v1/services", "/apis/policy/v1/poddisruptionbudgets"
 
 
-_Object = TypeVar("_Object", bound=WorkloadObject)
-
-
-class KindTable(Generic[_Object]):
+class KindTable[Object: WorkloadObject]:
     """The objects of one kind. One that cannot be read counts as gone."""
 
-    def __init__(self, kind: type[_Object], plural: str) -> None:
+    def __init__(self, kind: type[Object], plural: str) -> None:
         self._decoder = ObjectDecoder(kind)
         self._plural = plural
-        self._objects: dict[OwnerKey, _Object] = {}
-        self._groups: dict[OwnerKey, dict[OwnerKey, _Object]] = {}
+        self._objects: dict[OwnerKey, Object] = {}
+        self._groups: dict[OwnerKey, dict[OwnerKey, Object]] = {}
         #: {key: (the object in words, why it cannot be read)}
         self.unreadable: dict[OwnerKey, tuple[str, str]] = {}
         #: Why the objects are not known; empty while they are.
         self.error = f"the {plural} have not been read yet"
 
-    def __iter__(self) -> Iterator[_Object]:
+    def __iter__(self) -> Iterator[Object]:
         return iter(self._objects.values())
 
-    def get(self, key: OwnerKey) -> _Object | None:
+    def get(self, key: OwnerKey) -> Object | None:
         """Return the object with this key; None if there is none."""
         return self._objects.get(key)
 
-    def group(self, key: OwnerKey) -> Iterable[_Object]:
+    def group(self, key: OwnerKey) -> Iterable[Object]:
         """Return the objects with this `WorkloadObject.group`."""
         return self._groups.get(key, {}).values()
 
-    def apply(self, event: ObjectsSeen | KindUnreadable) -> list[_Object]:
+    def apply(self, event: ObjectsSeen | KindUnreadable) -> list[Object]:
         """Take a change. Return the objects that differ, as they were and as they are."""
         if isinstance(event, KindUnreadable):
             self.error = f"nothing moves without the RBAC permissions to list and watch {self._plural}: {event.error}"
@@ -65,7 +61,7 @@ class KindTable(Generic[_Object]):
             self.error, gone = "", [key for key in self._objects if key not in changed]
         return [each for key, new in (changed | dict.fromkeys(gone)).items() for each in self._replace(key, new)]
 
-    def _read(self, raw: bytes) -> tuple[OwnerKey, _Object | None]:
+    def _read(self, raw: bytes) -> tuple[OwnerKey, Object | None]:
         try:
             decoded = self._decoder.decode(raw)
         except api.InvalidSpec as error:
@@ -76,7 +72,7 @@ class KindTable(Generic[_Object]):
         self.unreadable.pop(decoded.key, None)
         return decoded.key, decoded
 
-    def _replace(self, key: OwnerKey, new: _Object | None) -> Iterator[_Object]:
+    def _replace(self, key: OwnerKey, new: Object | None) -> Iterator[Object]:
         old = self._objects.get(key)
         if old == new:
             return

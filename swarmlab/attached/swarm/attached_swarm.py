@@ -135,7 +135,7 @@ class AttachedSwarm(AttachedCluster):
 
         def logs(
             selector: api.LogSelector, options: api.LogSubscriptionOptions
-        ) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
+        ) -> AsyncGenerator[api.SubscribeLogsMessage]:
             return read_logs(connection.engine, core.view, selector, options)
 
         self._mirror = SwarmMirror(core.store, config.rollback_time)

@@ -64,7 +64,7 @@ class LoginFacts(Struct):
         probe.is_requested = not is_for_return
         return SpecWrite(spec, probe)
 
-    def to_lasting(self) -> "LoginFacts | None":
+    def to_lasting(self) -> LoginFacts | None:
         """Return what has to be kept when the mover is done with the service; None if nothing."""
         version = self.version if self.has_passed and self.is_for_return else self.probed_version
         return None if version is None else LoginFacts(probed_version=version)

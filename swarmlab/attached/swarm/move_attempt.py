@@ -41,7 +41,7 @@ class SpecWrite(api.Value, frozen=True, gc=True):
     """Write this spec, or roll back to one with the same tasks. An `attempt` takes the place of the present one."""
 
     spec: Json
-    attempt: "MoveAttempt | None" = None
+    attempt: MoveAttempt | None = None
     rolls_back: bool = False
 
 

@@ -30,7 +30,7 @@ class ServiceReading(Struct, frozen=True, dict=True):
     service: Json
     tasks: Sequence[Json]
 
-    def with_spec(self, spec: Json) -> "ServiceReading":
+    def with_spec(self, spec: Json) -> ServiceReading:
         """Return the same reading as if the service had this spec."""
         return ServiceReading({**self.service, "Spec": spec}, self.tasks)
 

@@ -123,7 +123,7 @@ class SwarmConnection:
                 return None, str(error)
             return spec, ""
 
-    async def events(self) -> AsyncGenerator[type[api.StoreObject], None]:
+    async def events(self) -> AsyncGenerator[type[api.StoreObject]]:
         """Yield the kind of each object that changes. Docker has no events for tasks."""
         async with self.engine.follow_events({"scope": ["swarm"], "type": list(_EVENTS)}) as events:
             async for event in events:

@@ -16,7 +16,7 @@ _QUEUED_LINES = 1000
 
 async def read_logs(
     engine: Engine, view: Snapshot, selector: api.LogSelector, options: api.LogSubscriptionOptions
-) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
+) -> AsyncGenerator[api.SubscribeLogsMessage]:
     """Yield the selected lines of services and tasks. `view` has the tasks of nodes. Errors are `ExecutorError`s."""
     on_nodes = (task.id for node in selector.node_ids for task in view.tasks_on(node))
     sources = [("services", str(key)) for key in selector.service_ids]

@@ -30,7 +30,7 @@ class SwarmKitSocket:
         self._client = client
         self.path = path
 
-    async def watch_tasks(self) -> AsyncGenerator[Sequence[api.WatchEvent], None]:
+    async def watch_tasks(self) -> AsyncGenerator[Sequence[api.WatchEvent]]:
         """Yield the changes of tasks in each commit. The first result is empty: later commits are included.
 
         Raises:

@@ -55,7 +55,7 @@ def _say(text: str) -> None:
 
 
 @asynccontextmanager
-async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
+async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator[AttachedCluster]:
     """Attach to a Docker Swarm, and print what happens there. `shared`: fields of every configuration."""
     from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 
@@ -76,7 +76,7 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
 
 
 @asynccontextmanager
-async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
+async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator[AttachedCluster]:
     """Attach to a Kubernetes cluster, and print what happens there. `shared`: fields of every configuration."""
     from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig
     from swarmlab.cli.connection.kubernetes_attachment import as_unreachable

@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
 from swarmlab.api.images import without_digest
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from swarmlab.framework.store import Snapshot
 else:
     Client = object  # Only `connect` imports the module of the client, which is slow.
-
-T = TypeVar("T", bound=api.StoreObject)
 
 
 @asynccontextmanager
@@ -63,7 +61,9 @@ def is_kube(options: argparse.Namespace) -> bool:
     return getattr(options, "kube", None) is not None
 
 
-def find_object(kind: str, objects: Sequence[T], word: str, name: Callable[[T], str] = api.name_of) -> T:
+def find_object[T: api.StoreObject](
+    kind: str, objects: Sequence[T], word: str, name: Callable[[T], str] = api.name_of
+) -> T:
     """Return the object that `word` names: by whole id, by name in any case, or by a unique start of its id.
 
     Raises:
@@ -177,7 +177,7 @@ class ObjectNames(dict[str, str]):
     """{id: name} of nodes, services and tasks, for output. An unknown object has its id as its name."""
 
     @classmethod
-    def of(cls, nodes: Iterable[api.Node], services: Iterable[api.Service], tasks: Iterable[api.Task]) -> "ObjectNames":
+    def of(cls, nodes: Iterable[api.Node], services: Iterable[api.Service], tasks: Iterable[api.Task]) -> ObjectNames:
         """Return the names of these objects. That of a task is SERVICE.SLOT, or NAMESPACE/POD."""
         found = cls((node.id, api.name_of(node) or node.id) for node in nodes)
         found.update((service.id, api.name_of(service)) for service in services)
@@ -205,7 +205,7 @@ def is_heard_from(node: api.Node) -> bool:
     return node.status.state is api.NodeState.READY
 
 
-def is_serving(view: "Snapshot", task: api.Task) -> bool:
+def is_serving(view: Snapshot, task: api.Task) -> bool:
     """Return whether the task runs, should run, and its node is ready."""
     node = view.node(task.node_id)
     return (

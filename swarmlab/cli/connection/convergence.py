@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Hashable, Mapping, Sequence
 from functools import partial
-from typing import Concatenate, NamedTuple, ParamSpec
+from typing import Concatenate, NamedTuple
 
 from swarmlab import api
 from swarmlab.api.defaults import REPLACES, is_known_server
@@ -57,12 +57,11 @@ class ConvergenceStatus(NamedTuple):
     omits_nodes: bool = False
 
 
-P = ParamSpec("P")
 #: Polls the cluster once.
-Condition = Callable[Concatenate[Client, P], Awaitable[ConvergenceStatus]]
+type Condition[**P] = Callable[Concatenate[Client, P], Awaitable[ConvergenceStatus]]
 
 
-async def wait_for(
+async def wait_for[**P](
     client: Client, options: argparse.Namespace, condition: Condition[P], *args: P.args, **kwargs: P.kwargs
 ) -> None:
     """If the options ask to wait, wait until `condition` is met. It gets the other arguments.

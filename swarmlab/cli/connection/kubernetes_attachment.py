@@ -125,5 +125,5 @@ async def _read_status(path: Path) -> api.LabStatus | None:
     async with Client(path) as client:
         try:
             return await client.status()
-        except (api.NotLeader, api.Precondition, api.Unsupported):  # A node without a leader, or without a swarm.
+        except api.NotLeader, api.Precondition, api.Unsupported:  # A node without a leader, or without a swarm.
             return None

@@ -64,7 +64,7 @@ def _find_latest_end() -> int:
     return int(time.time()) - _HEAD_SECONDS
 
 
-def set_export_time(run: "RunSeries", start: datetime | None) -> None:
+def set_export_time(run: RunSeries, start: datetime | None) -> None:
     """Let a run begin at `start`, or else end at a midnight that the default retention of Prometheus covers.
 
     Raises:
@@ -84,7 +84,7 @@ def set_export_time(run: "RunSeries", start: datetime | None) -> None:
         )
 
 
-def print_time_range(run: "RunSeries") -> None:
+def print_time_range(run: RunSeries) -> None:
     """Print the time range of an exported run on standard error."""
     from swarmlab.cli.output.formats import print_line  # `--help` must not wait for it.
 

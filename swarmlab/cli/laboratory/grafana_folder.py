@@ -162,7 +162,7 @@ def _list_writable_folders() -> list[Path]:
     return [folder for folder in writable if folder != store or _is_own(store)]
 
 
-def store_run(run: "RunSeries") -> None:
+def store_run(run: RunSeries) -> None:
     """Store a run with a unique name, after `prepare_folder`. Raises StateError."""
     # If the folders have gone since then, writing to the project reports it.
     for folder in _list_writable_folders() or [_find_project()]:
@@ -181,7 +181,7 @@ def write_compose_command() -> str:
     return shlex.join(["docker", "compose", "-f", str(folder / COMPOSE_FILE), "up"])
 
 
-def print_link(run: "RunSeries", output: str) -> None:
+def print_link(run: RunSeries, output: str) -> None:
     """Print the link to a stored run; on standard error if the `output` is for programs."""
     start, end = run.time_range
     dashboard = JOB_DASHBOARD if run.has_jobs else DASHBOARD

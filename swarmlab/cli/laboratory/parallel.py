@@ -3,15 +3,11 @@
 import argparse
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
-from typing import TypeVar
 
 from swarmlab.cli.output.formats import progress_bar
 from swarmlab.formats.notation.errors import UsageError, suggest_names
 from swarmlab.framework.process.resources import count_processors
 from swarmlab.laboratory.experiment.execution.backends import ProcessPool
-
-A = TypeVar("A")
-R = TypeVar("R")
 
 
 def choose_parts(flag: str, text: str | None, known: Iterable[str]) -> list[str]:
@@ -24,7 +20,9 @@ def choose_parts(flag: str, text: str | None, known: Iterable[str]) -> list[str]
     return chosen
 
 
-def run_parallel(function: Callable[[A], R], work: Sequence[A], options: argparse.Namespace, what: str) -> dict[A, R]:
+def run_parallel[A, R](
+    function: Callable[[A], R], work: Sequence[A], options: argparse.Namespace, what: str
+) -> dict[A, R]:
     """Call the function with each argument in --jobs processes, and return {argument: result} in their order.
 
     A single job runs in this process. `what` is the text of the progress bar, which -q hides.

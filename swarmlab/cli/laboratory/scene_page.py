@@ -22,7 +22,7 @@ def wants_page(options: argparse.Namespace) -> bool:
     return bool(options.page or options.html)
 
 
-def show_page(scene: "Scene", options: argparse.Namespace) -> int:
+def show_page(scene: Scene, options: argparse.Namespace) -> int:
     """Write the page to a file, or serve it until Ctrl-C."""
     import asyncio  # Runs without a page can save these imports.
 

@@ -48,7 +48,7 @@ def describe_failed_reloads(plugin: api.PluginInfo, nodes: Sequence[api.Node]) -
     return f"{NOT_LOADED_ON}{managers}: {causes}", remedy
 
 
-async def warn_of_policy(client: "Client", *, joined: str = "") -> None:
+async def warn_of_policy(client: Client, *, joined: str = "") -> None:
     """Print a warning for each manager that differs. Wait for the report of `joined`."""
     from swarmlab.control_plane.manager.policy import read_report
 

@@ -2,16 +2,14 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
-from typing import Any, TypeVar
+from typing import Any
 
 from swarmlab import api
 from swarmlab.formats.notation.errors import UsageError, suggest_names
 from swarmlab.formats.notation.key_values import pick_word, words_of
 
-T = TypeVar("T")
-
 #: Returns whether an object matches one value of a filter.
-Match = Callable[[T, str], bool]
+type Match[T] = Callable[[T, str], bool]
 
 
 def parse_filters(texts: Sequence[str], known: Sequence[str]) -> dict[str, list[str]]:
@@ -27,7 +25,7 @@ def parse_filters(texts: Sequence[str], known: Sequence[str]) -> dict[str, list[
     return found
 
 
-def filtered(objects: Sequence[T], texts: Sequence[str], known: Mapping[str, Match[T]]) -> list[T]:
+def filtered[T](objects: Sequence[T], texts: Sequence[str], known: Mapping[str, Match[T]]) -> list[T]:
     """Return the objects that match every key of `texts`, each with at least one of its values."""
     wanted = parse_filters(texts, list(known))
     return [

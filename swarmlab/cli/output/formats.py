@@ -16,7 +16,7 @@ from datetime import UTC, datetime
 from enum import Enum
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -31,10 +31,8 @@ if TYPE_CHECKING:
     from rich.progress import Task
 from swarmlab.cli.output.table import Column, print_table
 
-T = TypeVar("T")
 
-
-def show(
+def show[T](
     rows: Sequence[T],
     columns: Sequence[Column[T]],
     *,
@@ -61,7 +59,7 @@ def show(
         show_data(map(name or columns[0].text, rows), [document(row) for row in rows], output)
 
 
-def show_list(rows: Sequence[T], columns: Sequence[Column[T]], options: "Namespace", **more: Any) -> None:
+def show_list[T](rows: Sequence[T], columns: Sequence[Column[T]], options: Namespace, **more: Any) -> None:
     """Print `rows` as the flags of a list say; with -q, only the first column, which has their ids.
 
     `more`: as for `show`. The default of `name` is the second column.
@@ -300,7 +298,7 @@ def progress_bar(
     from rich.text import Text
 
     class Rate(TaskProgressColumn):
-        def render(self, task: "Task") -> Text:
+        def render(self, task: Task) -> Text:
             speed = task.finished_speed or task.speed
             return Text("" if speed is None else f"{speed:.1%}/s", style="progress.data.speed")
 

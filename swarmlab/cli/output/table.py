@@ -4,20 +4,19 @@ import os
 import sys
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import zip_longest
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from swarmlab.formats.notation.terminal import printable
 
 if TYPE_CHECKING:
     from rich.text import Text
 
-T = TypeVar("T")
 
 #: On a terminal: the space between columns, the indent of a continued row, and the least width of folded text.
 _GAP, _INDENT, _FOLDED = 2, 4, 20
 
 
-class Column(NamedTuple, Generic[T]):
+class Column[T](NamedTuple):
     """One column of a table."""
 
     title: str
@@ -47,7 +46,7 @@ class _MeasuredColumn(NamedTuple):
     """A column on a terminal."""
 
     #: The title, and a cell for each row.
-    cells: list["Text"]
+    cells: list[Text]
     #: The range of its width.
     least: int
     most: int
@@ -64,7 +63,7 @@ def uses_color() -> bool:
     return on_terminal() and not os.environ.get("NO_COLOR")
 
 
-def print_table(rows: Sequence[T], columns: Sequence[Column[T]], *, whole: bool) -> None:
+def print_table[T](rows: Sequence[T], columns: Sequence[Column[T]], *, whole: bool) -> None:
     """Print a table. `whole`: do not shorten ids."""
     if on_terminal():
         _print_rich_table(rows, columns, whole=whole)
@@ -84,7 +83,7 @@ def align(cells: Sequence[Sequence[str]]) -> Iterator[str]:
         yield "   ".join(f"{cell:<{width}}" for cell, width in zip(line, widths, strict=False)).rstrip()
 
 
-def _print_rich_table(rows: Sequence[T], columns: Sequence[Column[T]], *, whole: bool) -> None:
+def _print_rich_table[T](rows: Sequence[T], columns: Sequence[Column[T]], *, whole: bool) -> None:
     """Print the columns that have values. Those that do not fit continue on an indented line of each row."""
     from rich.cells import cell_len
     from rich.console import Console

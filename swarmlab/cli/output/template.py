@@ -3,15 +3,13 @@
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from swarmlab.api.go_template import FUNCTIONS, GoTemplate, TemplateError, TemplateLabels
 from swarmlab.cli.output.table import Column, align, on_terminal
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.json_text import format_json
 from swarmlab.formats.notation.terminal import printable, printable_texts
-
-T = TypeVar("T")
 
 _ACTION = re.compile(r"\{\{.*?\}\}", re.DOTALL)
 #: A call such as `.Label "KEY"`: Go calls methods of the data, a `GoTemplate` reads maps.
@@ -25,7 +23,7 @@ class _LabelTitles(dict[str, str]):
         return re.sub("[-_]", " ", key.rpartition(".")[2])
 
 
-def print_with_template(
+def print_with_template[T](
     text: str,
     rows: Sequence[T],
     columns: Sequence[Column[T]],

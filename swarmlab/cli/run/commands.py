@@ -65,7 +65,7 @@ async def run(options: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _config(options: argparse.Namespace) -> "EmbeddedConfig":
+def _config(options: argparse.Namespace) -> EmbeddedConfig:
     if options.sim_gpus and options.executor != "sim":
         raise UsageError(f"--sim-gpus with --executor {options.executor or 'auto'}, wanted: --executor sim")
     socket = socket_path(options.socket)
@@ -84,7 +84,7 @@ def _config(options: argparse.Namespace) -> "EmbeddedConfig":
     )
 
 
-def _stack(file: str | None) -> "Stack | None":
+def _stack(file: str | None) -> Stack | None:
     """Read the stack to deploy at the start."""
     if not file:
         return None
@@ -93,13 +93,13 @@ def _stack(file: str | None) -> "Stack | None":
     return read_stack(file, stack_name(file))
 
 
-def _socket_of(cluster: "EmbeddedCluster") -> Path:
+def _socket_of(cluster: EmbeddedCluster) -> Path:
     socket = cluster.config.socket
     assert socket is not None, "a cluster in the foreground has a socket"
     return socket
 
 
-async def _deploy(cluster: "EmbeddedCluster", stack: "Stack") -> None:
+async def _deploy(cluster: EmbeddedCluster, stack: Stack) -> None:
     """Deploy a stack through the control socket."""
     from swarmlab.cli.stack.commands import deploy_stack
     from swarmlab.edges.grpc.client import Client
@@ -110,12 +110,12 @@ async def _deploy(cluster: "EmbeddedCluster", stack: "Stack") -> None:
         await deploy_stack(client, stack)
 
 
-def page_address(cluster: "EmbeddedCluster") -> list[str]:
+def page_address(cluster: EmbeddedCluster) -> list[str]:
     """Return a line with the address of the page, if there is one."""
     return [f"In a browser: {cluster.metrics.page_url} (for Prometheus: /metrics, /sd)"] if cluster.metrics else []
 
 
-def _warnings(cluster: "EmbeddedCluster") -> list[str]:
+def _warnings(cluster: EmbeddedCluster) -> list[str]:
     from swarmlab.own_cluster.daemon.executors import RESUMED_PROCESSES
     from swarmlab.plugin.hosting.notes.scale_down_notes import warn_of_movers
 
@@ -127,7 +127,7 @@ def _warnings(cluster: "EmbeddedCluster") -> list[str]:
     return [*found, *(f"{note.plugin}: {note.text}." for note in warn_of_movers(cluster.host.registry))]
 
 
-def hints(cluster: "EmbeddedCluster") -> list[str]:
+def hints(cluster: EmbeddedCluster) -> list[str]:
     """Return commands to type in a second terminal."""
     socket = _socket_of(cluster)
     export = []
@@ -152,7 +152,7 @@ def hints(cluster: "EmbeddedCluster") -> list[str]:
     ]
 
 
-async def _show_plain(cluster: "EmbeddedCluster", stop: asyncio.Event) -> None:
+async def _show_plain(cluster: EmbeddedCluster, stop: asyncio.Event) -> None:
     """Print a line for each event until `stop` is set."""
     from swarmlab.cli.diagnosis.events import event_line
 
@@ -172,7 +172,7 @@ async def _show_plain(cluster: "EmbeddedCluster", stop: asyncio.Event) -> None:
     await _until(stop, follow())
 
 
-async def _show_live(cluster: "EmbeddedCluster", stop: asyncio.Event) -> None:
+async def _show_live(cluster: EmbeddedCluster, stop: asyncio.Event) -> None:
     """Show the live view; redraw it after each change, and every second for the clock."""
     from rich.console import Console
     from rich.live import Live
@@ -221,14 +221,14 @@ async def _until(stop: asyncio.Event, *work: Coroutine[Any, Any, None]) -> None:
         waiting.add_done_callback(lambda _: [task.cancel() for task in tasks])
 
 
-def _nodes(cluster: "EmbeddedCluster") -> str:
+def _nodes(cluster: EmbeddedCluster) -> str:
     """Return the numbers of managers and workers as text."""
     workers = count_text(cluster.config.workers, "worker")
     return workers if cluster.config.managers == 1 else f"{cluster.config.managers} managers, {workers}"
 
 
 @asynccontextmanager
-async def _names_kept(cluster: "EmbeddedCluster", socket: Path) -> AsyncIterator[None]:
+async def _names_kept(cluster: EmbeddedCluster, socket: Path) -> AsyncIterator[None]:
     """Keep the file with names for shell completion up to date; remove it at the end."""
     changed = asyncio.Event()
     changed.set()
@@ -255,7 +255,7 @@ async def _names_kept(cluster: "EmbeddedCluster", socket: Path) -> AsyncIterator
         remove_names(socket)
 
 
-def names_of(cluster: "EmbeddedCluster") -> dict[str, list[str]]:
+def names_of(cluster: EmbeddedCluster) -> dict[str, list[str]]:
     """Return {kind: names} of the objects that a shell can complete."""
     view = cluster.view
     kinds: dict[str, Sequence[api.StoreObject]] = {

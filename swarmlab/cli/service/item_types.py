@@ -42,7 +42,7 @@ class ListFlags(NamedTuple):
     owner: str = "service"
 
     @classmethod
-    def of(cls, options: argparse.Namespace, name: str, owner: str = "service") -> "ListFlags":
+    def of(cls, options: argparse.Namespace, name: str, owner: str = "service") -> ListFlags:
         """Return the flags with this name, such as `--env`."""
         option = name.lstrip("-").replace("-", "_")
         if not hasattr(options, f"{option}_add"):

@@ -87,7 +87,7 @@ def user_at_host() -> str:
     """Return USER@HOST of the caller, which the cluster stores with the change."""
     try:
         user = getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         user = str(os.getuid())
     return f"{user}@{socket.gethostname()}"
 

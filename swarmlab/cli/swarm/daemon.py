@@ -52,7 +52,7 @@ def _announce(text: str) -> None:
         print(f"swarmlab: {text}", flush=True)
 
 
-def daemon_config(options: argparse.Namespace) -> "DaemonConfig":
+def daemon_config(options: argparse.Namespace) -> DaemonConfig:
     """Return the configuration for the flags."""
     from swarmlab.own_cluster.daemon import DaemonConfig
 

@@ -6,7 +6,6 @@ label of the cluster object, and follows that. Only names, parameters and digest
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TypeVar
 
 import msgspec
 from msgspec import field
@@ -14,7 +13,6 @@ from msgspec.structs import replace
 
 from swarmlab import api
 
-_T = TypeVar("_T")
 #: Label of the cluster object, with a `StoredPolicy`; and of a node's engine, with a `PolicyReport`.
 POLICY_LABEL = "swarmlab.policy"
 
@@ -63,7 +61,7 @@ def to_label(value: PolicyReport | StoredPolicy) -> str:
     return msgspec.json.encode(value, order="sorted").decode()
 
 
-def _read(labels: Mapping[str, str], cls: type[_T]) -> _T | None:
+def _read[T](labels: Mapping[str, str], cls: type[T]) -> T | None:
     try:
         return msgspec.json.decode(labels[POLICY_LABEL], type=cls) if POLICY_LABEL in labels else None
     except msgspec.DecodeError:

@@ -7,7 +7,7 @@ strategies, metrics and the page need nothing else.
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -66,10 +66,8 @@ class TimedProposer:
         self._proposer.propose(entry, ended)
 
 
-T = TypeVar("T")
-
 #: A request: takes the view, entropy for ids and the time; returns changes and the response.
-Request = Callable[[Snapshot, random.Random, api.Instant], tuple[api.Changes, T]]
+type Request[T] = Callable[[Snapshot, random.Random, api.Instant], tuple[api.Changes, T]]
 
 
 #: Types whose changes no component acts on: it reads them when a task needs them. Their commits are delivered in one
@@ -225,7 +223,7 @@ class DecisionCore(ManagerWiring, ABC):
             metrics |= {name: own[name] for name in own if self.is_leader or CATALOGUE[name].kind != "gauge"}
         return metrics
 
-    def mutate(self, request: Request[T], done: Callable[[T | None, Exception | None], None]) -> None:
+    def mutate[T](self, request: Request[T], done: Callable[[T | None, Exception | None], None]) -> None:
         """Commit the changes of `request`. `done` gets its response, or the error of the commit.
 
         Errors of `request` itself are raised here. No other manager confirms them, so a leader that was cut off may

@@ -46,7 +46,7 @@ class Manager(DecisionCore):
         snapshot: Snapshot = EMPTY,
         *,
         authority: AuthorityPorts | None = None,
-        replica: "Replica | None" = None,
+        replica: Replica | None = None,
         neighbours: ClusterPeers = NO_PEERS,
         policy: OwnPolicy | None = None,
     ) -> None:
@@ -141,7 +141,7 @@ class Manager(DecisionCore):
             effect_handler(MakeRoot, lambda _, effect: authority.make_root(effect, answer)),
         ]
 
-    def _replica_handlers(self, replica: "Replica") -> list[tuple[type[Effect], EffectHandler]]:
+    def _replica_handlers(self, replica: Replica) -> list[tuple[type[Effect], EffectHandler]]:
         def leave(source: str, effect: LeaveRaft) -> None:
             replica.leave(RaftId(effect.raft_id), lambda error: self._post(source, RaftLeft(effect.node_id, error)))
 

@@ -1,18 +1,22 @@
 """Lifecycle of a member of a swarm: its role, its place in the Raft group, and the seals of its keys."""
 
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.control_plane.node.member_ports import C, LogKeys, MemberPorts, MemberStart, MemberStorage, WakeUp
+from swarmlab.control_plane.node.member_ports import (
+    LogKeys,
+    MemberPorts,
+    MemberStart,
+    MemberStorage,
+    NodeCredentials,
+    WakeUp,
+)
 from swarmlab.control_plane.node.raft_cluster import ReplicaStatus
 from swarmlab.control_plane.node.raft_snapshot import RecoveredState, joining_manager_state
 from swarmlab.control_plane.node.replica import Replica
 from swarmlab.control_plane.raft import NO_MEMBER
-
-T = TypeVar("T")
 
 #: Back-off between two attempts, in seconds: first and longest delay; each is twice the last.
 RETRY_FIRST, RETRY_LONGEST = 0.5, 15.0
@@ -25,7 +29,7 @@ REJOIN = (
 )
 
 
-async def call_in_turn(addresses: Iterable[str], call: Callable[[str], Awaitable[T]]) -> T:
+async def call_in_turn[T](addresses: Iterable[str], call: Callable[[str], Awaitable[T]]) -> T:
     """Call managers by address, and return the first result.
 
     Raises:
@@ -42,7 +46,7 @@ async def call_in_turn(addresses: Iterable[str], call: Callable[[str], Awaitable
     raise failure
 
 
-class MemberLifecycle(Generic[C]):
+class MemberLifecycle[C: NodeCredentials]:
     """Runs a manager while the node's certificate has that role, and decides what its directory holds.
 
     It does no I/O: its coroutines wait only for ports, so a daemon and a simulation run the same code. The driver
@@ -338,7 +342,7 @@ class MemberLifecycle(Generic[C]):
             replica.on_removed(str(error))
             raise
 
-    async def _call_managers(self, call: Callable[[str], Awaitable[T]]) -> T:
+    async def _call_managers[T](self, call: Callable[[str], Awaitable[T]]) -> T:
         """Call the other managers. Raises as `call_in_turn`."""
         return await call_in_turn([one for one in self.addresses() if one != self.record.advertise_addr], call)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from swarmlab import api
 from swarmlab.control_plane.ca import Identity
@@ -34,11 +34,7 @@ class NodeCredentials(Protocol):
     def identity(self) -> Identity: ...
 
 
-C = TypeVar("C", bound=NodeCredentials)
-C_contra = TypeVar("C_contra", bound=NodeCredentials, contravariant=True)
-
-
-class MemberStart(NamedTuple, Generic[C]):
+class MemberStart[C: NodeCredentials](NamedTuple):
     """Initial state of a member."""
 
     record: NodeRecord
@@ -64,7 +60,7 @@ class LogKeys(Protocol):
         """Seal the file with that key, or unseal it. Return whether it was unsealed until now."""
 
 
-class MemberStorage(Protocol[C_contra]):
+class MemberStorage[C: NodeCredentials](Protocol):
     """The state directory of a node. Each write is atomic and durable, and raises `StateError` if it fails."""
 
     def record(self) -> NodeRecord | None:
@@ -77,10 +73,10 @@ class MemberStorage(Protocol[C_contra]):
 
     def save_remotes(self, remotes: tuple[api.Peer, ...]) -> None: ...
 
-    def save_credentials(self, credentials: C_contra, unlock_key: bytes | None) -> None:
+    def save_credentials(self, credentials: C, unlock_key: bytes | None) -> None:
         """Replace certificate and private key. `unlock_key` seals the key."""
 
-    def stage_key(self, credentials: C_contra, unlock_key: bytes | None) -> None:
+    def stage_key(self, credentials: C, unlock_key: bytes | None) -> None:
         """Let this unlock key open the private key too, until the next `save_credentials`."""
 
     def has_staged_key(self) -> bool: ...
@@ -113,7 +109,7 @@ class WakeUp(Protocol):
     async def wait(self) -> object: ...
 
 
-class MemberPorts(Protocol[C_contra]):
+class MemberPorts[C: NodeCredentials](Protocol):
     """What the process does for a member. Calls to a manager raise `SwarmlabError`."""
 
     @property
@@ -132,7 +128,7 @@ class MemberPorts(Protocol[C_contra]):
     async def wait_for_disk(self) -> None:
         """Wait until a failed manager may start again. Raises `StateError` if its disk is still full."""
 
-    def use_credentials(self, credentials: C_contra) -> None:
+    def use_credentials(self, credentials: C) -> None:
         """Use these credentials for all connections from now on."""
 
     def renew_certificate(self) -> None:
@@ -141,7 +137,7 @@ class MemberPorts(Protocol[C_contra]):
     def listen(self) -> AbstractAsyncContextManager[object]:
         """Answer the reachability check of the leader while there is no manager."""
 
-    async def fetch_unlock_key(self, address: str, credentials: C_contra) -> api.GetUnlockKeyResponse:
+    async def fetch_unlock_key(self, address: str, credentials: C) -> api.GetUnlockKeyResponse:
         """Request the unlock key at the manager with that address, with the credentials of a manager."""
 
     async def join_group(self, address: str, raft_id: RaftId) -> JoinResult:

@@ -2,13 +2,13 @@
 
 import random
 from collections.abc import Callable
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.node.member_lifecycle import REJOIN, MemberLifecycle, call_in_turn
-from swarmlab.control_plane.node.member_ports import C, MemberStart, MemberStorage, NodeRecord
+from swarmlab.control_plane.node.member_ports import MemberStart, MemberStorage, NodeCredentials, NodeRecord
 from swarmlab.control_plane.node.raft_snapshot import RaftMember, RecoveredState, single_member_state
 from swarmlab.control_plane.node.replica import Replica
 
@@ -41,10 +41,7 @@ class RunningMember(Protocol):
     async def stop(self) -> None: ...
 
 
-M = TypeVar("M", bound=RunningMember)
-
-
-class NodePorts(Protocol[C, M]):
+class NodePorts[C: NodeCredentials, M: RunningMember](Protocol):
     """What the process does for a node."""
 
     def load_credentials(self, unlock_key: bytes | None) -> C | None:
@@ -66,7 +63,7 @@ class NodePorts(Protocol[C, M]):
         """Start a member. Raises the errors of `MemberLifecycle.start`."""
 
 
-class NodeLifecycle(Generic[C, M]):
+class NodeLifecycle[C: NodeCredentials, M: RunningMember]:
     """The state of a node's membership, and the commands that change it. The driver runs one at a time.
 
     Like `MemberLifecycle`, it does no I/O. `on_change` is called after each change of `state` or `error`.

@@ -61,7 +61,7 @@ class MemberList(api.Value, frozen=True):
             pass
         return raft_id
 
-    def changed(self, change: ConfigChange) -> "MemberList":
+    def changed(self, change: ConfigChange) -> MemberList:
         """Return the list after a committed change. Raises `StateError` if the change has no valid member."""
         others = [member for member in self.members if member.raft_id != change.raft_id]
         if change.kind is ConfigChangeKind.REMOVE:

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from hashlib import blake2s
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -15,8 +14,6 @@ from swarmlab.scheduling.facts.replica_data import DATA_KIND
 from swarmlab.scheduling.moves import PROMISE_KIND, REBALANCER_STATE
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE
 from swarmlab.scheduling.scheduler.views.run_times import RUN_TIMES_KIND
-
-T = TypeVar("T", bound=api.StoreObject)
 
 #: Size of the cache of redacted specs. Tasks of one service share theirs.
 CACHE_SIZE = 1000
@@ -57,7 +54,7 @@ class Redactor:
         redacted = self.redact_object(change.object)
         return change if redacted is change.object else api.Change(change.kind, redacted)
 
-    def redact_object(self, original: T) -> T:
+    def redact_object[T: api.StoreObject](self, original: T) -> T:
         """Return the object without secrets. Its id, meta, labels and all that affects placement stay."""
         redacted: api.StoreObject = original
         match original:

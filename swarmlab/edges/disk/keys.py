@@ -138,7 +138,7 @@ class KeyFile(AesGcmEncrypter):
             return AESGCM(self._unlock_key).decrypt(
                 key.body[:_NONCE_BYTES], key.body[_NONCE_BYTES:], _associated_data(key.number)
             )
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise api.Locked(f"{self._path} is locked, and the given unlock key is wrong") from None
 
     def _save(self, keys: dict[int, bytes], unlock_key: bytes | None, version: int) -> None:

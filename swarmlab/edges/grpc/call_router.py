@@ -59,7 +59,7 @@ class _StreamingCall:
         if self._queue.qsize() > THROTTLE_MESSAGES:
             self.writable.clear()
 
-    async def messages(self) -> AsyncGenerator[Any, None]:
+    async def messages(self) -> AsyncGenerator[Any]:
         """Yield the responses until the call ends. Earlier responses come before an error."""
         try:
             while (message := await self._queue.get()) is not None:
@@ -125,7 +125,7 @@ class CallRouter:
         finally:
             del self._calls[number]
 
-    async def stream(self, sender: str, message: api.Value) -> AsyncGenerator[Any, None]:
+    async def stream(self, sender: str, message: api.Value) -> AsyncGenerator[Any]:
         """Send `message` and yield the responses until the manager ends the call. Raises its error."""
         stream = _StreamingCall(sender)
         number = self._open(stream)
@@ -137,9 +137,7 @@ class CallRouter:
         finally:
             del self._calls[number]
 
-    async def session(
-        self, node_id: api.NodeId, address: str, request: api.SessionRequest
-    ) -> AsyncGenerator[Any, None]:
+    async def session(self, node_id: api.NodeId, address: str, request: api.SessionRequest) -> AsyncGenerator[Any]:
         """Yield the session messages of a node. Their end is a disconnect, unless the node has a newer session."""
         session = self._sessions[node_id] = address, object()
         try:
@@ -153,7 +151,7 @@ class CallRouter:
 
     async def logs(
         self, selector: api.LogSelector, options: api.LogSubscriptionOptions
-    ) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
+    ) -> AsyncGenerator[api.SubscribeLogsMessage]:
         """Yield the selected log lines of tasks on any node, as many at once as a node sends.
 
         The client's address exists only during the call.

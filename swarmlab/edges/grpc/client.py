@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from pathlib import Path
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
@@ -15,10 +15,6 @@ from swarmlab.api.wire import decode, encode, fill
 from swarmlab.edges.grpc.read_methods import is_read
 from swarmlab.edges.grpc.rpc_client import RpcClient
 from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
-
-V = TypeVar("V", bound=api.Value)
-P = ParamSpec("P")
-R = TypeVar("R")
 
 _CA = ca_pb2.DESCRIPTOR.services_by_name["CA"]
 _CONTROL = control_pb2.DESCRIPTOR.services_by_name["Control"]
@@ -35,10 +31,12 @@ NO_ROTATION = api.KeyRotation()
 ALL_LINES = api.LogSubscriptionOptions()
 
 
-def _of(kind: type[V], method: Callable[Concatenate["Client", type[V], P], R]) -> Callable[Concatenate["Client", P], R]:
+def _of[V: api.Value, **P, R](
+    kind: type[V], method: Callable[Concatenate[Client, type[V], P], R]
+) -> Callable[Concatenate[Client, P], R]:
     """Return a general method of the client, for one kind of object."""
 
-    def call(client: "Client", /, *args: P.args, **named: P.kwargs) -> R:
+    def call(client: Client, /, *args: P.args, **named: P.kwargs) -> R:
         return method(client, kind, *args, **named)
 
     return call
@@ -82,28 +80,28 @@ class Client:
         _fill(request, fields)
         return await self._rpc.unary(service, method, request, changes=not is_read(method))
 
-    async def _get(self, cls: type[V], method: str, **fields: Any) -> V:
+    async def _get[V: api.Value](self, cls: type[V], method: str, **fields: Any) -> V:
         answer = await self._call(method, **fields)
         return decode(cls, getattr(answer, answer.DESCRIPTOR.fields[0].name))
 
-    async def _list(self, cls: type[V], method: str, **fields: Any) -> tuple[V, ...]:
+    async def _list[V: api.Value](self, cls: type[V], method: str, **fields: Any) -> tuple[V, ...]:
         answer = await self._call(method, **fields)
         return tuple(decode(cls, found) for found in getattr(answer, answer.DESCRIPTOR.fields[0].name))
 
-    async def _update(self, cls: type[V], object_id: str, version: int, **fields: Any) -> V:
+    async def _update[V: api.Value](self, cls: type[V], object_id: str, version: int, **fields: Any) -> V:
         """Change an object of which the caller has read that version."""
         word = cls.__name__.lower()
         return await self._get(
             cls, f"Update{cls.__name__}", **{f"{word}_id": object_id, f"{word}_version": api.Version(version)}, **fields
         )
 
-    async def _get_object(self, kind: type[V], object_id: str) -> V:
+    async def _get_object[V: api.Value](self, kind: type[V], object_id: str) -> V:
         return await self._get(kind, f"Get{kind.__name__}", **{f"{kind.__name__.lower()}_id": object_id})
 
-    async def _list_objects(self, kind: type[V], filters: api.Filters = EVERYTHING) -> tuple[V, ...]:
+    async def _list_objects[V: api.Value](self, kind: type[V], filters: api.Filters = EVERYTHING) -> tuple[V, ...]:
         return await self._list(kind, f"List{kind.__name__}s", filters=filters)
 
-    async def _remove_object(self, kind: type[V], object_id: str) -> None:
+    async def _remove_object[V: api.Value](self, kind: type[V], object_id: str) -> None:
         await self._call(f"Remove{kind.__name__}", **{f"{kind.__name__.lower()}_id": object_id})
 
     # Objects of all kinds. Secrets come without their data.
@@ -232,7 +230,7 @@ class Client:
         *,
         since: int | None = None,
         include_old: bool = False,
-    ) -> AsyncGenerator[api.WatchMessage, None]:
+    ) -> AsyncGenerator[api.WatchMessage]:
         """Yield each commit with its events that match an entry, after version `since` or from now on.
 
         Without entries every event matches. The first message is empty and has version 0: the watch includes every
@@ -249,7 +247,7 @@ class Client:
 
     async def subscribe_logs(
         self, selector: api.LogSelector, options: api.LogSubscriptionOptions = ALL_LINES
-    ) -> AsyncGenerator[api.LogMessage, None]:
+    ) -> AsyncGenerator[api.LogMessage]:
         """Yield the selected lines. If some are missing, raise `Precondition` at the end with the reasons."""
         request = logbroker_pb2.SubscribeLogsRequest()
         _fill(request, {"selector": selector, "options": options})
@@ -258,7 +256,7 @@ class Client:
                 for line in message.messages:
                     yield decode(api.LogMessage, line)
 
-    async def events(self, since: int = 0, *, follow: bool = False) -> AsyncGenerator[api.LabEvent, None]:
+    async def events(self, since: int = 0, *, follow: bool = False) -> AsyncGenerator[api.LabEvent]:
         """Yield the cluster's events after that index; with `follow`, new ones too."""
         request = lab_pb2.EventsRequest(since=since, follow=follow)
         async with aclosing(self._rpc.stream(_LAB, "Events", request)) as messages:
@@ -278,7 +276,7 @@ class Client:
     async def set_shadows(self, strategies: Sequence[str]) -> tuple[api.ShadowSummary, ...]:
         return await self._list(api.ShadowSummary, "SetShadows", strategies=strategies)
 
-    async def record(self, *, environment: bool = False) -> AsyncGenerator[bytes, None]:
+    async def record(self, *, environment: bool = False) -> AsyncGenerator[bytes]:
         """Yield the frames of a recording from now on; with `environment`, with the environment of containers.
 
         Raises `NotLeader` when another manager becomes leader. A new call records from that one.

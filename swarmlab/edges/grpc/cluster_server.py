@@ -44,7 +44,7 @@ _OPTIONS: Options = (
 
 
 #: Returns the stream of the log lines of tasks.
-LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage, None]]
+LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage]]
 
 
 class ServerDependencies(NamedTuple):
@@ -99,7 +99,7 @@ def user_services(
 ) -> Sequence[grpc.GenericRpcHandler]:
     """Return the services that the command line calls."""
 
-    def subscribe_logs(request: Any) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
+    def subscribe_logs(request: Any) -> AsyncGenerator[api.SubscribeLogsMessage]:
         return read_logs(decode(api.LogSelector, request.selector), decode(api.LogSubscriptionOptions, request.options))
 
     return (

@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from google.protobuf.descriptor import FieldDescriptor
 
@@ -23,7 +23,6 @@ ENUMS: Mapping[str, type[api.OpenEnum]] = {
     "TaskState": api.TaskState,
 }
 
-V = TypeVar("V", bound=api.Value)
 
 #: A method that reads from the view. Requests are messages of generated classes, which have no static types.
 ReadMethod = Callable[[Snapshot, Any], Answer]
@@ -46,12 +45,14 @@ class WriteMethod(NamedTuple):
     read: Callable[[Snapshot, Any], api.Value] | None = None
 
 
-def _create(change: Callable[..., tuple[api.Changes, V]], spec_class: type[api.Value], read: Any) -> WriteMethod:
+def _create[V: api.Value](
+    change: Callable[..., tuple[api.Changes, V]], spec_class: type[api.Value], read: Any
+) -> WriteMethod:
     """Return the method that creates an object from its spec."""
     return WriteMethod(lambda c: change(c.view, spec(spec_class, c.request), c.ids), read)
 
 
-def _update(
+def _update[V: api.Value](
     word: str, change: Callable[..., tuple[api.Changes, V]], spec_class: type[api.Value], read: Any
 ) -> WriteMethod:
     """Return the method that replaces the spec of an object."""
@@ -201,7 +202,7 @@ def _read_committed(view: Snapshot, read: Callable[[Snapshot, Any], api.Value], 
         return changed
 
 
-def spec(cls: type[V], request: Any) -> V:
+def spec[V: api.Value](cls: type[V], request: Any) -> V:
     """Return the spec of a request.
 
     Raises:

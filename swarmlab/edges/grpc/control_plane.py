@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from swarmlab import api
 from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist, stop_by_user
@@ -14,8 +14,6 @@ from swarmlab.control_plane.raft import RaftId
 from swarmlab.edges.grpc.health import check_reachable
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.framework.store import CommitSubscription, Committed, Snapshot
-
-T = TypeVar("T")
 
 #: Timeout for the record of a user's stop. The node is stopped in any case.
 RECORD_SECONDS = 2.0
@@ -36,7 +34,7 @@ class ControlPlane(Protocol):
     def watch(self) -> Callable[[int | None, Callable[[Committed], None]], CommitSubscription]:
         """Subscribes to the commits after a version."""
 
-    async def mutate(self, request: Request[T]) -> T:
+    async def mutate[T](self, request: Request[T]) -> T:
         """Commit the changes of `request`, and return its response."""
 
 
@@ -73,7 +71,7 @@ class ReplicatedControlPlane:
         """The committed state that this manager has."""
         return self._manager.view
 
-    async def mutate(self, request: Request[T]) -> T:
+    async def mutate[T](self, request: Request[T]) -> T:
         """Commit the changes of `request`, and return its response. Raises the errors of the request and the store."""
         return await _result_of(lambda done: self._manager.mutate(request, done))
 
@@ -147,7 +145,7 @@ class ReplicatedControlPlane:
         return member.addr
 
 
-async def _result_of(begin: Callable[[Callable[[T | None, Exception | None], None]], None]) -> T:
+async def _result_of[T](begin: Callable[[Callable[[T | None, Exception | None], None]], None]) -> T:
     """Call `begin` with a callback for (result, error), and wait for it. A caller that is cancelled gets neither."""
     future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from functools import partial
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 import grpc
 
@@ -19,7 +19,6 @@ from swarmlab.edges.grpc.remotes import Remotes
 
 _log = logging.getLogger(__name__)
 
-V = TypeVar("V", bound=api.Value)
 
 #: A unary call ends this much before the timeout of the agent, so that the failure counts against the right manager.
 _EARLIER_SECONDS = 0.5
@@ -29,7 +28,7 @@ LISTEN = "/docker.swarmkit.v1.LogBroker/ListenSubscriptions"
 _RELAY = "/swarmlab.relay.v1.Relay"
 
 #: Opens the stream of routes for a relay.
-OpenRoutes = Callable[[], AsyncGenerator[api.RoutesMessage, None]]
+OpenRoutes = Callable[[], AsyncGenerator[api.RoutesMessage]]
 #: Sends a report of a relay.
 SendReport = Callable[[api.ReportRoutesRequest], Awaitable[None]]
 
@@ -293,7 +292,7 @@ async def _publish_logs(channel: grpc.aio.Channel, node_tasks: NodeLogSource) ->
 
 
 def _relay_calls(channel: grpc.aio.Channel, seconds: float) -> tuple[OpenRoutes, SendReport]:
-    def open_routes() -> AsyncGenerator[api.RoutesMessage, None]:
+    def open_routes() -> AsyncGenerator[api.RoutesMessage]:
         call = channel.unary_stream(f"{_RELAY}/WatchRoutes")(to_bytes(api.WatchRoutesRequest()))
         return _read_stream(call, api.RoutesMessage)
 
@@ -303,7 +302,7 @@ def _relay_calls(channel: grpc.aio.Channel, seconds: float) -> tuple[OpenRoutes,
     return open_routes, send_report
 
 
-async def _read_stream(call: Any, kind: type[V]) -> AsyncGenerator[V, None]:
+async def _read_stream[V: api.Value](call: Any, kind: type[V]) -> AsyncGenerator[V]:
     """Yield the responses of a stream. The call ends with the iteration."""
     try:
         async for data in call:
@@ -312,7 +311,7 @@ async def _read_stream(call: Any, kind: type[V]) -> AsyncGenerator[V, None]:
         call.cancel()
 
 
-def _read(kind: type[V], data: bytes) -> V:
+def _read[V: api.Value](kind: type[V], data: bytes) -> V:
     """Parse a response. An exception in grpc's own deserializer would look like a missing response.
 
     Raises:

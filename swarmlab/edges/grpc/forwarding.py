@@ -141,7 +141,7 @@ class Forwarder:
 
     async def forward(
         self, method: str, request: bytes | AsyncIterator[bytes], caller: Caller, context: Context, *, streams: bool
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """Forward one request, or a stream of them, and yield the leader's responses: one, unless it `streams`.
 
         Raises:

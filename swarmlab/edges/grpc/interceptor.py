@@ -138,7 +138,7 @@ class AuthInterceptor:
         def handler(behaviour: Behaviour) -> Behaviour:
             streams = isasyncgenfunction(behaviour)
 
-            async def generate(request: Any, context: Context) -> AsyncGenerator[Any, None]:
+            async def generate(request: Any, context: Context) -> AsyncGenerator[Any]:
                 """Yield the responses: one, unless the method streams."""
                 try:
                     with self.authorise(method, context) as caller:

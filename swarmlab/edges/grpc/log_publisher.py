@@ -243,7 +243,7 @@ def _messages(lines: Sequence[api.LogMessage]) -> list[list[api.LogMessage]]:
     return messages
 
 
-async def batch_lines(lines: AsyncIterator[api.LogMessage]) -> AsyncGenerator[list[api.LogMessage], None]:
+async def batch_lines(lines: AsyncIterator[api.LogMessage]) -> AsyncGenerator[list[api.LogMessage]]:
     """Yield the lines in batches of those that are available at once: a message per line would be too expensive."""
 
     async def read_next() -> api.LogMessage | None:
@@ -294,7 +294,7 @@ class _ByteRateLimit:
 
 async def lines_of(
     task: api.Task, read: Callable[[LogOptions], AsyncIterator[Line]], options: api.LogSubscriptionOptions
-) -> AsyncGenerator[api.LogMessage, None]:
+) -> AsyncGenerator[api.LogMessage]:
     """Yield the selected lines of one task, each with its context. `read` yields them without."""
     context = api.LogContext(service_id=task.service_id, node_id=task.node_id, task_id=task.id)
     skip = max(0, options.tail)

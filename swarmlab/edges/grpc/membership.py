@@ -30,7 +30,7 @@ _OWN_PROTOCOL = ((SPEAKS, RAFT),)
 _UNSPECIFIED = ("", "0.0.0.0", "::")  # noqa: S104  # only compared, never bound
 
 
-def methods(group: "ReplicatedControlPlane") -> Methods:
+def methods(group: ReplicatedControlPlane) -> Methods:
     """Return the methods of the membership."""
 
     async def join(request: Any) -> Any:
@@ -60,7 +60,7 @@ def methods(group: "ReplicatedControlPlane") -> Methods:
     return {"Join": join, "Leave": leave}
 
 
-def resolver_methods(group: "ReplicatedControlPlane") -> Methods:
+def resolver_methods(group: ReplicatedControlPlane) -> Methods:
     """Return the methods of the address lookup."""
 
     async def resolve(request: Any) -> Any:

@@ -78,7 +78,7 @@ class RpcClient:
         except grpc.aio.AioRpcError as error:
             raise self._error(error, method, changes) from error
 
-    async def stream(self, service: ServiceDescriptor, method: str, request: Message) -> AsyncGenerator[Any, None]:
+    async def stream(self, service: ServiceDescriptor, method: str, request: Message) -> AsyncGenerator[Any]:
         """Yield the responses. Closing the iterator ends the call."""
         call = _method(self._open_channel().unary_stream, service, method)(request)
         try:

@@ -61,7 +61,7 @@ def is_alive(path: Path) -> bool:
                     f"socket {path}: there is something else at that path, wanted: a socket or nothing"
                 )
             probe.connect(str(path))
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             return False
         except BlockingIOError:
             return True  # its queue of connections is full

@@ -48,7 +48,7 @@ class KubernetesClient:
 
     def follow(
         self, path: str, query: Mapping[str, str] = _NO_QUERY
-    ) -> AsyncGenerator[ListPage | WatchBatch | WatchBroken, None]:
+    ) -> AsyncGenerator[ListPage | WatchBatch | WatchBroken]:
         """Yield the objects at `path`, then their changes, for ever. `contextlib.aclosing` ends the watch."""
         return follow(self._transport, path, query)
 

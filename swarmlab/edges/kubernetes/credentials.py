@@ -117,7 +117,7 @@ class KubernetesCredentials:
             if self._command:
                 raise KubernetesError(f"{source} {str(error).rpartition(': ')[2].strip()}; {remedy}") from None
             raise KubernetesError(f"cannot read the token file {self._user.token_file}; check {self._where}") from None
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             header = ""
         # lightkube formats a token that is null as `None`.
         if not (header.isascii() and header.isprintable()) or header.partition(" ")[2] in ("", "None"):

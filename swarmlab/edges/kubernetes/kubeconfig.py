@@ -113,7 +113,7 @@ def find_access(context: str, kubeconfig: Path | None = None) -> KubernetesAcces
         raise KubernetesError(f"there is no ~/.kube/config; set KUBECONFIG to a file that describes {wanted}")
     try:
         config = KubeConfig.from_service_account(SERVICE_ACCOUNT).get()
-    except (ConfigError, OSError):
+    except ConfigError, OSError:
         raise KubernetesError(
             f"there is no kubeconfig, and no readable service account in {SERVICE_ACCOUNT}; "
             "set `automountServiceAccountToken: true` in the pod, or set KUBECONFIG"
@@ -267,14 +267,14 @@ def _create_tls(config: SingleConfig, where: str) -> ssl.SSLContext:
         if b"ENCRYPTED" in (Path(user.client_key).read_bytes() if user.client_key and not key else key):
             raise KubernetesError(f"the client key of {where} has a passphrase, which is not supported; remove it")
         context = verify_cluster(cluster, user, config.abs_file)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise KubernetesError(
             f"a certificate or key of {where} is not valid PEM, or the key does not belong to the certificate; "
             "get a new kubeconfig"
         ) from None
-    # Python 3.13 demands extensions that the authorities of older clusters lack, and that kubectl does not demand.
+    # Python demands extensions that the authorities of older clusters lack, and that kubectl does not demand.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    # Go trusts each certificate of the bundle, also an intermediate one. Python does so only from 3.13 on.
+    # Go trusts each certificate of the bundle, also an intermediate one.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
 

@@ -22,7 +22,7 @@ PROGRAMS = (ETCD, API_SERVER, SCHEDULER, CONTROLLERS)
 SERVER_NAME = "kubernetes.test"
 
 
-def start_guard(pid: int) -> "subprocess.Popen[bytes]":
+def start_guard(pid: int) -> subprocess.Popen[bytes]:
     """Start a process that kills `pid` when this one ends, also by SIGKILL: its pipe then closes."""
     guard = ["sh", "-c", f"read _; kill -9 {pid}"]
     return subprocess.Popen(guard, stdin=subprocess.PIPE, start_new_session=True)  # noqa: S603 - fixed words
@@ -136,7 +136,7 @@ class ControlPlanePrograms:
         try:
             pid = int((self.directory / f"{program}.pid").read_text())
             return pid if os.fsencode(f"{self.directory}/") in Path(f"/proc/{pid}/cmdline").read_bytes() else None
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return None
 
     def log(self, program: str) -> str:

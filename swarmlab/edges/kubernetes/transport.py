@@ -85,7 +85,7 @@ class ApiTransport:
             if not is_urgent:
                 self._slots.release()
 
-    async def stream(self, path: str, query: Mapping[str, str]) -> AsyncGenerator[bytes, None]:
+    async def stream(self, path: str, query: Mapping[str, str]) -> AsyncGenerator[bytes]:
         """Yield the bytes of a long answer as they arrive. A connection that is closed early ends it, too."""
         try:
             response = await self._send("GET", path, None, "", query, self._stream_timeout)

@@ -64,7 +64,7 @@ _LINES = msgspec.json.Decoder(_WatchLine)
 
 async def follow(
     transport: ApiTransport, path: str, query: Mapping[str, str]
-) -> AsyncGenerator[ListPage | WatchBatch | WatchBroken, None]:
+) -> AsyncGenerator[ListPage | WatchBatch | WatchBroken]:
     """Yield a list, then its changes. After a failure, yield it, back off, and list again."""
     backoff = FIRST_BACKOFF_SECONDS
     while True:
@@ -100,7 +100,7 @@ async def follow(
 
 async def _watch(
     transport: ApiTransport, path: str, query: Mapping[str, str], version: str
-) -> AsyncGenerator[WatchBatch, None]:
+) -> AsyncGenerator[WatchBatch]:
     """Yield the changes after `version`, and resume whenever the server ends the watch. End only by an error."""
     query = {**query, "watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(WATCH_SECONDS)}
     while True:

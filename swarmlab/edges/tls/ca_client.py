@@ -10,7 +10,7 @@ A renewal consists of 2 and 3, with the node's present certificate in place of t
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 
@@ -37,8 +37,6 @@ _PACKAGE = "/docker.swarmkit.v1."
 #: ABORTED or UNKNOWN while its cluster elects a leader.
 REFUSALS = (api.InvalidSpec, api.NotFound, api.AlreadyExists, api.Precondition, api.Forbidden, api.Unsupported)
 
-V = TypeVar("V", bound=api.Value)
-T = TypeVar("T")
 
 Clock = Callable[[], api.Instant]
 
@@ -108,7 +106,7 @@ async def fetch_root(addresses: Sequence[str], token: api.JoinToken, *, now: Clo
     return await _try_managers(addresses, request_from)
 
 
-async def call(
+async def call[V: api.Value](
     manager: grpc.aio.Channel,
     address: str,
     method: str,
@@ -215,7 +213,7 @@ async def _poll_certificate(manager: grpc.aio.Channel, address: str, request: ap
     raise api.StateError(f"the manager at {address} has not issued the certificate of node {issue.node_id} in time")
 
 
-async def _try_managers(addresses: Sequence[str], request_from: Callable[[str], Awaitable[T]]) -> T:
+async def _try_managers[T](addresses: Sequence[str], request_from: Callable[[str], Awaitable[T]]) -> T:
     """Return the first successful response. The managers are tried in turn."""
     if not addresses:
         raise api.StateError("no address of a manager is known")

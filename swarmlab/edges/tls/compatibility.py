@@ -11,7 +11,7 @@
 import asyncio
 import ssl
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
@@ -45,7 +45,7 @@ async def probe_manager(address: str, roots: bytes, now: api.Instant) -> TlsProb
     try:
         async with asyncio.timeout(PROBE_SECONDS):
             chain, protocol = await _read_chain(address)
-    except (OSError, ValueError, TimeoutError):
+    except OSError, ValueError, TimeoutError:
         return None
     return TlsProbe(_cross_signed(chain[1:_MAX_CHAIN], roots, now), protocol == "h2")
 
@@ -68,7 +68,7 @@ def _cross_signed(chain: Sequence[bytes], roots: bytes, now: api.Instant) -> byt
         try:
             certificate = x509.load_der_x509_certificate(data)
             is_root = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-        except (ValueError, x509.ExtensionNotFound):
+        except ValueError, x509.ExtensionNotFound:
             continue
         signed = is_root and certificate not in anchors and any(issued_by(certificate, anchor) for anchor in anchors)
         if signed and is_valid_at(certificate, now):
@@ -81,14 +81,6 @@ async def _read_chain(address: str) -> tuple[Sequence[bytes], str | None]:
     _, writer = await asyncio.open_connection(*to_address(address), ssl=unverified_context(), server_hostname="")
     try:
         connection = writer.get_extra_info("ssl_object")
-        return _chain(connection), connection.selected_alpn_protocol()
+        return connection.get_unverified_chain(), connection.selected_alpn_protocol()
     finally:
         writer.close()
-
-
-def _chain(connection: Any) -> Sequence[bytes]:
-    """Return the unverified chain. Before Python 3.13 only a private object has it."""
-    if hasattr(connection, "get_unverified_chain"):
-        chain: Sequence[bytes] = connection.get_unverified_chain()
-        return chain
-    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in connection._sslobj.get_unverified_chain() or ()]

@@ -27,13 +27,13 @@ class ConnectionCallbacks(NamedTuple):
     """What a connection calls from its start to its end."""
 
     #: Registers the new connection. Returns why it is rejected, or "".
-    accept: "Callable[[TlsConnection], str]"
+    accept: Callable[[TlsConnection], str]
     #: Returns the identity in the client's certificate (DER); raises `InvalidSpec` or ValueError if it is not valid.
     identify: Callable[[bytes | None], Identity | None]
     #: Called after the handshake.
-    verified: "Callable[[TlsConnection], None]"
+    verified: Callable[[TlsConnection], None]
     #: Called at the end of an accepted connection.
-    closed: "Callable[[TlsConnection], None]"
+    closed: Callable[[TlsConnection], None]
 
 
 class TlsConnection(asyncio.Protocol):

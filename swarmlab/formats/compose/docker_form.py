@@ -5,7 +5,6 @@ So a new service gets exactly the spec that docker would send, and an update kee
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,8 +15,6 @@ from swarmlab.api.service_labels import STACK_LABEL
 #: Label of a service with the image as its stack file names it.
 IMAGE_LABEL = "com.docker.stack.image"
 _DEFAULT_MONITOR = api.update_config(api.ServiceSpec()).monitor
-
-V = TypeVar("V", bound=api.Value)
 
 
 def docker_form(spec: api.ServiceSpec) -> api.ServiceSpec:
@@ -47,7 +44,7 @@ def keep_equal_parts(wanted: api.ServiceSpec, present: api.ServiceSpec) -> api.S
     return _keep_fields(replace(wanted, task=_keep_fields(task, present.task, _task_meaning)), present, docker_form)
 
 
-def _keep_fields(wanted: V, present: V, meaning: Callable[[V], V]) -> V:
+def _keep_fields[V: api.Value](wanted: V, present: V, meaning: Callable[[V], V]) -> V:
     """Return `wanted` with those fields of `present` that are equal in the `meaning` of both."""
     new, old = meaning(wanted), meaning(present)
     equal = [name for name in wanted.__struct_fields__ if getattr(new, name) == getattr(old, name)]

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, TypeVar, get_args, get_type_hints
+from typing import Any, Literal, NamedTuple, get_args, get_type_hints
 
 import yaml
 from msgspec.structs import replace
@@ -16,9 +16,6 @@ from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_n
 from swarmlab.formats.notation.key_values import read_text, split_words, words_of
 from swarmlab.formats.notation.numbers import count, ratio
 from swarmlab.formats.notation.paths import absolute_path
-
-T = TypeVar("T")
-V = TypeVar("V", bound=api.Value)
 
 _TRUTHS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 _MERGE_TAG = "tag:yaml.org,2002:merge"
@@ -130,20 +127,20 @@ class YamlDocument:
             )
         return documents[0] if documents else None
 
-    def root(self) -> "Section":
+    def root(self) -> Section:
         """Return the whole file as a mapping."""
         if self._root is None:
             raise InvalidInput(f"{self.name}: empty, wanted: a mapping with services")
         return Section(self, self._root, "")
 
-    def merge(self, name: str, text: str, merge: Callable[["Section", "Section"], yaml.Node]) -> None:
+    def merge(self, name: str, text: str, merge: Callable[[Section, Section], yaml.Node]) -> None:
         """Replace the content by the result of `merge` for it and for another file."""
         other = self._read_first_document(name, text)
         self.files.append(name)
         if other is not None:
             self._root = other if self._root is None else merge(self.root(), Section(self, other, ""))
 
-    def rewrite(self, change: Callable[["Section"], yaml.Node]) -> None:
+    def rewrite(self, change: Callable[[Section], yaml.Node]) -> None:
         """Replace the content by the result of `change` for it."""
         self._root = change(self.root())
 
@@ -257,7 +254,7 @@ class Item:
         except (ValueError, api.InvalidSpec, UsageError) as error:
             raise self.error(str(error)) from error
 
-    def read(self, of: Callable[[str], T]) -> T:
+    def read[T](self, of: Callable[[str], T]) -> T:
         """Parse the scalar with `of`."""
         text = self.text()
         with self.errors():
@@ -276,7 +273,7 @@ class Item:
             self.warn(f"{text} is decimal, so the mode is 0{mode:o}; for octal digits write 0{text}")
         return mode
 
-    def word(self, known: Mapping[str, T], default: T) -> T:
+    def word[T](self, known: Mapping[str, T], default: T) -> T:
         """Return the member of `known` that the value names, in any case, with - or _. An empty text is the default."""
         word = self.text()
         for form in (word.lower(), word.lower().replace("_", "-")):
@@ -297,7 +294,7 @@ class Item:
         """Return the absolute path for a path; a relative one starts at the folder of the file."""
         return self.read(lambda text: absolute_path(text, self.document.base))
 
-    def section(self) -> "Section":
+    def section(self) -> Section:
         """Return the value as a mapping."""
         return Section(self.document, self.node, self.key)
 
@@ -306,7 +303,7 @@ class Item:
         empty = yaml.MappingNode("tag:yaml.org,2002:map", [], self.node.start_mark, self.node.end_mark)
         return empty if self.is_null else self.node
 
-    def parse(self, of: Callable[["Section"], T], *, ignored: Collection[str] = ()) -> T:
+    def parse[T](self, of: Callable[[Section], T], *, ignored: Collection[str] = ()) -> T:
         """Return the result of `of` for the value as a mapping, which may be empty.
 
         Keys that `of` does not read are an error, unless they are `ignored`.
@@ -316,12 +313,12 @@ class Item:
         section.finish(ignored=ignored)
         return found
 
-    def entries(self) -> Iterator[tuple[str, "Item"]]:
+    def entries(self) -> Iterator[tuple[str, Item]]:
         """Yield the keys of a mapping with their values; none if the value is empty."""
         if not self.is_null:
             yield from self.section().entries()
 
-    def items(self) -> list["Item"]:
+    def items(self) -> list[Item]:
         """Return the items of a list."""
         if self.is_null:
             return []
@@ -329,7 +326,7 @@ class Item:
             raise self.error(f"{self.shape()}, wanted: a list")
         return [Item(self.document, node, f"{self.key}[{place}]") for place, node in enumerate(self.node.value)]
 
-    def each(self) -> list["Item"]:
+    def each(self) -> list[Item]:
         """Return the items of a list, or the value itself."""
         return self.items() if self.is_list else [self]
 
@@ -421,7 +418,7 @@ class Section(Item):
         item = self[key]
         return None if item.is_null else item
 
-    def child(self, key: str) -> "Section":
+    def child(self, key: str) -> Section:
         """Return the mapping of a key, which may be absent or empty. `finish` checks its keys, too."""
         if key not in self._children:
             item = self[key]
@@ -433,7 +430,7 @@ class Section(Item):
         first, _, rest = path.partition(".")
         return self.child(first).at(rest) if rest else self.get(first)
 
-    def parse_at(self, key: str, of: Callable[["Section"], T], *, ignored: Collection[str] = ()) -> T | None:
+    def parse_at[T](self, key: str, of: Callable[[Section], T], *, ignored: Collection[str] = ()) -> T | None:
         """Parse the mapping of a key, as `parse` does; None if it is absent."""
         item = self.get(key)
         return item.parse(of, ignored=ignored) if item is not None else None
@@ -443,12 +440,12 @@ class Section(Item):
         item = self.get(key)
         return item.text() if item is not None else ""
 
-    def read_at(self, key: str, of: Callable[[str], T]) -> T | None:
+    def read_at[T](self, key: str, of: Callable[[str], T]) -> T | None:
         """Parse the scalar of a key with `of`; None if it is absent."""
         item = self.get(key)
         return item.read(of) if item is not None else None
 
-    def fill(self, value: V, *names: str, **keys: str) -> V:
+    def fill[V: api.Value](self, value: V, *names: str, **keys: str) -> V:
         """Return `value` with the fields that this mapping has: `names` are fields and keys, `keys` is {field: key}.
 
         The type of a field decides how its value is read.
@@ -461,11 +458,11 @@ class Section(Item):
         }
         return replace(value, **found)
 
-    def fill_at(self, key: str, value: V, *names: str, **keys: str) -> V | None:
+    def fill_at[V: api.Value](self, key: str, value: V, *names: str, **keys: str) -> V | None:
         """Return `value` with the fields that the mapping of a key has, as `fill` does; None if it is absent."""
         return self.parse_at(key, lambda section: section.fill(value, *names, **keys))
 
-    def word_at(self, key: str, known: Mapping[str, T]) -> T | None:
+    def word_at[T](self, key: str, known: Mapping[str, T]) -> T | None:
         """Return the member of `known` that the value of a key names; None if it is absent or an empty text."""
         item = self.get(key)
         return item.word(known, None) if item is not None else None
@@ -494,7 +491,7 @@ class Section(Item):
                 self.document.warn(key_node.start_mark, path, f"ignored: {reason}")
 
 
-def latest_values(
+def latest_values[T](
     items: Iterable[Item], parse: Callable[[Item], Sequence[T]], keys: Callable[[T], Collection[object]]
 ) -> list[T]:
     """Return the values of items without those that a later file replaces, and without the warnings about these.

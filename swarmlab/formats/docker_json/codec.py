@@ -16,15 +16,13 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import cache, lru_cache, partial
-from typing import Any, NamedTuple, NoReturn, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, NamedTuple, NoReturn, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
 from swarmlab import api
 from swarmlab.formats.docker_json import fields as json_fields
 
-V = TypeVar("V", bound=api.Value)
-E = TypeVar("E", bound=api.OpenEnum)
 Write = Callable[[Any], Any]
 #: Reads a JSON value at a path. Adds unknown keys to the dictionary.
 Read = Callable[[Any, str, dict[str, Any]], Any]
@@ -83,7 +81,7 @@ def to_json(value: api.Value) -> dict[str, Any]:
     return result
 
 
-def from_json(cls: type[V], data: Any, path: str = "", unknown: dict[str, Any] | None = None) -> V:
+def from_json[V: api.Value](cls: type[V], data: Any, path: str = "", unknown: dict[str, Any] | None = None) -> V:
     """Return the value of a JSON object.
 
     Args:
@@ -113,7 +111,7 @@ def _by_lower_key(data: Any, path: str) -> _Given:
     return {key.lower(): (key, item) for key, item in data.items()}
 
 
-def _take(cls: type[V], given: _Given, path: str, unknown: dict[str, Any]) -> V:
+def _take[V: api.Value](cls: type[V], given: _Given, path: str, unknown: dict[str, Any]) -> V:
     """Remove the fields of the class from `given`, and return the value."""
     values: dict[str, Any] = {}
     groups: dict[str, _Given] = {}
@@ -287,7 +285,7 @@ def _members(kind: type[api.OpenEnum]) -> Mapping[str, api.OpenEnum]:
     return {enum_word(member): member for member in kind}
 
 
-def parse_enum(kind: type[E], word: str) -> E:
+def parse_enum[E: api.OpenEnum](kind: type[E], word: str) -> E:
     """Return the member with that word, in any case. Raises InvalidDockerJson if there is none."""
     member = _members(kind).get(word.lower())
     if member is None:

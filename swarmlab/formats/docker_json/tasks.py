@@ -1,15 +1,13 @@
 """Tasks in Docker's JSON. A swarm may have thousands, so equal parts are converted once."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.formats.docker_json.codec import from_json, to_json
 from swarmlab.formats.docker_json.specs import task_spec_from_json, task_spec_to_json
-
-V = TypeVar("V")
 
 
 class TaskWriter:
@@ -91,7 +89,7 @@ class TaskReader:
         )
 
 
-class _SharedParts(Generic[V]):
+class _SharedParts[V]:
     """Converts each of the equal parts of tasks once."""
 
     def __init__(self, read: Callable[[Any], V]) -> None:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from datetime import datetime
 from functools import lru_cache
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -16,8 +16,6 @@ from swarmlab.formats.kubernetes.objects import (
     Requirements,
     parse_quantity,
 )
-
-_Object = TypeVar("_Object")
 
 
 class ObjectIdentity(KubernetesValue, frozen=True, kw_only=True):
@@ -41,17 +39,17 @@ def read_identity(raw: bytes | msgspec.Raw) -> ObjectIdentity:
     """Return the identity of an object; an empty one if not even that can be read."""
     try:
         return msgspec.json.decode(raw, type=_IdentifiedObject).metadata
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return ObjectIdentity()
 
 
-class ObjectDecoder(Generic[_Object]):
+class ObjectDecoder[Object]:
     """Decodes one kind of object. `null` counts as a missing field, as in Go, which writes it for an empty list."""
 
-    def __init__(self, kind: type[_Object]) -> None:
+    def __init__(self, kind: type[Object]) -> None:
         self._kind, self._decoder = kind, msgspec.json.Decoder(kind)
 
-    def decode(self, raw: bytes | msgspec.Raw) -> _Object:
+    def decode(self, raw: bytes | msgspec.Raw) -> Object:
         """Return the object. Raises InvalidSpec."""
         try:
             try:

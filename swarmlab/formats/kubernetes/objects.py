@@ -7,14 +7,14 @@ import re
 from collections.abc import Mapping
 from fractions import Fraction
 from functools import lru_cache
-from typing import Any, TypeAlias
+from typing import Any
 
 from msgspec import field
 
 from swarmlab import api
 
-Quantity: TypeAlias = str | int | float
-Labels: TypeAlias = Mapping[str, str]
+type Quantity = str | int | float
+type Labels = Mapping[str, str]
 
 _QUANTITY = re.compile(r"\+?([0-9]*)\.?([0-9]*)(?:([KMGTPE])i|([numkMGTPE]?)|[eE]([+-]?[0-9]{1,20}))")
 #: {suffix: power of ten}

@@ -5,7 +5,7 @@ The rules of a pod follow from that pod alone. The scheduler's filters resolve i
 
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 from msgspec import field
@@ -46,9 +46,6 @@ REPLICA_LABELS = (
 
 #: Most values of one condition in a text.
 MAX_SHOWN_VALUES = 5
-
-
-_Value = TypeVar("_Value")
 
 
 class NodeTraits(KubernetesValue, frozen=True, kw_only=True):
@@ -101,7 +98,7 @@ class PodSelector(KubernetesValue, frozen=True, kw_only=True):
     #: that a doubt refuses a node.
     selects_unknown: bool = False
 
-    def selects(self, pod: "PodRules") -> bool:
+    def selects(self, pod: PodRules) -> bool:
         """Return whether the pods with these rules are in the set."""
         if self.controller and self.controller != pod.controller:
             return False
@@ -109,7 +106,7 @@ class PodSelector(KubernetesValue, frozen=True, kw_only=True):
             self.selects_unknown if each.key in pod.unknown_labels else each.accepts(pod.labels) for each in self.labels
         )
 
-    def widened(self) -> "PodSelector":
+    def widened(self) -> PodSelector:
         """Return the set that kube-scheduler 1.34 takes for a term of the pod that it places.
 
         If a namespace without labels would meet the conditions, such as those with NotIn, every namespace does.
@@ -118,7 +115,7 @@ class PodSelector(KubernetesValue, frozen=True, kw_only=True):
             return replace(self, namespace_labels=())
         return self
 
-    def _has_namespace(self, pod: "PodRules") -> bool:
+    def _has_namespace(self, pod: PodRules) -> bool:
         if pod.namespace in self.namespaces:
             return True
         labels = {**(pod.namespace_labels or {}), NAMESPACE_NAME: pod.namespace}
@@ -158,7 +155,7 @@ class HostPort(NamedTuple):
     port: int
     address: str = ANY_ADDRESS
 
-    def overlaps(self, other: "HostPort") -> bool:
+    def overlaps(self, other: HostPort) -> bool:
         """Return whether one node cannot have both."""
         return self[:2] == other[:2] and (self.address == other.address or ANY_ADDRESS in (self.address, other.address))
 
@@ -192,7 +189,7 @@ class PodRules(KubernetesValue, frozen=True, kw_only=True):
         """Whether it has required pod affinity, anti-affinity or hard spread."""
         return bool(self.affinity or self.anti_affinity or self.hard_spread)
 
-    def widened(self) -> "PodRules":
+    def widened(self) -> PodRules:
         """Return the rules with `PodSelector.widened` in each term."""
         affinity, anti_affinity, preferred = (
             tuple(replace(term, pods=term.pods.widened()) for term in terms)
@@ -241,7 +238,7 @@ def _parse_node_traits(text: str) -> NodeTraits:
     return parse_label(text, NodeTraits, NODE_LABEL)
 
 
-def parse_label(text: str, kind: type[_Value], label: str) -> _Value:
+def parse_label[Value](text: str, kind: type[Value], label: str) -> Value:
     """Return the value that `to_label` wrote. Raises InvalidSpec."""
     try:
         return msgspec.json.decode(text, type=kind)

@@ -5,7 +5,6 @@ secrets.
 """
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 from msgspec import field
 from msgspec.structs import fields
@@ -21,7 +20,7 @@ from swarmlab.formats.kubernetes.objects import (
 from swarmlab.formats.kubernetes.staying_pods import GATE
 
 #: (namespace, uid). A pod may name any uid as its owner, but only one of its own namespace counts.
-OwnerKey: TypeAlias = tuple[str, str]
+type OwnerKey = tuple[str, str]
 
 
 class WorkloadAnnotations(KubernetesValue, frozen=True, kw_only=True):

@@ -9,15 +9,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_names
 from swarmlab.formats.notation.file_reads import report_read
 
 _log = logging.getLogger(__name__)
-
-V = TypeVar("V")
-E = TypeVar("E", bound=Enum)
 
 
 def read_bytes(path: str | Path, flag: str = "") -> bytes:
@@ -120,14 +116,14 @@ def parse_bool(flag: str, key: str, value: str | None) -> bool:
     return words[value]
 
 
-def pick_word(what: str, word: str, known: Mapping[str, V]) -> V:
+def pick_word[V](what: str, word: str, known: Mapping[str, V]) -> V:
     """Return the member of `known` that a word names, in any case. `what` begins the error."""
     if word.lower() not in known:
         raise UsageError(f"{what} {word!r}, wanted: {', '.join(known)}")
     return known[word.lower()]
 
 
-def words_of(kind: type[E]) -> dict[str, E]:
+def words_of[E: Enum](kind: type[E]) -> dict[str, E]:
     """Return the members of an enum by the words that users write: `on-failure`."""
     prefix = f"{kind.__name__.upper()}_"
     return {member.name.removeprefix(prefix).lower().replace("_", "-"): member for member in kind}
@@ -138,7 +134,7 @@ def unique(items: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(items))
 
 
-def without_keys(items: Mapping[str, V], keys: Iterable[str]) -> dict[str, V]:
+def without_keys[V](items: Mapping[str, V], keys: Iterable[str]) -> dict[str, V]:
     """Return `items` without `keys`."""
     gone = set(keys)
     return {key: value for key, value in items.items() if key not in gone}

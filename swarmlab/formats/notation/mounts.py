@@ -1,7 +1,6 @@
 """Parser for mounts in docker's notation: `type=...,source=...,target=...`."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -9,8 +8,6 @@ from swarmlab import api
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.key_values import known_fields, labels, parse_bool, pick_word, words_of
 from swarmlab.formats.notation.paths import absolute_path, working_directory
-
-T = TypeVar("T")
 
 _NAMES = {"src": "source", "dst": "target", "destination": "target", "ro": "readonly"}
 #: Keys with a hyphen belong to the type before it.
@@ -40,7 +37,7 @@ class _Fields:
     def text(self, key: str) -> str:
         return self.given.get(key) or ""
 
-    def word(self, key: str, known: Mapping[str, T], default: T) -> T:
+    def word[T](self, key: str, known: Mapping[str, T], default: T) -> T:
         return pick_word(f"{self._flag}: {self._text!r}: {key}", self.text(key), known) if self.text(key) else default
 
     def truth(self, key: str) -> bool:

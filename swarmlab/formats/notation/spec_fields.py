@@ -1,13 +1,11 @@
 """Sets a field of a service spec by its path, as the table of settings names it."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
 from swarmlab import api
-
-V = TypeVar("V", bound=api.Value)
 
 #: {field: object to begin with if a spec has none}
 _DEFAULTS: Mapping[str, Any] = {
@@ -27,7 +25,7 @@ _DEFAULTS: Mapping[str, Any] = {
 }
 
 
-def change_field(spec: V, path: str, change: Callable[[Any], Any]) -> V:
+def change_field[V: api.Value](spec: V, path: str, change: Callable[[Any], Any]) -> V:
     """Return `spec` with a change of the field at `path`. Missing objects on the way are added if they are needed."""
     name, _, rest = path.partition(".")
     before = getattr(spec, name)
@@ -37,7 +35,7 @@ def change_field(spec: V, path: str, change: Callable[[Any], Any]) -> V:
     return spec if before is None and after == type(after)() else replace(spec, **{name: after})
 
 
-def with_object(spec: V, path: str) -> V:
+def with_object[V: api.Value](spec: V, path: str) -> V:
     """Return `spec` with an object at `path`: the default one if there is none."""
     default = _DEFAULTS[path.rpartition(".")[2]]
     return change_field(spec, path, lambda before: default if before is None else before)

@@ -3,9 +3,6 @@
 import re
 from collections.abc import Callable, Mapping
 from enum import Enum
-from typing import TypeVar
-
-T = TypeVar("T")
 
 #: Control characters, separators of lines and paragraphs, marks that change the direction of text, lone surrogates.
 _UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
@@ -23,12 +20,12 @@ def printable_lines(text: str) -> str:
     return "\n".join(map(printable, (first, *indented)))
 
 
-def printable_texts(value: T) -> T:
+def printable_texts[T](value: T) -> T:
     """Return an object, list or map in which all texts are printable, for output as text."""
     return map_texts(printable, value)
 
 
-def map_texts(change: Callable[[str], str], value: T) -> T:
+def map_texts[T](change: Callable[[str], str], value: T) -> T:
     """Return an object, list or map with `change` applied to all of its strings."""
     import msgspec  # not needed by a command that only prints a message
 

@@ -6,7 +6,7 @@ import heapq
 import random
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from swarmlab import api
 from swarmlab.api.value import Instant
@@ -173,10 +173,9 @@ class GarbageCollectionPaused:
             gc.enable()
 
 
-E = TypeVar("E", bound=Effect)
-
-
-def effect_handler(kind: type[E], port: Callable[[str, E], None]) -> tuple[type[Effect], Callable[[str, Effect], None]]:
+def effect_handler[E: Effect](
+    kind: type[E], port: Callable[[str, E], None]
+) -> tuple[type[Effect], Callable[[str, Effect], None]]:
     """Return an entry for the handler table of a `ComponentRunner`, which looks handlers up by the effect's class."""
 
     def handle(source: str, effect: Effect) -> None:
@@ -208,11 +207,7 @@ class _Comparable(Protocol):
     def __lt__(self, other: Any, /) -> bool: ...
 
 
-K = TypeVar("K")
-D = TypeVar("D", bound=_Comparable)
-
-
-class ProposalItem(NamedTuple, Generic[K]):
+class ProposalItem[K](NamedTuple):
     """An atomic group of actions, the object that it is about, and the records to write once it is committed."""
 
     about: K
@@ -220,7 +215,7 @@ class ProposalItem(NamedTuple, Generic[K]):
     records: tuple[Record, ...] = ()
 
 
-class SettledProposal(NamedTuple, Generic[K]):
+class SettledProposal[K](NamedTuple):
     """The result of a proposal."""
 
     effects: list[Effect]
@@ -235,7 +230,7 @@ class SettledProposal(NamedTuple, Generic[K]):
         return [about for about, _ in self.refused]
 
 
-class ProposalQueue(Generic[K]):
+class ProposalQueue[K]:
     """One proposal at a time: the way in which a component changes the store.
 
     A decision on a view without the last proposal would be made twice, for example create the same task again. So the
@@ -315,7 +310,7 @@ class ProposalQueue(Generic[K]):
         self.is_busy = self._tag is not None
 
 
-class DelayQueue(Generic[D]):
+class DelayQueue[D: _Comparable]:
     """Items with a time at which they are due, behind a single timer."""
 
     def __init__(self) -> None:

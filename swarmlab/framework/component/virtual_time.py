@@ -156,7 +156,7 @@ class RandomDuration(api.Value, frozen=True, kw_only=True):
         return api.Duration(max(self.least, round(self.median * factor)))
 
     @classmethod
-    def parse(cls, text: str) -> "RandomDuration":
+    def parse(cls, text: str) -> RandomDuration:
         """Parse a duration such as "200ms", or one with a sigma: "200ms~0.5".
 
         Raises `InvalidSpec` if the text is neither.

@@ -136,7 +136,7 @@ class OpenMetricsWriter:
         if self.times:
             self.add_snapshot(self.times[-1], snapshot, **labels)
 
-    def lines(self, *others: "OpenMetricsWriter") -> Iterator[str]:
+    def lines(self, *others: OpenMetricsWriter) -> Iterator[str]:
         """Return the lines of the text, with line ends, and with the series of `others`.
 
         OpenMetrics requires all samples of a family together.

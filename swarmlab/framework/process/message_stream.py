@@ -52,11 +52,11 @@ class MessageStream:
             size = int.from_bytes(await self._reader.readexactly(LENGTH), "big")
             if size <= limit:
                 return await self._reader.readexactly(size)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             return None
         raise OversizedMessage(size)
 
-    async def send_all(self, messages: AsyncGenerator[bytes, None]) -> None:
+    async def send_all(self, messages: AsyncGenerator[bytes]) -> None:
         """Send encoded messages, one or more at a time, as fast as they are read."""
         async with aclosing(messages):
             async for data in messages:
@@ -80,7 +80,7 @@ class MessageStream:
                 async with asyncio.timeout(seconds):
                     while await self._reader.read(1 << 16):
                         continue
-        finally:  # Before Python 3.11.3, a timeout in a cancelled task raises CancelledError, too.
+        finally:  # Also if the task is cancelled.
             self._writer.transport.abort()
 
 
@@ -143,9 +143,7 @@ class RunningProgram:
         return code
 
 
-async def exchange_messages(
-    program: Program, messages: AsyncGenerator[bytes, None] | None = None
-) -> AsyncGenerator[bytes, None]:
+async def exchange_messages(program: Program, messages: AsyncGenerator[bytes] | None = None) -> AsyncGenerator[bytes]:
     """Run a program, send it encoded messages, and yield its own. It ends with the iteration.
 
     Raises:
@@ -167,7 +165,7 @@ async def exchange_messages(
             await asyncio.wait([feeding])
 
 
-async def _feed(stream: MessageStream, messages: AsyncGenerator[bytes, None] | None) -> None:
+async def _feed(stream: MessageStream, messages: AsyncGenerator[bytes] | None) -> None:
     try:
         if messages is not None:
             await stream.send_all(messages)

@@ -74,7 +74,7 @@ class Program(NamedTuple):
 class _ChildProgram:
     """A running `Program`."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]", leads_group: bool) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], leads_group: bool) -> None:
         self._process = process
         self._leads_group = leads_group
 

@@ -4,7 +4,7 @@ A commit is *routine* if it has only the usual steps of tasks without a service 
 created, waits, gets a node that has not changed meanwhile, starts, and is deleted. It is always meant to run.
 """
 
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -12,8 +12,6 @@ from swarmlab import api
 from swarmlab.framework.store.snapshot import ObjectTable, Snapshot
 from swarmlab.framework.store.store import Committed
 from swarmlab.framework.store.transaction import apply_changes, to_change
-
-T = TypeVar("T", bound=api.StoreObject)
 
 #: After so many changes, a snapshot is built even without a reader. That frees the earlier states of the tasks.
 MOST_CHANGES = 20_000
@@ -160,7 +158,7 @@ class LazySnapshot(Snapshot):
             raise AttributeError(f"a snapshot has no attribute {name!r}")
         return getattr(self.build(), name)
 
-    def table(self, kind: type[T]) -> ObjectTable[T]:
+    def table[T: api.StoreObject](self, kind: type[T]) -> ObjectTable[T]:
         return (self._tables if kind is api.Task else self._journal.tables)[kind]
 
     def count(self, kind: type[api.StoreObject]) -> int:

@@ -1,11 +1,7 @@
 """Persistent map: each version of it stays as it is, and shares its content with the next one."""
 
 from collections.abc import Collection, ItemsView, Iterable, Iterator, Mapping, ValuesView
-from typing import Any, TypeVar, overload
-
-K = TypeVar("K")
-V = TypeVar("V")
-D = TypeVar("D")
+from typing import Any, overload
 
 #: Time to copy an entry of a large dictionary, compared with one of few, which are in the processor's cache.
 _COPY_RATIO = 8
@@ -13,7 +9,7 @@ _COPY_RATIO = 8
 _SMALL = 200
 
 
-class PersistentMap(Mapping[K, V]):
+class PersistentMap[K, V](Mapping[K, V]):
     """An immutable dictionary, of which a changed copy costs little. Its order is arbitrary, its values are never None.
 
     Versions share one dictionary, and each has its changes since. Many changes are merged into a new dictionary.
@@ -31,7 +27,7 @@ class PersistentMap(Mapping[K, V]):
     @overload
     def get(self, key: K, default: None = None, /) -> V | None: ...
     @overload
-    def get(self, key: K, default: V | D, /) -> V | D: ...
+    def get[D](self, key: K, default: V | D, /) -> V | D: ...
     def get(self, key: K, default: Any = None, /) -> Any:
         value = self._changes.get(key)
         if value is None:
@@ -89,7 +85,7 @@ class PersistentMap(Mapping[K, V]):
             ]
         )
 
-    def with_changes(self, written: Mapping[K, V], removed: Collection[K] = ()) -> "PersistentMap[K, V]":
+    def with_changes(self, written: Mapping[K, V], removed: Collection[K] = ()) -> PersistentMap[K, V]:
         """Return the map without the keys `removed`, and then with the entries `written`.
 
         Raises:

@@ -3,19 +3,17 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import filterfalse
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from swarmlab import api
 from swarmlab.framework.store.find import FITS, By, ByName, ByNode, ByService, BySlot, matcher
 from swarmlab.framework.store.persistent_map import PersistentMap
 
-T = TypeVar("T", bound=api.StoreObject)
-
 _NO_OBJECTS: PersistentMap[str, Any] = PersistentMap()
 _NO_NAMES: PersistentMap[str, str] = PersistentMap()
 
 
-class ObjectTable(Generic[T]):
+class ObjectTable[T: api.StoreObject]:
     """All objects of one kind at one version. Immutable; the sorted order is computed on first use and cached."""
 
     __slots__ = ("_ids", "_rows", "names", "objects")
@@ -192,7 +190,7 @@ class Snapshot:
         #: {lower-case host name: node ids}
         self._hostnames = hostnames
 
-    def get(self, kind: type[T], object_id: str) -> T | None:
+    def get[T: api.StoreObject](self, kind: type[T], object_id: str) -> T | None:
         return cast("T | None", self._tables[kind].objects.get(object_id))
 
     def node(self, node_id: api.NodeId) -> api.Node | None:
@@ -228,7 +226,7 @@ class Snapshot:
         """Return the only cluster object, or None before the cluster is initialized."""
         return self.by_name(api.Cluster, DEFAULT_CLUSTER)
 
-    def all(self, kind: type[T]) -> tuple[T, ...]:
+    def all[T: api.StoreObject](self, kind: type[T]) -> tuple[T, ...]:
         return cast("tuple[T, ...]", self._tables[kind].rows())
 
     def nodes(self) -> tuple[api.Node, ...]:
@@ -283,7 +281,7 @@ class Snapshot:
             if type(bucket) is not tuple or len(bucket) > 1:
                 yield objects.select(sorted_ids(bucket))
 
-    def by_name(self, kind: type[T], name: str) -> T | None:
+    def by_name[T: api.StoreObject](self, kind: type[T], name: str) -> T | None:
         """Return the object of this kind with this name, ignoring case. Nodes go by host name, tasks by display name.
 
         Names of nodes and tasks are not unique, those of resources only within one extension. If several match, return
@@ -295,7 +293,7 @@ class Snapshot:
         holder = table.names.get(name.lower())
         return None if holder is None else cast(T, table.objects[holder])
 
-    def find(self, kind: type[T], *by: By) -> tuple[T, ...]:
+    def find[T: api.StoreObject](self, kind: type[T], *by: By) -> tuple[T, ...]:
         """Return the objects of this kind that match any of the finders, sorted by id; none without a finder.
 
         Raises:
@@ -306,7 +304,7 @@ class Snapshot:
         union = {obj.id: obj for finder in by for obj in self._find(kind, finder)}
         return tuple(union[key] for key in sorted(union))
 
-    def _find(self, kind: type[T], by: By) -> tuple[T, ...]:
+    def _find[T: api.StoreObject](self, kind: type[T], by: By) -> tuple[T, ...]:
         """Return the objects that match one finder. An index is used if there is one."""
         if kind not in FITS[type(by)]:
             word = api.KINDS[cast(type[api.StoreObject], kind)]
@@ -331,13 +329,13 @@ class Snapshot:
         """Return all nodes with this host name, ignoring case."""
         return self._tables[api.Node].objects.select(sorted_ids(self._hostnames.get(hostname.lower())))
 
-    def clear_caches(self, successor: "Snapshot") -> None:
+    def clear_caches(self, successor: Snapshot) -> None:
         """Drop the cached tuples of tables that `successor` does not share, so that old snapshots stay small."""
         for kind, table in self._tables.items():
             if successor._tables[kind] is not table:
                 table.clear_cache()
 
-    def table(self, kind: type[T]) -> ObjectTable[T]:
+    def table[T: api.StoreObject](self, kind: type[T]) -> ObjectTable[T]:
         """Return the table of one kind, for code that creates the next snapshot or encodes this one."""
         return self._tables[kind]
 

@@ -312,7 +312,7 @@ class _Transaction:
         if current is None:
             raise to_not_found(api.KINDS[type(obj)], key)
         if obj.meta is not current.meta:  # Most updates are made from the stored object and need no check.
-            read = draft.created[key] if key in draft.created else old.meta.version.index  # noqa: SIM401 - maybe None
+            read = draft.created[key] if key in draft.created else old.meta.version.index
             if obj.meta.version.index != read:
                 raise to_out_of_sequence(api.KINDS[type(obj)], key, read, obj.meta.version.index)
         if draft.unique:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from difflib import get_close_matches
 from fnmatch import fnmatchcase
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.meters.measures import (
@@ -19,7 +19,7 @@ from swarmlab.laboratory.experiment.meters.measures import (
 from swarmlab.laboratory.experiment.runs import ArmAims
 
 #: The metrics that show one aim, in levels. Those of an earlier level know more, and so outweigh later ones.
-AimLevels: TypeAlias = Sequence[Sequence[str]]
+type AimLevels = Sequence[Sequence[str]]
 
 
 class _GeneralAim(NamedTuple):

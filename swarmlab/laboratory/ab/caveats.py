@@ -6,7 +6,6 @@ moves that were held back.
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TypeAlias
 
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.laboratory.ab.comparison import Comparison
@@ -16,7 +15,7 @@ from swarmlab.laboratory.experiment.meters.measures import UNDONE_FLOOR, UNDONE_
 from swarmlab.laboratory.experiment.runs import JobClassResult, RunResult
 
 #: Results of (baseline, candidate) for each seed.
-RunPairs: TypeAlias = Sequence[tuple[RunResult, RunResult]]
+type RunPairs = Sequence[tuple[RunResult, RunResult]]
 
 #: A metric is much worse from this factor on. Classes need a higher one: among many, chance finds an extreme.
 _METRIC_FACTOR, _CLASS_FACTOR = 1.25, 1.5

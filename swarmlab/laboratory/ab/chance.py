@@ -36,7 +36,7 @@ def find_chance(run: Run, own: Mapping[str, str] | None = None) -> str:
     for path, code in sources_by_path.items():
         try:
             nodes = list(ast.walk(ast.parse(code)))
-        except (SyntaxError, ValueError):
+        except SyntaxError, ValueError:
             continue  # The run reports the error if it needs the file.
         imports = [node.name for node in nodes if isinstance(node, ast.alias)]
         imports += [node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module]

@@ -129,7 +129,7 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     candidate: str
     baseline: str = ""
     #: Its comparisons with further baselines. None of them has a worse verdict.
-    other_baselines: "tuple[Comparison, ...]" = ()
+    other_baselines: tuple[Comparison, ...] = ()
     #: Number of seeds with results of both arms.
     seeds: int
     #: Whether the decision logs are equal at all of these seeds.
@@ -195,11 +195,11 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     winner_commands: tuple[ClusterCommands, ...] = ()
 
     @property
-    def by_baseline(self) -> "list[Comparison]":
+    def by_baseline(self) -> list[Comparison]:
         """The comparisons with all baselines, this one first."""
         return [self, *self.other_baselines]
 
-    def with_names(self, names: Mapping[str, str]) -> "Comparison":
+    def with_names(self, names: Mapping[str, str]) -> Comparison:
         """Return a copy in which some arms have other names."""
         return replace(
             self,
@@ -259,30 +259,30 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         effects = {effect.metric: effect for effect in self.effects}
         return [to_gate_figure(result, effects) for result in self.gates]
 
-    def with_verdict(self, verdict: str, reason: str, basis: str = "") -> "Comparison":
+    def with_verdict(self, verdict: str, reason: str, basis: str = "") -> Comparison:
         """Return a copy in which something else than the metrics decides."""
         return replace(self, verdict=verdict, reason=reason, reader_reason="", basis=basis)
 
-    def with_further_reason(self, clause: str) -> "Comparison":
+    def with_further_reason(self, clause: str) -> Comparison:
         """Return a copy whose reason ends with this clause."""
         return replace(
             self, reason=f"{self.reason}; {clause}", reader_reason=f"{self.reader_reason or self.reason}; {clause}"
         )
 
-    def without_intervals(self) -> "Comparison":
+    def without_intervals(self) -> Comparison:
         """Return a copy with the means and verdicts alone."""
         gates = tuple(gate.without_interval() for gate in self.gates)
         others = tuple(one.without_intervals() for one in self.other_baselines)
         return replace(self._with_changes(MetricChange.without_interval), gates=gates, other_baselines=others)
 
-    def without_gains(self) -> "Comparison":
+    def without_gains(self) -> Comparison:
         """Return a copy in which no metric is better, since gains may come from work that was left out."""
         return self._with_changes(lambda one: replace(one, verdict=INCONCLUSIVE) if one.verdict == BETTER else one)
 
-    def _with_changes(self, convert: Callable[[MetricChange], MetricChange]) -> "Comparison":
+    def _with_changes(self, convert: Callable[[MetricChange], MetricChange]) -> Comparison:
         return replace(self, effects=tuple(map(convert, self.effects)), waits=tuple(map(convert, self.waits)))
 
-    def without_verdicts(self, reason: str) -> "Comparison":
+    def without_verdicts(self, reason: str) -> Comparison:
         """Return a copy that is inconclusive, as are its gates and the metrics that differ."""
         return replace(
             self._with_changes(

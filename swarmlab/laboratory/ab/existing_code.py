@@ -87,7 +87,7 @@ def plan_existing_code(request: TrialRequest, whole: Experiment) -> ExistingCode
     return ExistingCodeTest(experiment, plan.missing, has_changed_file or has_changed_package)
 
 
-def _plan_without_new_code(request: TrialRequest, whole: Experiment, version: "CodeVersion") -> Experiment:
+def _plan_without_new_code(request: TrialRequest, whole: Experiment, version: CodeVersion) -> Experiment:
     """Return the experiment of the request without the code that this commit lacks."""
     # The new code may have selected a default workload.
     inputs = [

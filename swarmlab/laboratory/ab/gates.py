@@ -78,7 +78,7 @@ class GateResult(api.Value, frozen=True, kw_only=True):
     #: About how many seeds would decide it, if it is inconclusive.
     seeds_needed: int = 0
 
-    def without_interval(self) -> "GateResult":
+    def without_interval(self) -> GateResult:
         """Return a copy with the mean and the verdict alone."""
         return replace(self, low=None, high=None, figure_low=None, figure_high=None)
 

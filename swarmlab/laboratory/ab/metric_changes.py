@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Mapping, Sequence
-from typing import TypeAlias
 
 import numpy as np
 from msgspec.structs import replace
@@ -23,7 +22,7 @@ from swarmlab.laboratory.ab.intervals import (
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY, Measure, MetricInfo, metric_info
 
 #: Metrics of (baseline, candidate) for each seed, in order.
-MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
+type MetricPairs = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
 
 BETTER, WORSE, SAME, INCONCLUSIVE = "better", "worse", "same", "inconclusive"
 #: A probable gain is at least so many times the largest loss in its interval. That is about a one-sided test.
@@ -108,7 +107,7 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
         needs_proof = for_gain or -self.gain >= self.floor
         return estimate_seeds(count, half, abs(self.gain) if needs_proof else self.gain + self.floor)
 
-    def without_interval(self) -> "MetricChange":
+    def without_interval(self) -> MetricChange:
         """Return a copy without the simultaneous intervals."""
         return replace(self, low=None, high=None, change_low=None, change_high=None)
 

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,7 +18,7 @@ from swarmlab.plugin.hosting.discovery.file_import import INIT
 from swarmlab.plugin.hosting.discovery.loading import is_file, split_member, to_plugin_name
 
 #: Returns the same test with other inputs, from {name of a flag: its new value; empty: without the flag}.
-CommandWriter: TypeAlias = Callable[[Mapping[str, str]], str]
+type CommandWriter = Callable[[Mapping[str, str]], str]
 
 #: Each node reboots about once in this time. After it, the last moves get another hour.
 _REBOOTS = 3 * api.HOUR

@@ -57,7 +57,7 @@ def _is_tracked(file: Path) -> bool:
 def _parse(code: bytes) -> ast.Module:
     try:
         return ast.parse(code)
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return ast.parse("")  # Such a file defines nothing.
 
 

@@ -19,7 +19,7 @@ class SweepReport(api.Value, frozen=True, kw_only=True):
     workloads: tuple[str, ...]
     reports: tuple[TrialReport, ...]
 
-    def for_readers(self) -> "SweepReport":
+    def for_readers(self) -> SweepReport:
         """Return a copy with `TrialReport.for_readers` of each report."""
         return replace(self, reports=tuple(report.for_readers() for report in self.reports))
 

@@ -169,12 +169,12 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
         """One for each candidate and baseline."""
         return [one for comparison in self.comparisons for one in comparison.by_baseline]
 
-    def with_notes(self, notes: Sequence[Note]) -> "TrialReport":
+    def with_notes(self, notes: Sequence[Note]) -> TrialReport:
         """Return a copy with these notes, also in the fields that have only their texts."""
         texts, of_plugins = tuple(map(str, notes)), select_texts(notes, ABOUT_PLUGINS)
         return replace(self, coded_notes=tuple(notes), notes=texts, plugin_notes=of_plugins)
 
-    def with_decision_times(self, outcomes: Mapping[str, Mapping[int, RunResult]]) -> "TrialReport":
+    def with_decision_times(self, outcomes: Mapping[str, Mapping[int, RunResult]]) -> TrialReport:
         """Return a copy whose runs also have the decision times in {arm: {seed: result}}."""
         runs = []
         for run in self.runs:
@@ -183,7 +183,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
             runs.append(replace(run, metrics={**run.metrics, **times}))
         return replace(self, runs=tuple(runs))
 
-    def for_readers(self) -> "TrialReport":
+    def for_readers(self) -> TrialReport:
         """Return `without_misleading_intervals`, with the titles of the arms in place of their names."""
         report, plan = self.without_misleading_intervals(), self.plan
         labels = {arm.name: arm.label for arm in plan.arms}
@@ -196,7 +196,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
             runs=tuple(replace(one, arm=labels[one.arm]) for one in report.runs),
         )
 
-    def without_misleading_intervals(self) -> "TrialReport":
+    def without_misleading_intervals(self) -> TrialReport:
         """Return the report without intervals that a reader would take for the variation between workloads."""
         if self.plan.has_intervals:
             return self

@@ -63,7 +63,7 @@ def with_jobs_for_all(inputs: ExperimentInputs, arms: Sequence[LoadedArm]) -> Ex
     try:
         cluster = to_first_instance(inputs.cluster or arms[0].arm.cluster)
         trace = open_trace(to_first_instance(inputs.workload), cluster=cluster)
-    except (api.NotFound, api.InvalidSpec):
+    except api.NotFound, api.InvalidSpec:
         return inputs  # Its first run reports that, with the exit code of a failed run.
     return replace(inputs, workload=f"{inputs.workload} | {TO_JOBS}") if is_task_list(trace) else inputs
 

@@ -35,7 +35,7 @@ class LoadedArm(NamedTuple):
 
     arm: Arm
     #: The commit of `Arm.ref`.
-    version: "CodeVersion | None" = None
+    version: CodeVersion | None = None
     #: That of the strategy which places tasks; None for another version of swarmlab.
     aim: str | None = None
     #: Those of all its strategies and plugins.
@@ -72,7 +72,7 @@ class LoadedArm(NamedTuple):
         """As in `Run`."""
         return self.version.checkout if self.version else None
 
-    def places_like(self, other: "LoadedArm") -> bool:
+    def places_like(self, other: LoadedArm) -> bool:
         """Return whether both have the same code and settings for all but moves."""
         return bool(self.placing) and self.placing == other.placing
 
@@ -82,7 +82,7 @@ def load_arms(
     common: Mapping[str, str],
     limits: CandidateLimits,
     catalog: Catalog | None,
-    versions: Mapping[str, "CodeVersion"],
+    versions: Mapping[str, CodeVersion],
 ) -> list[LoadedArm]:
     """Load and name the arms. An invalid one raises now, before any run.
 
@@ -129,7 +129,7 @@ def _without_other_queues(arm: Arm, arms: Sequence[Arm], common: Mapping[str, st
     return replace(arm, parameters=parameters)
 
 
-def _load_arm(arm: Arm, limits: CandidateLimits, catalog: Catalog | None, version: "CodeVersion | None") -> LoadedArm:
+def _load_arm(arm: Arm, limits: CandidateLimits, catalog: Catalog | None, version: CodeVersion | None) -> LoadedArm:
     run = arm.run(Run(workload="", strategy="", limits=limits), 0)
     if version is not None:
         run = version.run(run)

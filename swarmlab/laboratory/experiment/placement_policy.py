@@ -8,7 +8,7 @@ import textwrap
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, ClassVar, TypeAlias
+from typing import Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -33,9 +33,9 @@ from swarmlab.plugin import (
 )
 
 #: {"nodes": a row of `columns_of` for each node, "action_mask": 1 for each node that may run the task}
-Observation: TypeAlias = dict[str, NDArray[Any]]
+type Observation = dict[str, NDArray[Any]]
 #: Returns a number for each node, from the observation and the weights. The task goes to the highest one.
-Scorer: TypeAlias = Callable[[Observation, Mapping[str, NDArray[Any]]], NDArray[Any]]
+type Scorer = Callable[[Observation, Mapping[str, NDArray[Any]]], NDArray[Any]]
 
 
 def columns_of(resources: Sequence[str]) -> tuple[str, ...]:

@@ -368,11 +368,11 @@ class RunResult(api.Value, frozen=True, kw_only=True):
         """Return the meaning of one of its metrics."""
         return metric_info(metric, self.custom.get(metric))
 
-    def with_metrics(self, metrics: Mapping[str, float]) -> "RunResult":
+    def with_metrics(self, metrics: Mapping[str, float]) -> RunResult:
         """Return a copy with further metrics. NumPy's numbers become plain ones, which have another text form."""
         return replace(self, metrics={**self.metrics, **{name: float(value) for name, value in metrics.items()}})
 
-    def without_metric(self, metric: str) -> "RunResult":
+    def without_metric(self, metric: str) -> RunResult:
         """Return a copy that lacks this metric."""
         return replace(self, metrics={name: value for name, value in self.metrics.items() if name != metric})
 
@@ -382,7 +382,7 @@ class RunResult(api.Value, frozen=True, kw_only=True):
             return metric == MAKESPAN and bool(self.metrics.get("unfinished_work")) and not self.metrics.get("rejected")
         return metric in self.lower_bounds
 
-    def with_notes(self, *, before: Iterable[Note] = (), after: Iterable[Note] = ()) -> "RunResult":
+    def with_notes(self, *, before: Iterable[Note] = (), after: Iterable[Note] = ()) -> RunResult:
         """Return a copy with further notes, also in the fields that have only their texts."""
         notes, reasons = (*before, *self.coded_notes, *after), self.reasons
         if reasons is not None:

@@ -34,7 +34,7 @@ def simulate_scenario(
     watch: RunObserver | None = None,
     *,
     every_plan: bool = False,
-) -> "tuple[RunResult, ScenarioResult]":
+) -> tuple[RunResult, ScenarioResult]:
     """Run a scenario file, which has its own cluster and simulates each message. Return its metrics and its summary.
 
     `every_plan` is as for `RunMetrics`, the rest as for `simulate`.
@@ -50,7 +50,7 @@ def simulate_scenario(
     counts = np.array([entry.replicas for entry in scenario.services.values()], np.int64)
     observed: list[tuple[ObservedCluster, RunMetrics]] = []
 
-    def follow(cluster: "SimCluster") -> None:
+    def follow(cluster: SimCluster) -> None:
         metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
         usage = ScenarioMeter(scenario, cluster, run.warmup) if scenario.has_usage else None

@@ -96,7 +96,7 @@ summary { cursor: pointer; margin: .75rem 0; overflow-wrap: anywhere; }
 """
 
 
-def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str" = "") -> str:
+def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: Scene | str = "") -> str:
     """Return the page.
 
     Args:
@@ -197,7 +197,7 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
 
 
 def _body(
-    report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str", more: Sequence[str] = ()
+    report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: Scene | str, more: Sequence[str] = ()
 ) -> list[str]:
     """Return the pictures of the runs, `more` below the first ones, and all else in a collapsed section."""
     # Runs of another version may have no series. Their arm stays, since its position decides the colours.
@@ -283,7 +283,7 @@ def to_document(title: str, body: Sequence[str]) -> str:
     )
 
 
-def _picture(scene: "Scene | str") -> str:
+def _picture(scene: Scene | str) -> str:
     """Return the page of the scene, in a frame that keeps its style and script apart from the report."""
     if isinstance(scene, str):
         return f"<p class=note>There is no playback of a run: {escape(scene)}.</p>" if scene else ""

@@ -4,7 +4,7 @@ The terminal, Markdown, HTML and Grafana render this one model. All else is deta
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -33,8 +33,6 @@ from swarmlab.laboratory.reports.report_text import (
 from swarmlab.laboratory.traces.notes import (
     ABOUT_PLUGINS,
 )
-
-T = TypeVar("T")
 
 MOST_NOTES = 3
 #: From this many rows on, a table of several candidates takes the room of one note, so that all fits a terminal.
@@ -358,7 +356,7 @@ def _with_baseline_name(cell: ResultCell, comparison: Comparison) -> ResultCell:
     return cell._replace(change=cell.change + suffix, interval=cell.interval and cell.interval + suffix)
 
 
-def _merge(tables: Iterable[Mapping[str, T]]) -> dict[str, T]:
+def _merge[T](tables: Iterable[Mapping[str, T]]) -> dict[str, T]:
     return {name: value for table in tables for name, value in table.items()}
 
 

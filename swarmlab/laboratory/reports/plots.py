@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
@@ -50,11 +50,8 @@ _STYLE: Any = {
     "svg.hashsalt": "swarmlab",
 }
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def _styled(draw: Callable[P, T]) -> Callable[P, T]:
+def _styled[**P, T](draw: Callable[P, T]) -> Callable[P, T]:
     """Decorator: call `draw` with our style, without changing matplotlib's global settings."""
 
     @wraps(draw)
@@ -77,7 +74,7 @@ def require_matplotlib() -> None:
 
 
 @_styled
-def plot_charts(grid: ChartGrid) -> "Figure":
+def plot_charts(grid: ChartGrid) -> Figure:
     """Plot the charts."""
     rows = max(grid.rows, 1)
     figure, axes = _figure(grid.width, rows * grid.row_height, rows, grid.columns)
@@ -112,7 +109,7 @@ def plot_charts(grid: ChartGrid) -> "Figure":
 
 
 @_styled
-def plot_gantt(arms: Mapping[str, RunResult]) -> "Figure":
+def plot_gantt(arms: Mapping[str, RunResult]) -> Figure:
     """Plot a box for each period of a job, as high as its CPUs or GPUs. A job has the same colour in all arms."""
     from matplotlib.collections import PolyCollection
 
@@ -143,12 +140,12 @@ def plot_gantt(arms: Mapping[str, RunResult]) -> "Figure":
 
 
 @_styled
-def save_figure(figure: "Figure", path: Path) -> None:
+def save_figure(figure: Figure, path: Path) -> None:
     """Write a plot to a file, in the format of its suffix."""
     figure.savefig(path, dpi=RESOLUTION, facecolor="white", metadata=_undated(path.suffix))
 
 
-def _figure(width: float, height: float, rows: int = 1, columns: int = 1) -> "tuple[Figure, list[Axes]]":
+def _figure(width: float, height: float, rows: int = 1, columns: int = 1) -> tuple[Figure, list[Axes]]:
     """Return a figure and its axes, row by row. It has no window, so it need not be closed."""
     from matplotlib.figure import Figure
 

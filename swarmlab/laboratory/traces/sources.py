@@ -161,7 +161,7 @@ def _with_stack_names(pieces: list[tuple[str, str]]) -> list[tuple[str, str]]:
     return [(joint, named.get(piece, piece)) for joint, piece in pieces]
 
 
-def _with_usage(trace: Trace | None, samples: "Sequence[UsageSamples]") -> Trace:
+def _with_usage(trace: Trace | None, samples: Sequence[UsageSamples]) -> Trace:
     if samples:
         from swarmlab.laboratory.traces.usage.assignment import with_samples
 
@@ -304,7 +304,7 @@ def _is_declared(source: str) -> bool:
     try:
         name = "" if source.partition(":")[0] == SWARM else _locate(source)[0]
         return name == "stack" or (name == "kubernetes" and _has_only_manifests(open_trace(source)))
-    except (api.NotFound, api.InvalidSpec):
+    except api.NotFound, api.InvalidSpec:
         return False  # Its first run reports that, with the exit code of a failed run.
 
 
@@ -370,7 +370,7 @@ def path_of(text: str) -> Path | None:
     try:
         path = Path(text).expanduser()
         return path if path.exists() else None
-    except (OSError, RuntimeError):
+    except OSError, RuntimeError:
         return None
 
 
@@ -381,7 +381,7 @@ def _derive_rng(seed: int, place: int, word: str) -> PortableRandom:
 
 def _read_source(
     text: str, seed: int, place: int, *, is_cluster: bool, is_inspected: bool
-) -> "Trace | list[UsageSamples]":
+) -> Trace | list[UsageSamples]:
     if not text:
         raise api.InvalidSpec("no source, wanted: a file, FORMAT:PATH, or a generator such as poisson:rate=5/s")
     path = path_of(text)

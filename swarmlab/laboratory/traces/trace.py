@@ -5,7 +5,7 @@ import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import numpy as np
 from msgspec import Struct, field
@@ -210,19 +210,13 @@ def amounts(resources: api.Resources) -> dict[str, float]:
     return found
 
 
-K = TypeVar("K", bound=Hashable)
-
-
-def factorize(keys: Iterable[K]) -> tuple[NDArray[np.int32], list[K]]:
+def factorize[K: Hashable](keys: Iterable[K]) -> tuple[NDArray[np.int32], list[K]]:
     """Return for each key its index in the list of distinct keys, and that list in order of first occurrence."""
     places: dict[K, int] = defaultdict(itertools.count().__next__)
     return np.fromiter(map(places.__getitem__, keys), dtype=np.int32), list(places)
 
 
-Named = TypeVar("Named", TaskKind, TraceJob, TraceMachine)
-
-
-def deduplicate_names(items: Iterable[Named]) -> list[Named]:
+def deduplicate_names[Named: (TaskKind, TraceJob, TraceMachine)](items: Iterable[Named]) -> list[Named]:
     """Return the items with unique names: the second one called `name` becomes `name-2`."""
     items = list(items)
     if len({item.name for item in items}) == len(items):
@@ -298,7 +292,7 @@ def machine_trace(
     form: str,
     path: Path,
     machines: Sequence[TraceMachine],
-    left_out: "SkippedRows",
+    left_out: SkippedRows,
     events: Sequence[MachineEvent] = (),
 ) -> Trace:
     """Build a trace without tasks from a file of this format."""

@@ -51,7 +51,7 @@ class UsageCurves(Struct, frozen=True, eq=False):
         np.maximum.at(last, self.curve, self.at)
         return first, last
 
-    def with_sums(self, target: NDArray[np.int32]) -> "UsageCurves":
+    def with_sums(self, target: NDArray[np.int32]) -> UsageCurves:
         """Return new curves, of which each is the sum of those with its number in `target`."""
         curve, amounts = target[self.curve], self.amounts.copy()
         for row in amounts if len(np.unique(target)) < len(target) else ():
@@ -59,7 +59,7 @@ class UsageCurves(Struct, frozen=True, eq=False):
             row[given] = sum_by_group(diff_by_group(row[given], self.curve[given]), curve[given])
         return build_curves(self.at, curve, amounts, self.end)
 
-    def with_window(self, start: int, end: int) -> "UsageCurves":
+    def with_window(self, start: int, end: int) -> UsageCurves:
         """Return the part between two times, of which the first becomes 0."""
         kept = (self.at > start) & (self.at < end)
         for amounts in self.amounts:
@@ -68,7 +68,7 @@ class UsageCurves(Struct, frozen=True, eq=False):
         at = np.maximum(self.at[kept] - start, 0)
         return UsageCurves(at, self.curve[kept], self.amounts[:, kept], max(min(self.end, end) - start, 0))
 
-    def with_periods(self, periods: NDArray[np.int64]) -> "UsageCurves":
+    def with_periods(self, periods: NDArray[np.int64]) -> UsageCurves:
         """Return these periods one after the other, from 0 on. `periods` has their beginnings, and their ends."""
         begins, lengths = periods[0], periods[1] - periods[0]
         period = np.maximum(begins.searchsorted(self.at, "right") - 1, 0)
@@ -76,7 +76,7 @@ class UsageCurves(Struct, frozen=True, eq=False):
         end = int(lengths.sum())
         return UsageCurves(at, self.curve, self.amounts, end).with_window(0, end)
 
-    def with_scale(self, time: float, size: float) -> "UsageCurves":
+    def with_scale(self, time: float, size: float) -> UsageCurves:
         """Return the curves with their times and amounts multiplied."""
         amounts = np.where(self.amounts == UNCHANGED, UNCHANGED, np.round(self.amounts * size))
         return build_curves(np.round(self.at * time), self.curve, amounts, round(self.end * time))

@@ -58,14 +58,14 @@ class RuntimeContext(NamedTuple):
     #: Serves published ports; None: nothing does.
     ports: TaskPorts | None = None
     #: None: the node carries no overlays.
-    overlays: "TaskOverlays | None" = None
+    overlays: TaskOverlays | None = None
 
 
 class ExecutorFactory(NamedTuple):
     """An executor's name, and the function that creates its runtimes."""
 
     name: str
-    create: Callable[[RuntimeContext], "TaskRuntime"]
+    create: Callable[[RuntimeContext], TaskRuntime]
     #: Why its containers cannot be on overlays; empty if they can, or if it runs none.
     lacks: str = ""
     #: None: its tasks use nothing that can be measured.

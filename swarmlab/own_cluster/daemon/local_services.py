@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import grpc
 
@@ -11,8 +11,6 @@ from swarmlab.api.proto import daemon_pb2
 from swarmlab.api.wire import decode
 from swarmlab.edges.grpc.handlers import Methods, abort, service_handler
 from swarmlab.own_cluster.daemon.overlay_runner import OverlayRunner
-
-T = TypeVar("T")
 
 SERVICE = daemon_pb2.DESCRIPTOR.services_by_name["Node"]
 
@@ -70,7 +68,7 @@ def _node_methods(node: NodeRequests) -> Methods:
     }
 
 
-async def _to_the_end(change: Coroutine[Any, Any, T]) -> T:
+async def _to_the_end[T](change: Coroutine[Any, Any, T]) -> T:
     """Complete a change also if its client disconnects: a node that has left by half would be in no usable state."""
     return await asyncio.shield(asyncio.create_task(change))
 

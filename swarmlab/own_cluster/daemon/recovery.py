@@ -1,7 +1,6 @@
 """Recovery of a manager with an expired certificate, and of a cluster that lost its quorum."""
 
 import random
-from typing import TypeVar
 
 from msgspec.structs import fields, replace
 
@@ -14,8 +13,6 @@ from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.signer import sign_certificate
 from swarmlab.edges.tls.x509 import make_request
 from swarmlab.framework.store import Snapshot
-
-V = TypeVar("V", bound=api.Value)
 
 
 def issue_credentials(cluster: api.Cluster, node_id: api.NodeId, role: api.NodeRole, now: api.Instant) -> Credentials:
@@ -61,7 +58,7 @@ def change_settings(
     return update_cluster(view, cluster.id, cluster.meta.version.index, spec, api.KeyRotation(), ids, now)
 
 
-def _with_fields(present: V, given: V) -> V:
+def _with_fields[V: api.Value](present: V, given: V) -> V:
     """Return `present` with the fields of `given` that are not empty. Its parts are merged in the same way."""
     changes = {}
     for field in fields(given):

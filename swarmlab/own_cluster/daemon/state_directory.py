@@ -2,7 +2,6 @@
 
 import shutil
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -21,8 +20,6 @@ from swarmlab.edges.disk import (
 from swarmlab.edges.disk.raft_storage import FILE as LOG_FILE
 from swarmlab.edges.network_address import Address, parse_address
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
-
-V = TypeVar("V")
 
 #: A short name, since the length of socket paths is limited.
 SOCKET = "swarmlab.sock"
@@ -108,7 +105,7 @@ class StateDirectory(DirectoryLock):
         for path in (self.path / _RECORD, self.manager, *worker, self.certificates, self.path / _REMOTES):
             self.delete(path)
 
-    def _read(self, name: str, kind: type[V]) -> V | None:
+    def _read[V](self, name: str, kind: type[V]) -> V | None:
         path = self.path / name
         try:
             data = path.read_bytes()

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from typing import TypeVar
 
 import grpc
 
@@ -25,8 +24,6 @@ from swarmlab.own_cluster.daemon.process_context import ProcessContext
 from swarmlab.own_cluster.daemon.recovery import reissue_credentials
 from swarmlab.own_cluster.daemon.state_directory import StateDirectory, addresses_of
 from swarmlab.own_cluster.daemon.worker_runner import WorkerMembership, WorkerRunner
-
-T = TypeVar("T")
 
 #: Timeout of a request to join or leave the Raft group.
 GROUP_SECONDS = 25.0
@@ -284,7 +281,7 @@ async def fetch_unlock_key(address: str, credentials: Credentials, now: api.Inst
         await security.close()
 
 
-async def _call_manager(
+async def _call_manager[T](
     security: SecurityConfig, address: str, now: api.Instant, request: Callable[[grpc.aio.Channel], Awaitable[T]]
 ) -> T:
     """Call a manager; again through a tunnel if gRPC's own TLS rejects it."""

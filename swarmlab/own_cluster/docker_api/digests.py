@@ -3,13 +3,11 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from swarmlab.api.images import DigestRequest
 from swarmlab.own_cluster.docker_api.answers import DockerError
 from swarmlab.own_cluster.docker_api.engine import API_VERSION, NodeEngine
-
-T = TypeVar("T")
 
 #: Time for a digest that a service can do without. A command waits for it, also if the Engine has no network.
 REGISTRY_SECONDS = 3.0
@@ -49,7 +47,7 @@ async def request_digests(
     return {request: answer.result() for request, answer in answers.items()}
 
 
-async def wait_for_registry(call: Callable[[], Awaitable[T]], *, is_required: bool) -> T:
+async def wait_for_registry[T](call: Callable[[], Awaitable[T]], *, is_required: bool) -> T:
     """Return the result of a call that needs a registry. A required one gets more time, and further attempts.
 
     Raises:

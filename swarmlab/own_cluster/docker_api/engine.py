@@ -40,7 +40,7 @@ NEGOTIATION_SECONDS = 5.0
 
 
 class _FoundEngine(NamedTuple):
-    client: "Engine"
+    client: Engine
     #: Its answer to `GET /version`.
     version: dict[str, Any]
 
@@ -95,7 +95,7 @@ class NodeEngine:
         """Return whether there is an Engine that answers."""
         return await self._find_recent() is not None
 
-    async def client(self) -> "Engine | None":
+    async def client(self) -> Engine | None:
         """Return a client of the Engine, if it answers."""
         found = await self._find_recent()
         return found.client if found is not None else None
@@ -190,7 +190,7 @@ class NodeEngine:
         self._found_until = asyncio.get_running_loop().time() + FOUND_SECONDS
         return self._found
 
-    async def _connect(self) -> "Engine":
+    async def _connect(self) -> Engine:
         await asyncio.to_thread(import_module, "swarmlab.edges.docker")
         from swarmlab.edges.docker import Engine, check_engine
 
@@ -199,7 +199,7 @@ class NodeEngine:
         return engine
 
 
-async def _pass_on(engine: "Engine", request: web.Request, target: str) -> web.StreamResponse:
+async def _pass_on(engine: Engine, request: web.Request, target: str) -> web.StreamResponse:
     """Forward a request and its answer, both as streams."""
     session, base = engine.connected()
     # A short body has arrived whole, or was read before.
@@ -225,7 +225,7 @@ async def _pass_on(engine: "Engine", request: web.Request, target: str) -> web.S
         return response
 
 
-async def _hijack(engine: "Engine", request: web.Request, target: str) -> web.StreamResponse:
+async def _hijack(engine: Engine, request: web.Request, target: str) -> web.StreamResponse:
     """Forward a request that turns its connection into a raw one, and then all bytes in both directions."""
     body = await request.read()
     lines = [f"{request.method} {target} HTTP/1.1", "Host: docker", f"Content-Length: {len(body)}"]

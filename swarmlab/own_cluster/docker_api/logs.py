@@ -57,9 +57,7 @@ def _options(docker: DockerRequest) -> api.LogSubscriptionOptions:
     )
 
 
-async def _send(
-    docker: DockerRequest, lines: AsyncGenerator[api.LogMessage, None], spec: api.TaskSpec
-) -> web.StreamResponse:
+async def _send(docker: DockerRequest, lines: AsyncGenerator[api.LogMessage], spec: api.TaskSpec) -> web.StreamResponse:
     """Send the lines as they come. A slow client slows down only its own stream."""
     is_raw = spec.container is not None and spec.container.tty
     timestamps, details = is_set(docker, "timestamps"), is_set(docker, "details")

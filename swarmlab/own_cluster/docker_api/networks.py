@@ -88,7 +88,7 @@ async def prune_networks(client: Client, request: DockerRequest) -> DockerAnswer
         if matches(network.spec.annotations.labels, network.meta.created_at or 0) and not network.spec.ingress:
             try:
                 await client.remove_network(network.id)
-            except (api.Precondition, api.NotFound):
+            except api.Precondition, api.NotFound:
                 continue  # A new service uses it, or another client was faster.
             removed.append(network.spec.annotations.name)
     return DockerAnswer(value={"NetworksDeleted": removed or None})
@@ -111,7 +111,7 @@ def _parse_until(text: str) -> int:
     for parse in (parse_time, lambda given: time.time_ns() - api.parse_duration(given)):
         try:
             return parse(text) or 0
-        except (ValueError, api.InvalidSpec):
+        except ValueError, api.InvalidSpec:
             pass
     return parse_instant("until", text) or 0
 

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -12,8 +12,6 @@ from swarmlab.formats.docker_json import InvalidDockerJson, parse_enum
 from swarmlab.own_cluster.docker_api.answers import DockerError
 from swarmlab.own_cluster.docker_api.requests import DockerRequest
 
-E = TypeVar("E", bound=api.OpenEnum)
-T = TypeVar("T", bound=api.StoreObject)
 _TRUE = frozenset({"1", "t", "T", "TRUE", "true", "True"})
 _FALSE = frozenset({"0", "f", "F", "FALSE", "false", "False"})
 
@@ -74,7 +72,7 @@ def object_filters(wanted: Mapping[str, Sequence[str]], **more: Any) -> api.Filt
     )
 
 
-def words(wanted: Mapping[str, Sequence[str]], key: str, kind: type[E]) -> tuple[E, ...]:
+def words[E: api.OpenEnum](wanted: Mapping[str, Sequence[str]], key: str, kind: type[E]) -> tuple[E, ...]:
     """Return the members of an enum that a filter names. Raises DockerError with the status of an Engine."""
     found = []
     for word in wanted.get(key, ()):
@@ -106,7 +104,7 @@ def _finds(pattern: str, text: str) -> bool:
         return False
 
 
-async def find(client: Client, cls: type[T], text: str) -> T:
+async def find[T: api.StoreObject](client: Client, cls: type[T], text: str) -> T:
     """Return the object with that id, name or beginning of an id. Raises DockerError if there is not one."""
     kind = cls.__name__.lower()
     get: Callable[[str], Awaitable[T]] = getattr(client, f"get_{kind}")
@@ -124,6 +122,6 @@ async def find(client: Client, cls: type[T], text: str) -> T:
     raise DockerError(404, f"{kind} {text} not found")
 
 
-async def find_named(client: Client, cls: type[T], request: DockerRequest) -> T:
+async def find_named[T: api.StoreObject](client: Client, cls: type[T], request: DockerRequest) -> T:
     """Return the object that the path of a request names, as `find` does."""
     return await find(client, cls, request.parameters["id"])

@@ -150,7 +150,7 @@ def _machine() -> dict[str, Any]:
 def _operating_system() -> str:
     try:
         return platform.freedesktop_os_release()["PRETTY_NAME"]
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return platform.system()
 
 

@@ -66,7 +66,7 @@ def _is_own(path: Path) -> bool:
     """Return whether it is a directory of this user that nobody else can write to."""
     try:
         found = path.lstat()
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return False
     return stat.S_ISDIR(found.st_mode) and found.st_uid == os.getuid() and not found.st_mode & 0o022
 

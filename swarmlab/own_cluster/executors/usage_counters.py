@@ -46,7 +46,7 @@ async def read_process_counters(tasks: RunningTasks) -> dict[api.TaskId, UsageCo
     return await asyncio.to_thread(read)
 
 
-async def read_container_counters(engine: "Engine", tasks: RunningTasks) -> dict[api.TaskId, UsageCounters]:
+async def read_container_counters(engine: Engine, tasks: RunningTasks) -> dict[api.TaskId, UsageCounters]:
     """Return the counters of containers. Their memory is without the inactive cache of files, as in `docker stats`."""
     found, left = {}, iter(tasks.items())
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import grpc
 
@@ -38,8 +38,6 @@ from swarmlab.serving.http import MetricsServer
 from swarmlab.serving.lab_service import LabService
 from swarmlab.serving.page import NO_LEADER, PageSource
 from swarmlab.serving.page_source import page_source
-
-T = TypeVar("T")
 
 #: Name of the only manager. Several are `m1`, `m2`, ...
 MANAGER = "manager"
@@ -179,11 +177,11 @@ class EmbeddedCluster(StackedContext):
             return manager.manager.plugin_admin.cluster_strategy_name(self.view)
         return self._host.strategy.name
 
-    async def mutate(self, request: Request[T]) -> T:
+    async def mutate[T](self, request: Request[T]) -> T:
         """Commit the changes of `request`, and return its response. Raises the errors of the request and the store."""
         return await self.leader.control_plane.mutate(request)
 
-    def watch(self, since: int | None, deliver: Callable[[Committed], None]) -> "_ClusterSubscription":
+    def watch(self, since: int | None, deliver: Callable[[Committed], None]) -> _ClusterSubscription:
         """Call `deliver` with commits of one manager. If that manager stops, some commits may be missed."""
         assert since is None, "an embedded cluster has no history of commits"
         subscription = _ClusterSubscription(self._subscriptions, deliver)
@@ -483,7 +481,7 @@ class EmbeddedCluster(StackedContext):
 class _ClusterSubscription:
     """Commit subscription that moves to another manager if its manager stops."""
 
-    def __init__(self, subscriptions: "list[_ClusterSubscription]", deliver: Callable[[Committed], None]) -> None:
+    def __init__(self, subscriptions: list[_ClusterSubscription], deliver: Callable[[Committed], None]) -> None:
         self._subscriptions = subscriptions
         self._deliver = deliver
         self._manager: ManagerRunner | None = None

@@ -105,7 +105,7 @@ def _save_record(file: Path, manager: NodeRecord) -> None:
     """Write the record of the worker whose node id is in `file`. It never becomes a manager, so it needs no address."""
     try:
         node_id = file.read_text()
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         node_id = ""
     if len(node_id) != 25 or not node_id.isascii() or not node_id.isalnum():
         raise api.StateError(f"{file} is damaged, wanted: the id of a node, 25 letters and digits")

@@ -57,6 +57,6 @@ def _find_unlocked(url: str) -> Iterator[Path]:
                 if path.lstat().st_uid != os.getuid() or path.read_text() != url:
                     continue
                 fcntl.flock(stack.enter_context(path.open()), fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except (BlockingIOError, FileNotFoundError):  # Its cluster runs, or has just ended.
+            except BlockingIOError, FileNotFoundError:  # Its cluster runs, or has just ended.
                 continue
             yield path

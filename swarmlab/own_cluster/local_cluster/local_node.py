@@ -124,7 +124,7 @@ class LocalNode:
         if self._task is not None:
             await asyncio.wait([self._task])
 
-    async def _run(self, daemon: Daemon, started: "asyncio.Future[None]") -> None:
+    async def _run(self, daemon: Daemon, started: asyncio.Future[None]) -> None:
         try:
             async with daemon:
                 self.daemon = daemon

@@ -195,7 +195,7 @@ async def query_servers(servers: Sequence[str], query: bytes, send: Callable[[st
     async def query_server(server: str) -> None:
         try:
             answers.put_nowait(await send(server, query))
-        except (OSError, EOFError):
+        except OSError, EOFError:
             answers.put_nowait(b"")
 
     answer, unanswered = b"", len(servers)

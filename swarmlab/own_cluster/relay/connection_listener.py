@@ -71,7 +71,7 @@ class ConnectionListener:
         for _ in range(_ACCEPTED_AT_ONCE if is_burst else 1):
             try:
                 connection, _ = self._listener.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as error:
                 if error.errno not in _NO_FILES:

@@ -102,8 +102,8 @@ class DatagramFlow(StreamEnd):
     def __init__(
         self,
         send: Callable[[bytes], None],
-        on_refused: Callable[["DatagramFlow"], None],
-        on_closed: Callable[["DatagramFlow"], None],
+        on_refused: Callable[[DatagramFlow], None],
+        on_closed: Callable[[DatagramFlow], None],
     ) -> None:
         super().__init__()
         self.is_answered = self.is_closed = False

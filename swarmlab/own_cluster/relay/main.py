@@ -52,7 +52,7 @@ class RelayProgram:
             try:
                 _, files, _, _ = socket.recv_fds(connection, 1, 2)
                 relays, channel = (socket.socket(fileno=file) for file in files)
-            except (OSError, ValueError):  # It has ended, or was only a test of the address.
+            except OSError, ValueError:  # It has ended, or was only a test of the address.
                 connection.close()
             else:
                 self._server.accept_relays(relays)

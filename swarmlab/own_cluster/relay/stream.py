@@ -106,7 +106,7 @@ class SocketEnd(StreamEnd):
         "is_closed",
     )
 
-    def __init__(self, poller: Poller, connection: socket.socket, on_closed: Callable[["SocketEnd"], None]) -> None:
+    def __init__(self, poller: Poller, connection: socket.socket, on_closed: Callable[[SocketEnd], None]) -> None:
         super().__init__()
         #: Nothing was received since the last bytes were sent, or since the connection was opened.
         self.awaits_answer = True

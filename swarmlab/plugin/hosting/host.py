@@ -11,7 +11,7 @@ calls of strategies, and `hook_calls` those of plugins.
 import copy
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 from msgspec.structs import replace
 
@@ -75,8 +75,6 @@ from swarmlab.plugin.run_times import RunTimeHistory
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 
-_T = TypeVar("_T")
-_U = TypeVar("_U")
 #: Default limits of a live host.
 LIMITS = FaultPolicy()
 #: Default number of jobs that the queue of a cluster may preempt in ten minutes.
@@ -439,16 +437,16 @@ class Host(HookCalls):
             view = view.after(plan) if own[-1] is not groups[-1] else view
         return Plan(tuple(placements))
 
-    def _call_strategy(
+    def _call_strategy[T, U](
         self,
         strategy: Strategy,
-        work: Callable[[], _T],
+        work: Callable[[], T],
         hook: str,
-        otherwise: _U,
+        otherwise: U,
         *,
         timeout: api.Duration | None = None,
         arguments: Mapping[str, Any] | None = None,
-    ) -> _T | _U:
+    ) -> T | U:
         """Return the result of `work`, which calls a method of the strategy; `otherwise` if that fails."""
         if not is_shipped(type(strategy)):
             work = partial(self.plugin_notes.names.record, strategy.name, work)

@@ -13,10 +13,10 @@ class StepwiseView(ClusterView):
     """The members of the scheduler's view that only the host uses."""
 
     @abstractmethod
-    def after(self, change: Plan | Placement | Moves | Move) -> "StepwiseView": ...
+    def after(self, change: Plan | Placement | Moves | Move) -> StepwiseView: ...
 
     @abstractmethod
-    def after_steps(self, placement: Placement) -> "StepwiseView":
+    def after_steps(self, placement: Placement) -> StepwiseView:
         """Return `after` for a placement whose tasks were checked one by one."""
 
     @abstractmethod
@@ -42,7 +42,7 @@ class StepwiseView(ClusterView):
     @abstractmethod
     def with_step(
         self, group: Group, one: Group, refusals: Sequence[Refusals], room: Ints | None = None
-    ) -> "StepwiseView":
+    ) -> StepwiseView:
         """Return the view for `one` task of the group, with the group's scores and these results of filters.
 
         `one` may also be several tasks, of which each node takes at most `room`.
@@ -51,11 +51,11 @@ class StepwiseView(ClusterView):
     @abstractmethod
     def refusing(
         self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
-    ) -> AbstractContextManager["StepwiseView"]:
+    ) -> AbstractContextManager[StepwiseView]:
         """Yield a new branch with further refusals, which also hold on its branches until the context ends."""
 
     @abstractmethod
-    def with_full_nodes(self, nodes: Flags) -> "StepwiseView":
+    def with_full_nodes(self, nodes: Flags) -> StepwiseView:
         """Return the branch in which these nodes have no free CPUs and no free memory."""
 
     @abstractmethod

@@ -94,7 +94,7 @@ class Constraints(api.Value, frozen=True):
     items: tuple[Constraint, ...] = ()
 
     @classmethod
-    def parse(cls, expressions: Iterable[str]) -> "Constraints":
+    def parse(cls, expressions: Iterable[str]) -> Constraints:
         """Parse the expressions. Raises InvalidSpec with the position of the first mistake."""
         parts = (split_constraint(text, f"constraint {number}") for number, text in enumerate(expressions, 1))
         return cls(tuple(Constraint(*each) for each in parts))

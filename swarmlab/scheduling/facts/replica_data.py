@@ -68,7 +68,7 @@ class ReplicaData(api.Value, frozen=True):
         ]
         return max(homes, key=lambda home: home.is_certain, default=None)
 
-    def with_tasks(self, slot: Sequence[api.Task]) -> "ReplicaData":
+    def with_tasks(self, slot: Sequence[api.Task]) -> ReplicaData:
         """Return the record with what the tasks of its slot show. They are sorted by age."""
         record = self if self.nodes else self._with_earlier_label(slot)
         for task in slot:
@@ -82,7 +82,7 @@ class ReplicaData(api.Value, frozen=True):
             record = record._with_node(sources_given_up, (live[0].node_id,), record.since, keeps_copies=False)
         return record
 
-    def with_running_task(self, task: api.Task, view: Snapshot) -> "ReplicaData":
+    def with_running_task(self, task: api.Task, view: Snapshot) -> ReplicaData:
         """Return the record with the node of the task first, if a failed successor or a removed node has that place."""
         homes = {source: self.nodes[source] for source in find_lasting_data(task.spec) if source in self.nodes}
         lost = [source for source, nodes in homes.items() if nodes[0] != GIVEN_UP and view.node(nodes[0]) is None]
@@ -91,7 +91,7 @@ class ReplicaData(api.Value, frozen=True):
         behind = [source for source, nodes in homes.items() if task.node_id in nodes[1:]]
         return self._with_node(behind, (task.node_id,), self.since, keeps_copies=True) if behind else self
 
-    def with_rejoined(self, view: Snapshot, slot: Iterable[api.Task] = ()) -> "ReplicaData":
+    def with_rejoined(self, view: Snapshot, slot: Iterable[api.Task] = ()) -> ReplicaData:
         """Return the record with the present ids of the machines that have left the cluster and joined it again."""
         lost = [node for each in self.nodes.values() for node in each if node_is_lost(view.node(node))]
         ids = _find_rejoined(view.table(api.Node)) if lost else {}
@@ -101,7 +101,7 @@ class ReplicaData(api.Value, frozen=True):
         since = max([self.since, *(created_at(task) for task in slot if task.node_id in ids)])
         return replace(self, nodes=nodes, since=since)
 
-    def with_choice(self, data: Iterable[str], node: api.NodeId, slot: Iterable[api.Task]) -> "ReplicaData":
+    def with_choice(self, data: Iterable[str], node: api.NodeId, slot: Iterable[api.Task]) -> ReplicaData:
         """Return the record after the operator has named the node of the data, or `GIVEN_UP`."""
         since = max([self.since, *(created_at(task) for task in slot if task.node_id)])
         return replace(self._with_node(data, (node,), since, keeps_copies=False), since=since)
@@ -109,7 +109,7 @@ class ReplicaData(api.Value, frozen=True):
     def _is_given_up(self, source: str) -> bool:
         return self.nodes.get(source) == (GIVEN_UP,)
 
-    def _with_earlier_label(self, slot: Sequence[api.Task]) -> "ReplicaData":
+    def _with_earlier_label(self, slot: Sequence[api.Task]) -> ReplicaData:
         for task in reversed(slot):
             if nodes := split_list(task.annotations.labels.get(_EARLIER_LABEL, "")):
                 before = api.Instant(created_at(task) - 1)
@@ -118,7 +118,7 @@ class ReplicaData(api.Value, frozen=True):
 
     def _with_node(
         self, sources: Iterable[str], first: Iterable[api.NodeId], since: api.Instant, *, keeps_copies: bool
-    ) -> "ReplicaData":
+    ) -> ReplicaData:
         nodes, first = dict[str, tuple[api.NodeId, ...]](), tuple(first)
         for source in sources:
             copies = [node for node in self.nodes.get(source, ()) if keeps_copies and node != GIVEN_UP]
@@ -167,7 +167,7 @@ def to_replica_data(resource: api.Resource | None) -> ReplicaData | None:
 def _decode(name: str, payload: bytes) -> ReplicaData | None:
     try:
         record = msgspec.json.decode(payload, type=ReplicaData)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None  # The keeper writes it again from the tasks.
     is_valid = all(record.nodes.values()) and record.name.lower() == name.lower()
     return record if is_valid else None

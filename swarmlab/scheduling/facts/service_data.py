@@ -72,7 +72,7 @@ class ServiceData:
     @classmethod
     def of_task(
         cls, view: Snapshot, task: api.Task, assigned: Mapping[api.TaskId, api.NodeId] = {}
-    ) -> "ServiceData | None":
+    ) -> ServiceData | None:
         """Return the data for the spec of a task; None if it has no mounts or no service.
 
         `assigned`: the nodes that a scheduling round has chosen since the view.

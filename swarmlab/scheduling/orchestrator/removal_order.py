@@ -28,12 +28,12 @@ class ReplicaTable(NamedTuple):
     #: How much the hard affinity of other tasks needs the replica.
     weight: Ints
 
-    def select(self, rows: Flags) -> "ReplicaTable":
+    def select(self, rows: Flags) -> ReplicaTable:
         """Return the table of these slots."""
         columns: list[Any] = [column[..., rows] for column in self]
         return ReplicaTable(*columns)
 
-    def with_weights(self, weights: Mapping[int, int]) -> "ReplicaTable":
+    def with_weights(self, weights: Mapping[int, int]) -> ReplicaTable:
         """Return the table with {slot: weight}. The default is 0."""
         return self._replace(weight=np.array([weights.get(number, 0) for number in self.slot.tolist()], np.int64))
 
@@ -57,12 +57,12 @@ class ReplicaScores(NamedTuple):
     domains: Sequence[Ints] = ()
 
     @classmethod
-    def of_ties(cls, count: int) -> "ReplicaScores":
+    def of_ties(cls, count: int) -> ReplicaScores:
         """Return the scores of so many replicas if no rule has a preference."""
         zeros = np.zeros(count)
         return cls(zeros, zeros, zeros, zeros, zeros)
 
-    def to_rows(self, is_scored: Flags) -> "ReplicaScores":
+    def to_rows(self, is_scored: Flags) -> ReplicaScores:
         """Return the scores with a row of zeros for each slot that has none."""
         table = np.zeros((5, len(is_scored)))
         table[:, is_scored] = self.fallback, self.excess, self.hook, self.dislike, self.strategy

@@ -24,7 +24,7 @@ class Pauses(NamedTuple):
     held: Mapping[str, str]
 
     @classmethod
-    def parse(cls, text: str) -> "Pauses":
+    def parse(cls, text: str) -> Pauses:
         """Return the pauses of a stored text."""
         reason, *parts = _MARK.split(text)
         return cls(reason, dict(zip(parts[::2], map(str.strip, parts[1::2]), strict=True)))
@@ -35,7 +35,7 @@ class Pauses(NamedTuple):
         held = (f"[holder {name}] {_escape(reason)}".rstrip() for name, reason in self.held.items())
         return " ".join(filter(None, (_escape(self.reason), *held)))
 
-    def with_holder(self, holder: str, reason: str) -> "Pauses":
+    def with_holder(self, holder: str, reason: str) -> Pauses:
         """Return the pauses with that of the holder. Raises `InvalidSpec`, or `Precondition` for too many."""
         if not (re.fullmatch(_NAME, holder) and holder.isprintable()):
             raise api.InvalidSpec(f"holder: {holder!r}, wanted: 1 to 128 characters without spaces or square brackets")
@@ -46,7 +46,7 @@ class Pauses(NamedTuple):
             )
         return Pauses(self.reason, held)
 
-    def without_holder(self, holder: str) -> "Pauses":
+    def without_holder(self, holder: str) -> Pauses:
         """Return the pauses without that of the holder. Raises `Precondition` if it has none."""
         if holder not in self.held:
             raise api.Precondition(f"{holder!r} holds no pause; holders: {', '.join(self.held) or 'none'}")

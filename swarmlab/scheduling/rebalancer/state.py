@@ -119,26 +119,26 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         """The number of the next plan."""
         return self.plans[-1].number + 1 if self.plans else 1
 
-    def with_moves(self, moves: tuple[MoveRecord, ...], now: api.Instant) -> "RebalancerState":
+    def with_moves(self, moves: tuple[MoveRecord, ...], now: api.Instant) -> RebalancerState:
         """Return the state with further moves, and without those that are too old for every setting."""
         settings = self.settings
         reach = api.Duration(max(settings.window, settings.cooldown, settings.no_return))
         kept = tuple(move for move in self.made if move.at > now - reach or move.rests_until > now)
         return replace(self, made=(*kept, *moves)[-MOVES:])
 
-    def with_last_move(self, of: api.TaskId, /, **changes: Any) -> "RebalancerState":
+    def with_last_move(self, of: api.TaskId, /, **changes: Any) -> RebalancerState:
         """Return the state with changed fields in the last move of this task."""
         for at in reversed(range(len(self.made))):
             if self.made[at].task == of:
                 return replace(self, made=(*self.made[:at], replace(self.made[at], **changes), *self.made[at + 1 :]))
         return self
 
-    def with_failure(self, failure: api.FailedMove) -> "RebalancerState":
+    def with_failure(self, failure: api.FailedMove) -> RebalancerState:
         """Return the state with this failure, which replaces an earlier one of the same service and target."""
         others = (each for each in self.failures if (each.service, each.target) != (failure.service, failure.target))
         return replace(self, failures=(*others, failure)[-FAILURES:])
 
-    def without_failures(self, key: str) -> "RebalancerState":
+    def without_failures(self, key: str) -> RebalancerState:
         """Return the state without the failures of this service or node."""
         failures, retried = (
             tuple(each for each in some if key not in (each.service, each.target))
@@ -157,25 +157,25 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
             return None
         return api.after(failure.at, max(RETRY_BACKOFF, self.settings.cooldown))
 
-    def with_retries(self, now: api.Instant) -> "RebalancerState":
+    def with_retries(self, now: api.Instant) -> RebalancerState:
         """Return the state without the failures whose back-off is over."""
         over = [each for each in self.failures if (at := self.retry_time(each)) is not None and at <= now]
         retried = (*self.retried, *(replace(each, why="") for each in over))[-FAILURES:]
         return replace(self, failures=tuple(each for each in self.failures if each not in over), retried=retried)
 
-    def with_new_spec(self, service: str) -> "RebalancerState":
+    def with_new_spec(self, service: str) -> RebalancerState:
         """Return the state after the tasks of the service have got a new spec, which earlier moves did not have."""
         made = tuple(replace(move, is_superseded=True) if move.service == service else move for move in self.made)
         return replace(self.without_failures(service), made=made)
 
-    def with_result(self, plan: PlanRecord, *, has_failed: bool) -> "RebalancerState":
+    def with_result(self, plan: PlanRecord, *, has_failed: bool) -> RebalancerState:
         """Return the state after the end of an automatic plan. It is halted after `halt-after` failed ones in a row."""
         count = self.failed_plans + 1 if has_failed else 0 if plan.moved else self.failed_plans
         halts = has_failed and count >= self.settings.halt_after and not self.blocking_reason
         halted = f"moves failed in {count} plans in a row; the last one: {plan.why}" if halts else self.halted
         return replace(self, failed_plans=count, halted=halted)
 
-    def with_lost_node(self, node: api.NodeId, *, stopped: bool) -> "RebalancerState":
+    def with_lost_node(self, node: api.NodeId, *, stopped: bool) -> RebalancerState:
         """Return the state after the node has lost its tasks: the slots that were moved to it count as not moved.
 
         Those that have left it may return. `stopped`: a user stopped it. Then the moves to it do not count against the
@@ -188,7 +188,7 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         )
         return replace(self, made=made)
 
-    def with_turn(self, node: api.NodeId, now: api.Instant, *, returns: bool) -> "RebalancerState":
+    def with_turn(self, node: api.NodeId, now: api.Instant, *, returns: bool) -> RebalancerState:
         """Return the state after a node has gone or returned.
 
         Nodes go *in turn* once one goes within `cooldown` after another has returned, and until none has gone or
@@ -199,12 +199,12 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         state = replace(self, turns_end=turns_end) if now < self.turns_end or (follows and not returns) else self
         return replace(state, returned=node, returned_at=now) if returns else state
 
-    def with_plan(self, plan: PlanRecord) -> "RebalancerState":
+    def with_plan(self, plan: PlanRecord) -> RebalancerState:
         """Return the state with this plan, which replaces an earlier record of it."""
         others = tuple(each for each in self.plans if each.number != plan.number)
         return replace(self, plans=tuple(sorted((*others, plan), key=lambda each: each.number))[-PLANS:])
 
-    def with_corrected_plan(self, plan: PlanRecord) -> "RebalancerState":
+    def with_corrected_plan(self, plan: PlanRecord) -> RebalancerState:
         """Return the state with this record in place of an earlier one of the plan, if it still has one."""
         return replace(self, plans=tuple(plan if each.number == plan.number else each for each in self.plans))
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import Metric
@@ -14,8 +14,6 @@ from prometheus_client.utils import floatToGoString
 
 from swarmlab.framework.metrics.openmetrics_writer import MetricFamily, metric_families
 from swarmlab.framework.metrics.registry import Distribution, Labels, MetricsSnapshot
-
-T = TypeVar("T")
 
 #: Cost of a piece, in unchanged series. After each piece other work has its turn.
 PIECE = 500
@@ -30,7 +28,7 @@ _PAUSE_SECONDS = 0.001
 FORMATS = 2
 
 
-async def yield_between(pieces: Iterable[T]) -> AsyncIterator[T]:
+async def yield_between[T](pieces: Iterable[T]) -> AsyncIterator[T]:
     """Yield all pieces, and let other work run after each."""
     for piece in pieces:
         yield piece

@@ -180,7 +180,7 @@ class PageFeed:
             self._shadows = asyncio.create_task(run, name="page: shadows")
 
     async def _run_shadows(
-        self, scene: LiveScene, frames: Callable[[], AsyncGenerator[bytes, None]], strategies: Sequence[str]
+        self, scene: LiveScene, frames: Callable[[], AsyncGenerator[bytes]], strategies: Sequence[str]
     ) -> None:
         """Let a process of its own decide for the shadow strategies, and add their panels to the scene."""
         from swarmlab.framework.process.message_stream import exchange_messages

@@ -17,7 +17,7 @@ def process_metrics() -> dict[str, dict[Labels, float | Distribution]]:
 
 
 @cache
-def _collector() -> "ProcessCollector":
+def _collector() -> ProcessCollector:
     """Return the collector. It has a registry of its own: its metrics belong to the process, not to a node in it."""
     from prometheus_client import CollectorRegistry, ProcessCollector
 

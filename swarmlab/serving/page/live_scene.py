@@ -50,7 +50,7 @@ class PageSource(NamedTuple):
     #: Shadow strategies, which have panels of their own.
     shadows: Sequence[str] = ()
     #: Returns the frames that `shadow_scene` reads.
-    frames: Callable[[], AsyncGenerator[bytes, None]] | None = None
+    frames: Callable[[], AsyncGenerator[bytes]] | None = None
     #: Returns why no changes of the cluster arrive, such as a lost quorum; "" if they do.
     outage: Callable[[], str] = str
     #: Returns the nodes that are known not to run, whatever the store has.

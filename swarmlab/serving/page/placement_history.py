@@ -232,7 +232,7 @@ class PlacementHistory:
             self._on_node.setdefault(place.node, {})[slot] = None
             self._count[service, place.node] += 1
 
-    def _serving(self, slot: str, before: SlotPlace | None) -> "_Serving | None":
+    def _serving(self, slot: str, before: SlotPlace | None) -> _Serving | None:
         """Return who serves a slot, and where; None if the slot is gone."""
         tasks = self._tasks.get(slot, {}).values()
         wanted = [task for task in tasks if task.desired_state <= api.TaskState.COMPLETE]
@@ -262,7 +262,7 @@ class PlacementHistory:
                 return _Serving(successor, successor.node_id, "starting")
         return _Serving(None, api.NodeId(""), "")
 
-    def _place(self, slot: str, before: SlotPlace | None, serving: "_Serving") -> SlotPlace:
+    def _place(self, slot: str, before: SlotPlace | None, serving: _Serving) -> SlotPlace:
         task, node, state = serving
         if not node:
             return SlotPlace(node, self._waiting_reason(slot))
@@ -274,7 +274,7 @@ class PlacementHistory:
             return SlotPlace(node, move.reason, moved=True, state=state)
         return SlotPlace(node, self._choice_reason(slot.rpartition(".")[0], node), state=state)
 
-    def _reservation(self, slot: str, serving: "_Serving") -> tuple[int, int]:
+    def _reservation(self, slot: str, serving: _Serving) -> tuple[int, int]:
         """Return what a slot reserves on its node, or requests while it waits. An ended task reserves nothing."""
         if serving.task is not None and serving.state != "failed":
             return read_reservation(serving.task.spec)

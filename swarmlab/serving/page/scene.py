@@ -4,7 +4,7 @@ A fact holds until the next one about the same node, service or slot. The browse
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -189,7 +189,7 @@ def join_scenes(scenes: Sequence[Scene], name: str = "") -> Scene:
 def cut_after(panel: StrategyPanel, last: float) -> StrategyPanel:
     """Return a panel without the facts after this second."""
 
-    def keep(facts: Iterable[_FactT]) -> tuple[_FactT, ...]:
+    def keep[FactT: _Fact](facts: Iterable[FactT]) -> tuple[FactT, ...]:
         return tuple(fact for fact in facts if fact.at <= last)
 
     return replace(
@@ -266,10 +266,9 @@ class _Fact(Protocol):
     def at(self) -> float: ...
 
 
-_FactT = TypeVar("_FactT", bound=_Fact)
-
-
-def _split(facts: Sequence[_FactT], at: float, subject: Callable[[_FactT], str]) -> tuple[list[_FactT], list[_FactT]]:
+def _split[FactT: _Fact](
+    facts: Sequence[FactT], at: float, subject: Callable[[FactT], str]
+) -> tuple[list[FactT], list[FactT]]:
     """Return the fact that holds for each subject at this second, and all later facts."""
     held = {subject(fact): fact for fact in facts if fact.at <= at}
     return list(held.values()), [fact for fact in facts if fact.at > at]

@@ -97,7 +97,7 @@ class ManagerNetwork:
         except api.NotFound as error:
             if self._is_up(sender):
                 sender.on_removed(str(error))
-        except (api.Forbidden, api.Precondition):
+        except api.Forbidden, api.Precondition:
             self._on_lost(sender, message, image)
         else:
             if image is not None:

@@ -6,7 +6,7 @@ texts such as "512MiB", CPUs decimal numbers. `docs/write_pages.py` copies each 
 
 from collections.abc import Iterator, Mapping
 from enum import IntEnum
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec import field
@@ -145,7 +145,7 @@ class TaskEntry(ScenarioObject, frozen=True, kw_only=True):
             run_fails=self.run_fails,
         )
 
-    def without_failures(self, *, ends: bool) -> "TaskEntry":
+    def without_failures(self, *, ends: bool) -> TaskEntry:
         """Return a copy without failures. The tasks end by themselves only if `ends` is True."""
         return TaskEntry(prepare=self.prepare, start=self.start, stop=self.stop, run=self.run if ends else None)
 
@@ -266,10 +266,7 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
         )
 
 
-W = TypeVar("W", bound=IntEnum)
-
-
-def parse_word(words: type[W], text: str, what: str) -> W:
+def parse_word[W: IntEnum](words: type[W], text: str, what: str) -> W:
     """Return the enum member for a text in lower case with `-` for `_`.
 
     Raises:
@@ -446,7 +443,7 @@ class GroupEntry(ScenarioObject, frozen=True, kw_only=True):
     #: The clock of a manager runs slower by up to this factor.
     slowest_clock: float = 1.0
 
-    def model(self) -> "GroupModel":
+    def model(self) -> GroupModel:
         """Return the model of the group.
 
         Raises `InvalidSpec` if a duration is invalid, a probability is not from 0 to 1, or a number is negative.

@@ -106,7 +106,7 @@ class Partition(api.Value, frozen=True, kw_only=True):
     one_way: bool = False
 
     @classmethod
-    def parse(cls, text: str) -> "Partition":
+    def parse(cls, text: str) -> Partition:
         """Parse a partition.
 
         Raises `InvalidSpec` if the text has fewer than two sides, an empty side, or a machine on two sides.

@@ -90,7 +90,7 @@ class Regret(api.Value, frozen=True, kw_only=True):
     worst: float
 
     @classmethod
-    def of(cls, objective: str, proofs: Sequence[Proof | None]) -> "Regret":
+    def of(cls, objective: str, proofs: Sequence[Proof | None]) -> Regret:
         """Sum up the evaluations of a run's plans."""
         judged = [proof for proof in proofs if proof is not None and proof.goal != NOT_SEARCHED]
         sums: dict[str, float] = {}
@@ -337,7 +337,7 @@ class _ScenarioRunner:
         if self.clients is not None:
             self.failures += [f"clients: {text}" for text in self.clients.failures()]
 
-    def _load(self) -> "ClientWorkload | None":
+    def _load(self) -> ClientWorkload | None:
         load = self.scenario.load
         if load is None:
             return None

@@ -1,15 +1,13 @@
 """Coroutines in virtual time: tasks, futures and flags on an `EventQueue`."""
 
 from collections.abc import Callable, Coroutine, Generator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import EventQueue
 
-T = TypeVar("T")
 
-
-class SimFuture(Generic[T]):
+class SimFuture[T]:
     """A result for which one task waits. The first result counts."""
 
     def __init__(self) -> None:
@@ -21,7 +19,7 @@ class SimFuture(Generic[T]):
             self._outcome = result, error
             self.on_done()
 
-    def __await__(self) -> Generator["SimFuture[T]", None, T]:
+    def __await__(self) -> Generator[SimFuture[T], None, T]:
         if self._outcome is None:
             yield self
         assert self._outcome is not None, "a task continues only after the result"

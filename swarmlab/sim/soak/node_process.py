@@ -6,7 +6,7 @@ Connections, certificates and the worker's session are models. No tasks run.
 import random
 from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from msgspec.structs import replace
 
@@ -41,8 +41,6 @@ from swarmlab.sim.managers.manager_network import ManagerNetwork
 from swarmlab.sim.soak.coroutines import CoroutineTask, SimFlag, SimFuture, sleep
 from swarmlab.sim.soak.state_directory import DirectoryContent, SimCredentials, SimLogFile, SimStateDirectory
 
-T = TypeVar("T")
-
 TICK = api.SECOND
 #: Time until a call arrives.
 CALL_TIME = api.seconds(0.001)
@@ -58,17 +56,17 @@ class NodeEnvironment(Protocol):
     network: ManagerNetwork
     raft: ReplicaConfig
     #: {address: the manager that listens there}
-    listeners: dict[str, "SimRaftManager"]
+    listeners: dict[str, SimRaftManager]
 
-    def on_write(self, process: "SimNodeProcess", content: DirectoryContent) -> None:
+    def on_write(self, process: SimNodeProcess, content: DirectoryContent) -> None:
         """Make a write durable, or cut the power."""
 
-    def on_new_log(self, process: "SimNodeProcess", log: RecoveredState) -> None:
+    def on_new_log(self, process: SimNodeProcess, log: RecoveredState) -> None:
         """Write the first content of a log, or that of a recovery."""
 
-    def on_commit(self, manager: "SimRaftManager", committed: Committed) -> None: ...
+    def on_commit(self, manager: SimRaftManager, committed: Committed) -> None: ...
 
-    def on_lead(self, manager: "SimRaftManager") -> None: ...
+    def on_lead(self, manager: SimRaftManager) -> None: ...
 
     def record(self, name: str, event: str, fields: object) -> None: ...
 
@@ -91,11 +89,11 @@ class SimNodeProcess:
         swarm.events.schedule_after(api.Duration(swarm.rng.randrange(TICK)), self._tick)
 
     @property
-    def member(self) -> "SimMember | None":
+    def member(self) -> SimMember | None:
         return self.lifecycle.member
 
     @property
-    def manager(self) -> "SimRaftManager | None":
+    def manager(self) -> SimRaftManager | None:
         return self.member.manager if self.member is not None else None
 
     @property
@@ -125,11 +123,11 @@ class SimNodeProcess:
         address = advertise_addr or listen_addr or self.address
         return replace(record, listen_addr=address, advertise_addr=address)
 
-    def check_listen_address(self, record: NodeRecord, _: "SimMember | None") -> None:
+    def check_listen_address(self, record: NodeRecord, _: SimMember | None) -> None:
         if record.listen_addr != self.address:
             raise api.StateError(f"cannot listen on {record.listen_addr}")
 
-    async def start_member(self, start_state: MemberStart[SimCredentials]) -> "SimMember":
+    async def start_member(self, start_state: MemberStart[SimCredentials]) -> SimMember:
         member = SimMember(self, start_state)
         await member.start()
         return member
@@ -142,14 +140,14 @@ class SimNodeProcess:
 
         return await self.call(address, credentials.subject, fetch)
 
-    async def call(self, address: str, caller: Identity | None, handle: "LeaderCall[T]") -> T:
+    async def call[T](self, address: str, caller: Identity | None, handle: LeaderCall[T]) -> T:
         """Call the leader through the manager at that address."""
         await sleep(self.swarm.events, CALL_TIME / api.SECOND)
         result: SimFuture[T] = SimFuture()
         handle(self.leader_at(address, caller), result.finish)
         return await result
 
-    def leader_at(self, address: str, caller: Identity | None) -> "SimRaftManager":
+    def leader_at(self, address: str, caller: Identity | None) -> SimRaftManager:
         """Return the leader to which the manager at that address forwards calls. Raises `SwarmlabError`."""
         manager = self.swarm.listeners.get(address)
         if manager is None or not self.is_alive:
@@ -245,7 +243,7 @@ class SimMember:
                 self.session = leader, peer.addr
                 return
 
-    def _receive(self, leader: "SimRaftManager") -> None:
+    def _receive(self, leader: SimRaftManager) -> None:
         node, roster = leader.store.view.node(self.identity.node_id), leader.replica.roster
         self.answered_at = self._swarm.events.now
         before, self._received = self._received, (node, roster)
@@ -402,17 +400,17 @@ class SimRaftManager:
         if caller.role is api.NodeRole.WORKER or (node is not None and node.role is api.NodeRole.WORKER):
             raise api.Forbidden(f"node {caller.node_id} is a worker, wanted: a manager")
 
-    def admit_node(self, node_id: api.NodeId, role: api.NodeRole, done: "OnCertificate") -> None:
+    def admit_node(self, node_id: api.NodeId, role: api.NodeRole, done: OnCertificate) -> None:
         node = new_node(self.cluster, node_id, role, api.IssueNodeCertificateRequest())
         self._issue(node, api.Create(node), done)
 
-    def renew_certificate(self, node_id: api.NodeId, done: "OnCertificate") -> None:
+    def renew_certificate(self, node_id: api.NodeId, done: OnCertificate) -> None:
         node = self.store.view.node(node_id)
         if node is None:
             raise api.NotFound(f"node {node_id} is not a member of this cluster")
         self._issue(node, api.Update(with_renewal_request(node, b"%d" % self.store.view.version)), done)
 
-    def _issue(self, node: api.Node, action: api.Create | api.Update, done: "OnCertificate") -> None:
+    def _issue(self, node: api.Node, action: api.Create | api.Update, done: OnCertificate) -> None:
         issued = SimCredentials(Identity(node.id, self.cluster.id, node.role), self.store.view.version)
         self.commit(api.Changes.atomic(action), lambda error: done(issued, error))
 
@@ -472,5 +470,5 @@ class SimRaftManager:
 
 
 #: Handles a call at the leader. It calls back once, with a result or an error.
-LeaderCall = Callable[[SimRaftManager, Callable[[T | None, Exception | None], None]], None]
+type LeaderCall[T] = Callable[[SimRaftManager, Callable[[T | None, Exception | None], None]], None]
 OnCertificate = Callable[[SimCredentials | None, Exception | None], None]

@@ -111,7 +111,7 @@ class SimStateDirectory:
     def has_log_keys(self) -> bool:
         return self.content.log_keys is not None
 
-    def open_log_keys(self, unlock_key: bytes | None) -> "SimStateDirectory":
+    def open_log_keys(self, unlock_key: bytes | None) -> SimStateDirectory:
         keys = self.content.log_keys
         if keys is None:
             if self.content.log is not None:

@@ -52,7 +52,7 @@ class HostNode:
         if wait:
             self.wait_answer()
 
-    def _spawn(self) -> "subprocess.Popen[bytes]":
+    def _spawn(self) -> subprocess.Popen[bytes]:
         flags = ("--state-dir", str(self.state_dir), "--hostname", self.name, "--executor", self.executor, *self.flags)
         env = self.env | ({"PYTHONPATH": str(self.version)} if self.version else {})
         command = (*self.wrapper, *self.program, "daemon", *flags)

@@ -3,14 +3,12 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from swarmlab.studies.bench.engine_hosts import EngineHosts
 from swarmlab.studies.bench.host_node import SWARMLAB, HostNode
 from swarmlab.studies.bench.polling import STEP_SECONDS, wait_until
 from swarmlab.studies.bench.ports.hosts import NetworkHost, NetworkHosts
-
-H = TypeVar("H", bound=NetworkHosts[Any])
 
 
 class TaskContainer(NamedTuple):
@@ -23,7 +21,7 @@ class TaskContainer(NamedTuple):
     container: str
 
 
-class NodeCluster(Generic[H]):
+class NodeCluster[H: NetworkHosts[Any]]:
     """A node on each host. The processes end with the hosts. Further arguments set the attributes of each `HostNode`.
 
     Args:
@@ -114,24 +112,24 @@ class NodeCluster(Generic[H]):
 
     # On hosts with Engines
 
-    def power_off(self: "NodeCluster[EngineHosts]", name: str) -> None:
+    def power_off(self: NodeCluster[EngineHosts], name: str) -> None:
         """Cut the power of a host."""
         self.hosts.power_off(self.hosts[name])
         self[name].kill()
 
-    def power_on(self: "NodeCluster[EngineHosts]", name: str) -> None:
+    def power_on(self: NodeCluster[EngineHosts], name: str) -> None:
         """Boot a host, and start its Engine and its node process."""
         self.hosts.power_on(self.hosts[name])
         self.start(name)
 
-    def docker(self: "NodeCluster[EngineHosts]", *words: str, on: str = "", check: bool = True) -> str:
+    def docker(self: NodeCluster[EngineHosts], *words: str, on: str = "", check: bool = True) -> str:
         """Return the output of `docker WORDS` against swarmlab's Docker API, not against the Engine."""
         node = self._choose_node(on)
         host, env = self.hosts[node.name], {"DOCKER_HOST": f"unix://{node.state_dir}/docker.sock"}
         return host.run(host.tool("docker"), *words, check=check, env=env, seconds=STEP_SECONDS).strip()
 
     def exec(
-        self: "NodeCluster[EngineHosts]", task: TaskContainer, *command: str, check: bool = True, seconds: float = 60
+        self: NodeCluster[EngineHosts], task: TaskContainer, *command: str, check: bool = True, seconds: float = 60
     ) -> str:
         """Return the output of a command in the container of a task."""
         return self.hosts[task.host].docker("exec", task.container, *command, check=check, seconds=seconds)

@@ -2,17 +2,14 @@
 
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from swarmlab import api
 
 #: Time limit of a step of a cluster, on a busy machine.
 STEP_SECONDS = 120.0
 
-T = TypeVar("T")
 
-
-def wait_until(
+def wait_until[T](
     find: Callable[[], T | None],
     what: str | Callable[[], object],
     seconds: float = STEP_SECONDS,

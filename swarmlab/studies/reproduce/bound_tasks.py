@@ -47,7 +47,7 @@ class BoundTask(api.Value, frozen=True, kw_only=True):
     #: The best shipped strategies for it.
     strategies: tuple[str, ...] = ("binpack", "best-fit", "lasting")
 
-    def instance(self, seed: int, data: Path, *, held_out: bool) -> "BoundInstance":
+    def instance(self, seed: int, data: Path, *, held_out: bool) -> BoundInstance:
         """Return the instance with this number, from 0, in one of the halves."""
         workload = self.workloads[held_out].format(data=data)
         return BoundInstance(task=self.name, cluster=self.cluster, workload=workload, seed=FIRST_SEEDS[held_out] + seed)

@@ -85,8 +85,7 @@ def require_solver() -> None:
     """Raise `Unsupported` if OR-Tools is missing. Call it before a long run."""
     if importlib.util.find_spec("ortools") is None:
         raise api.Unsupported(
-            "the proof of a bound needs OR-Tools, which is not installed: pip install 'ortools>=9.15' "
-            "(for Python 3.11 to 3.14)"
+            "the proof of a bound needs OR-Tools, which is not installed: pip install 'ortools>=9.15' (for Python 3.14)"
         )
 
 

@@ -48,7 +48,7 @@ class WaitObserver:
         self._times: dict[str, list[float]] = {}
         self._reasons: dict[str, Counter[str]] = {}
 
-    def follow(self, cluster: "CommittingCluster", _end: api.Duration) -> None:
+    def follow(self, cluster: CommittingCluster, _end: api.Duration) -> None:
         """Follow a cluster from its first commit."""
         self._cluster = cluster
         cluster.subscribe(self._on_commit)
@@ -73,7 +73,7 @@ class WaitObserver:
         ]
         return tuple(sorted(found, key=lambda kind: (-kind.seconds, kind.name)))
 
-    def _on_commit(self, event: "Committed") -> None:
+    def _on_commit(self, event: Committed) -> None:
         for change in event.changes:
             new, old = change.object, change.old
             if (

@@ -48,7 +48,7 @@ class HarmStage(Protocol):
     def find_halt(self) -> str:
         """Return why the rebalancer has halted; empty if it has not."""
 
-    def add_bystanders(self, case: "HarmCase") -> None:
+    def add_bystanders(self, case: HarmCase) -> None:
         """Create the bystanders that only this stage can run."""
 
     def run(self, seconds: float, until: Callable[[], object] = bool) -> bool:

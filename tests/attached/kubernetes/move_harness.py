@@ -129,7 +129,7 @@ class SwarmlabProcess:
         self._find_lagging()
         self.requests.append((component, request, min(self._read.values())))
 
-    def _create_timers(self, fire: Callable[[str, str], None]) -> "SwarmlabProcess":
+    def _create_timers(self, fire: Callable[[str, str], None]) -> SwarmlabProcess:
         self._fire = fire
         return self
 

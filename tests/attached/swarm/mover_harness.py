@@ -359,7 +359,7 @@ class AttachedHarness:
     def _record(self, _: str, name: str, fields: Mapping[str, Any]) -> None:
         self.records.append((self._swarm.now, name, fields))
 
-    def _create_timers(self, fire: Callable[[str, str], None]) -> "AttachedHarness":
+    def _create_timers(self, fire: Callable[[str, str], None]) -> AttachedHarness:
         self._fire = fire
         return self
 

@@ -88,7 +88,7 @@ class SlowProposer:
 
     max_entry_bytes: int | None = None
 
-    def __init__(self, world: "AgentsHarness") -> None:
+    def __init__(self, world: AgentsHarness) -> None:
         self._world = world
         self._waiting: list[Callable[[Exception | None], None]] = []
         self._last = world.time.now
@@ -113,7 +113,7 @@ class SlowProposer:
 class FakeExecutor:
     """Runs tasks in virtual time, and checks that the agent follows the contract."""
 
-    def __init__(self, world: "AgentsHarness") -> None:
+    def __init__(self, world: AgentsHarness) -> None:
         self._world = world
         #: {task: "prepared", "running", or its exit code}
         self.there: dict[TaskId, str | int] = {}
@@ -210,7 +210,7 @@ class FakeExecutor:
 class WorkerFixture:
     """A worker. Its disk and its executor outlive the agent."""
 
-    def __init__(self, world: "AgentsHarness", node_id: NodeId) -> None:
+    def __init__(self, world: AgentsHarness, node_id: NodeId) -> None:
         self._world = world
         self.node_id = node_id
         self.disk: dict[TaskId, TaskRecord] = {}

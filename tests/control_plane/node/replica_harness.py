@@ -24,7 +24,7 @@ TICK = seconds(0.1)
 class ReplicaFixture:
     """A manager's disk and its replica, which can crash and restart."""
 
-    def __init__(self, group: "ReplicaGroup", recovered: RecoveredState) -> None:
+    def __init__(self, group: ReplicaGroup, recovered: RecoveredState) -> None:
         self.group = group
         self.raft_id, self.name = recovered.member.raft_id, recovered.member.node_id
         rng = random.Random(f"{group.seed}/disk/{recovered.member.node_id}")

@@ -5,7 +5,7 @@ import random
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 from support.waiting import PATIENCE_SECONDS
@@ -58,8 +58,6 @@ from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.framework.store import CommitSubscription, Committed, ImmediateProposer, ProposalResult, Snapshot, Store
 from swarmlab.serving.lab_service import lab_handler
 
-T = TypeVar("T")
-
 
 class FakeSubscription:
     """A commit subscription whose end can be awaited."""
@@ -89,7 +87,7 @@ class FakeControlPlane:
     def managers(self) -> None:
         """Return None: a standalone manager."""
 
-    async def mutate(self, request: Callable[[Snapshot, random.Random, Instant], tuple[Changes, T]]) -> T:
+    async def mutate[T](self, request: Callable[[Snapshot, random.Random, Instant], tuple[Changes, T]]) -> T:
         changes, answer = request(self.view, self._ids, self.now)
         self.commit(changes)
         return answer
@@ -132,7 +130,7 @@ class FakeLogSource:
 
     async def logs(
         self, selector: LogSelector, options: LogSubscriptionOptions
-    ) -> AsyncGenerator[SubscribeLogsMessage, None]:
+    ) -> AsyncGenerator[SubscribeLogsMessage]:
         """Yield the selected lines; with `follow`, also new ones."""
         place = 0
         while True:
@@ -140,7 +138,7 @@ class FakeLogSource:
             place += len(new)
             for task in {task.id: task for task, _ in new if is_selected(task, selector)}.values():
 
-                async def read(chosen: LogOptions, of: Task = task, new: Any = new) -> AsyncGenerator[Line, None]:
+                async def read(chosen: LogOptions, of: Task = task, new: Any = new) -> AsyncGenerator[Line]:
                     lines = [line for one, line in new if one.id == of.id and line.timestamp > (chosen.since or -1)]
                     for line in lines[-chosen.tail :] if chosen.tail else lines:
                         yield line
@@ -269,7 +267,7 @@ class FakeLabBackend:
     def set_shadows(self, strategies: Sequence[str]) -> None:
         self.shadowed = tuple(ShadowSummary(strategy=name) for name in strategies)
 
-    async def record(self, environment: bool) -> AsyncGenerator[bytes, None]:
+    async def record(self, environment: bool) -> AsyncGenerator[bytes]:
         assert not environment
         for frames in self.recorded:
             yield frames

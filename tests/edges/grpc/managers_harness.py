@@ -99,7 +99,7 @@ class ClusterFixture:
 class ManagerPlane:
     """The state of the cluster, and the Raft group of one manager."""
 
-    def __init__(self, manager: "ManagerFixture") -> None:
+    def __init__(self, manager: ManagerFixture) -> None:
         self._plane = manager.cluster.plane
         self.join, self.leave, self.address_of = manager.join, manager.leave, manager.address_of
 
@@ -190,7 +190,7 @@ class ManagerFixture:
             raise NotFound(f"member {raft_id} not found")
         return self.addr
 
-    async def __aenter__(self) -> "ManagerFixture":
+    async def __aenter__(self) -> ManagerFixture:
         path = self._folder / f"{self.name}.sock"
         front = TlsTerminator("127.0.0.1", 0, path, self.security.server_context)
         services = ServerDependencies(

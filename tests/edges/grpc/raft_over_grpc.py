@@ -124,7 +124,7 @@ class RaftNodes:
         self.all: list[RaftNode] = []
         self.up: set[RaftNode] = set()
 
-    async def __aenter__(self) -> "RaftNodes":
+    async def __aenter__(self) -> RaftNodes:
         founder = RaftNode(self.folder, "m1", **self.config)
         await founder.start(first_manager_state(RaftMember(RaftId(5), NodeId("m1"), founder.addr)))
         self.all.append(founder)

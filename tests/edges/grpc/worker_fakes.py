@@ -76,7 +76,7 @@ class FakeTaskRuntime:
             WorkerPorts(self._execute, self._interrupt, self.describe, lambda _: None, self._persist, lambda: None),
         )
 
-    async def __aenter__(self) -> "FakeTaskRuntime":
+    async def __aenter__(self) -> FakeTaskRuntime:
         await self.link.__aenter__()
         self.worker.start()
         return self

@@ -40,7 +40,7 @@ class StoreModel:
         self.tables = tables if tables is not None else empty_tables()
         self.version = version
 
-    def propose(self, groups: list[list[Action]], now: int) -> tuple["StoreModel", list[tuple[int, type[Exception]]]]:
+    def propose(self, groups: list[list[Action]], now: int) -> tuple[StoreModel, list[tuple[int, type[Exception]]]]:
         """Return the model after the groups, and the numbers of rejected groups with their errors."""
         tables = copy_tables(self.tables)
         #: {(kind, id): version that an update must carry}

@@ -39,9 +39,7 @@ def a_service(file: Path) -> ServiceSpec:
     )
 
 
-async def lines(
-    client: Client, service_id: str, options: LogSubscriptionOptions
-) -> AsyncGenerator[tuple[str, str], None]:
+async def lines(client: Client, service_id: str, options: LogSubscriptionOptions) -> AsyncGenerator[tuple[str, str]]:
     """Yield (node, line) in order of arrival."""
     async with aclosing(client.subscribe_logs(LogSelector(service_ids=(service_id,)), options)) as messages:
         async for message in messages:

@@ -24,7 +24,7 @@ class FakeManager:
         self._message = message
         self.confirmed: asyncio.Queue[int] = asyncio.Queue()
 
-    async def open_routes(self) -> AsyncGenerator[api.RoutesMessage, None]:
+    async def open_routes(self) -> AsyncGenerator[api.RoutesMessage]:
         yield self._message
         await asyncio.Event().wait()
 

@@ -37,7 +37,7 @@ async def write(swarm: SwarmHarness, name: str) -> None:
             await swarm.manager(swarm.leader).control_plane.mutate(
                 lambda view, ids, now: create_service(view, a_service(0, name), ids, now)
             )
-        except (api.NotLeader, api.ProposalUnknown, api.ProposalDropped, api.NameConflict):
+        except api.NotLeader, api.ProposalUnknown, api.ProposalDropped, api.NameConflict:
             continue
     await swarm.until(lambda: all(map(has_it, swarm.processes)), f"all managers have {name}")
 

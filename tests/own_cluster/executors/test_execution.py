@@ -48,7 +48,7 @@ SEEN = RuntimeStatus(ContainerStatus(container_id="c1", pid=7))
 class ScriptedController:
     """A fake controller that runs the test's function."""
 
-    def __init__(self, executor: "ScriptedExecutor", task: Task, dependencies: Dependencies) -> None:
+    def __init__(self, executor: ScriptedExecutor, task: Task, dependencies: Dependencies) -> None:
         self.executor = executor
         self.task = task
         self.dependencies = dependencies

@@ -30,7 +30,6 @@ MANAGER = NodeRecord(
 def earlier(tmp_path: Path) -> Path:
     """A state directory as earlier versions wrote it: one manager, three workers."""
     with tarfile.open(STORED) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Filters came with Python 3.11.4.
         archive.extractall(tmp_path)
     return tmp_path / "alone"
 

@@ -31,7 +31,7 @@ class TaskServer:
         self.name = name
         self.port = free_port()
 
-    async def __aenter__(self) -> "TaskServer":
+    async def __aenter__(self) -> TaskServer:
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", self.port)
         return self
 
@@ -55,7 +55,7 @@ class UdpTask(asyncio.DatagramProtocol):
     def __init__(self, name: str) -> None:
         self.name = name
 
-    async def __aenter__(self) -> "UdpTask":
+    async def __aenter__(self) -> UdpTask:
         loop = asyncio.get_running_loop()
         self._transport, _ = await loop.create_datagram_endpoint(lambda: self, ("127.0.0.1", 0))
         return self
@@ -108,7 +108,7 @@ class RelayHarness:
         self.failures = tuple(replace(failure, since=None) for failure in report.failures)
         self.reports.put_nowait(report)
 
-    async def __aenter__(self) -> "RelayHarness":
+    async def __aenter__(self) -> RelayHarness:
         await self._group.__aenter__()
         self.process.start(has_proxy=self._has_proxy)
         return self

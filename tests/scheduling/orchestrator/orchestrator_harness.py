@@ -79,7 +79,7 @@ class DelayedProposer:
 
     max_entry_bytes = None
 
-    def __init__(self, harness: "OrchestratorHarness") -> None:
+    def __init__(self, harness: OrchestratorHarness) -> None:
         self._harness = harness
         self._waiting: deque[Callable[[Exception | None], None]] = deque()
 

@@ -28,7 +28,7 @@ class Case:
         self.cpus, self.needs = cpus, needs
 
     @classmethod
-    def drawn(cls, seed: int) -> "Case":
+    def drawn(cls, seed: int) -> Case:
         """Return a random case of up to 6 nodes and 8 tasks."""
         rng = random.Random(seed)
         nodes = rng.randint(2, 6)

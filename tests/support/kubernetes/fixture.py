@@ -55,7 +55,7 @@ def pytest_unconfigure(config: pytest.Config) -> None:
 @pytest.fixture
 def kubernetes(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
-) -> "KubernetesPlane":
+) -> KubernetesPlane:
     """An empty control plane with scheduler, controllers and fake kubelets. KUBECONFIG names its administrator.
 
     Programs that an earlier test has stopped run again.

@@ -56,7 +56,7 @@ class FakeKubelets:
         while not self._stopping.is_set():
             try:
                 self._follow()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 pass
             except RequestRefused as error:
                 if error.status not in (403, 429) and error.status < 500:  # a server that starts gives these

@@ -128,7 +128,7 @@ class KubernetesPlane(ControlPlanePrograms, AdminClient):
         try:
             self.request("GET", "/readyz")
             self.get("namespaces", "default")
-        except (OSError, http.client.HTTPException, RequestRefused):
+        except OSError, http.client.HTTPException, RequestRefused:
             return False
         return True
 

@@ -253,7 +253,7 @@ def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[
     return html_report(report, outcomes[0], trial_scene(report, outcomes[0]))
 
 
-def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "RunSeries":
+def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> RunSeries:
     """Return the series of --openmetrics and --grafana."""
     from swarmlab.laboratory.reports.openmetrics import comparison_series
 

@@ -4,7 +4,7 @@ import argparse
 import shutil
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -14,10 +14,8 @@ from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.formats.notation.errors import CommandError, UsageError
 from swarmlab.framework.process.resources import read_peak_memory
 
-R = TypeVar("R")
 
-
-def _call(benchmark: Callable[..., R], options: argparse.Namespace, **more: object) -> R:
+def _call[R](benchmark: Callable[..., R], options: argparse.Namespace, **more: object) -> R:
     """Call a benchmark with its flags and `more`.
 
     Raises:

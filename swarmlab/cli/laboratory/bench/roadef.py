@@ -71,7 +71,7 @@ def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Ex
         print(f"Note: no gap is checked; that needs the best known costs in {folder}/reference.json", file=sys.stderr)
     progress = _bar(options, "") if (options.jobs or 1) == 1 else None
 
-    def done(one: "SolverResult") -> None:
+    def done(one: SolverResult) -> None:
         if not options.quiet:
             known = f", gap {relative_gap(one, best[one.instance]):.4f}" if one.instance in best else ""
             print(f"{one.instance}: {one.cost}{known}, {one.seconds:.1f} s", file=sys.stderr, flush=True)
@@ -85,7 +85,7 @@ def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Ex
     return Exit.INTERRUPTED if len(found) < len(jobs) or any(one.interrupted for one in found) else Exit.OK
 
 
-def _show_all(found: Sequence["SolverResult"], best: Mapping[str, int], output: str) -> None:
+def _show_all(found: Sequence[SolverResult], best: Mapping[str, int], output: str) -> None:
     """Print the results as a table with the mean gap, or as one document."""
     documents = [_document(one, best) for one in found]
     gaps = [one["gap"] for one in documents if "gap" in one]
@@ -120,14 +120,14 @@ def _seeds(options: argparse.Namespace) -> int:
     return 1 if options.iterations is not None else min(2, count_processors())
 
 
-def _job(options: argparse.Namespace, instance: Path, initial: Path, output: Path | None) -> "SolverJob":
+def _job(options: argparse.Namespace, instance: Path, initial: Path, output: Path | None) -> SolverJob:
     from swarmlab.studies.reproduce.roadef_runs import SolverJob
 
     files = {"instance": instance, "initial": initial, "output": output}
     return call_with_flags(SolverJob, options, rounds=options.iterations, **files)
 
 
-def _document(found: "SolverResult", best: Mapping[str, int]) -> dict[str, Any]:
+def _document(found: SolverResult, best: Mapping[str, int]) -> dict[str, Any]:
     """Return the result with its gap to the best known cost, without the thousands of numbers of the assignment."""
     from swarmlab.studies.reproduce.roadef_runs import relative_gap
 

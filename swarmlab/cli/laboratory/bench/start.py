@@ -65,7 +65,7 @@ async def measure(bench: StartBench, say: Callable[[str], None]) -> dict[str, An
     return found
 
 
-async def _service(cluster: "EmbeddedCluster", bench: StartBench) -> dict[str, float]:
+async def _service(cluster: EmbeddedCluster, bench: StartBench) -> dict[str, float]:
     """Create a service, measure its start, and remove it."""
     from swarmlab.control_plane.manager.controlapi import create_service, remove_service
 

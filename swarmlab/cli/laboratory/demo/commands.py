@@ -70,7 +70,7 @@ async def run_rejoin(strategy: str, *, executor: str, image: str, seed: int | No
     from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
     from swarmlab.scheduling.rebalancer import configure
 
-    async def wait_and_count(what: str, holds: Callable[["Snapshot"], bool]) -> Counts:
+    async def wait_and_count(what: str, holds: Callable[[Snapshot], bool]) -> Counts:
         """Wait until `holds` is true and nothing else changes, and return the tasks on each node."""
         await wait_until(cluster, what, holds)
         await _wait_until_idle(cluster)
@@ -143,7 +143,7 @@ class TaskChurn:
         self._moved: dict[str, api.TaskId] = {}
         self._arrived: set[api.TaskId] = set()
 
-    def on_commit(self, commit: "Committed") -> None:
+    def on_commit(self, commit: Committed) -> None:
         """Count the tasks that a commit changes."""
         for change in commit.changes:
             task = change.object
@@ -169,12 +169,12 @@ class TaskChurn:
         return frozenset(self._ended - self.lost - moved)
 
 
-def is_lost(view: "Snapshot") -> bool:
+def is_lost(view: Snapshot) -> bool:
     """Return whether the node of the scenario is down."""
     return any(api.name_of(node) == LOST and not is_heard_from(node) for node in view.nodes())
 
 
-def all_services_running(view: "Snapshot") -> bool:
+def all_services_running(view: Snapshot) -> bool:
     """Return whether each service has exactly its wanted number of running tasks."""
     return bool(view.services()) and all(
         sum(is_serving(view, task) for task in view.tasks_of(service.id))
@@ -183,7 +183,7 @@ def all_services_running(view: "Snapshot") -> bool:
     )
 
 
-def count_running(view: "Snapshot") -> Counts:
+def count_running(view: Snapshot) -> Counts:
     """Return {service: {node: running tasks}}, by name."""
     names = sorted(api.name_of(node) for node in view.nodes())
     found = {}
@@ -201,12 +201,12 @@ def format_counts(found: Counts) -> str:
     return ", ".join(f"{service} {' '.join(map(str, nodes.values()))}" for service, nodes in found.items())
 
 
-def _node(view: "Snapshot", task: api.Task) -> str:
+def _node(view: Snapshot, task: api.Task) -> str:
     node = view.node(task.node_id)
     return api.name_of(node) if node is not None else ""
 
 
-async def wait_until(cluster: "EmbeddedCluster", what: str, holds: Callable[["Snapshot"], bool]) -> None:
+async def wait_until(cluster: EmbeddedCluster, what: str, holds: Callable[[Snapshot], bool]) -> None:
     """Wait until `holds` returns true for the state of the cluster.
 
     Raises:
@@ -221,14 +221,14 @@ async def wait_until(cluster: "EmbeddedCluster", what: str, holds: Callable[["Sn
         await asyncio.sleep(_LOOK_SECONDS)
 
 
-async def _wait_until_idle(cluster: "EmbeddedCluster") -> None:
+async def _wait_until_idle(cluster: EmbeddedCluster) -> None:
     """Wait until no task changes and no commit happens for a while.
 
     Raises:
         CommandError: The cluster did not become idle in time.
     """
 
-    def has_unsettled_tasks(view: "Snapshot") -> bool:
+    def has_unsettled_tasks(view: Snapshot) -> bool:
         """Return whether a task has not reached its desired state, on a ready node or on none."""
         return any(
             (node := view.node(task.node_id)) is None or is_heard_from(node)

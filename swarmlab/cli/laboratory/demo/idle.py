@@ -68,7 +68,7 @@ def image_tar(architecture: str) -> bytes:
     return out.getvalue()
 
 
-async def make_image(engine: "Engine") -> None:
+async def make_image(engine: Engine) -> None:
     """Create the idle image in the Engine if it is missing."""
     if not await engine.list_json("/images/json", reference=[IMAGE]):
         content = image_tar((await engine.info())["Architecture"])

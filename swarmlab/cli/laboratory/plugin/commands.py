@@ -159,8 +159,8 @@ def check(options: argparse.Namespace) -> int:
 
 
 def _run_checks(
-    options: argparse.Namespace, strategy: str, plugins: Sequence[str], queue: str, catalog: "Catalog"
-) -> "Report":
+    options: argparse.Namespace, strategy: str, plugins: Sequence[str], queue: str, catalog: Catalog
+) -> Report:
     """Return the checks of placements, or with a queue those of jobs. A plugin for simulated jobs gets both."""
     from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
     from swarmlab.plugin import Host
@@ -228,8 +228,8 @@ def _trace_calls(
     options: argparse.Namespace,
     strategy: str,
     plugins: Sequence[str],
-    catalog: "Catalog",
-    on_call: Callable[["HookCall"], None],
+    catalog: Catalog,
+    on_call: Callable[[HookCall], None],
 ) -> None:
     from swarmlab.testing.hook_calls import draw_variation, trace_case, trace_hook_calls, trace_run
 
@@ -250,7 +250,7 @@ def _trace_calls(
         trace_run(run, catalog, on_call)
 
 
-def _print_call(call: "HookCall") -> None:
+def _print_call(call: HookCall) -> None:
     when = "" if call.seconds is None else f"at {api.format_duration(api.seconds(round(call.seconds, 1)))}: "
     print_line(when + (f"{call.hook} of {call.about}" if call.about else call.hook))
     print_line(f"  {call.plugin}: {call.answer}")
@@ -268,7 +268,7 @@ def _read_workload(options: argparse.Namespace) -> str:
     return str(options.scenario)
 
 
-def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "AbstractContextManager[Catalog]":
+def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> AbstractContextManager[Catalog]:
     """Return the catalog. What does not ship with swarmlab runs in one process for the whole command."""
     from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in, open_catalog
     from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
@@ -281,7 +281,7 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "Abst
     return open_catalog(names, limits)
 
 
-def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...], str]:
+def _subject_with_queue(options: argparse.Namespace, catalog: Catalog) -> tuple[str, tuple[str, ...], str]:
     """Return the strategy, the plugins and the queue to check. The argument may be any of them."""
     from swarmlab.plugin.hosting.discovery.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
     from swarmlab.plugin.hosting.hooks.hook_implementations import hooks_of
@@ -302,7 +302,7 @@ def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tupl
     return *_subject(options, catalog), queue
 
 
-def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...]]:
+def _subject(options: argparse.Namespace, catalog: Catalog) -> tuple[str, tuple[str, ...]]:
     """Return the strategy and the plugins to use."""
     from swarmlab.plugin.hosting.discovery.loading import is_strategy, load_strategy_class
     from swarmlab.plugin.hosting.discovery.uncalled_hooks import inspect_hooks

@@ -132,7 +132,7 @@ def _otherwise(path: Path, options: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _show(found: "ReplayResult", output: str) -> None:
+def _show(found: ReplayResult, output: str) -> None:
     rows: list[Column[PlacementCount]] = [
         Column("SERVICE", lambda row: row.service),
         Column("NODE", lambda row: row.node),

@@ -38,7 +38,7 @@ class _RecordingStats:
         #: Objects of the first snapshot that are still to come; None before its start.
         self.objects_left: int | None = None
 
-    def count_frame(self, frame: "Frame") -> None:
+    def count_frame(self, frame: Frame) -> None:
         """Count a frame."""
         from swarmlab.control_plane.recording import CommitFrame, Gap, RoundFrame, SnapshotChunk, SnapshotStart
         from swarmlab.framework.store.codec import count_objects
@@ -163,7 +163,7 @@ def _on_disk() -> Iterator[None]:
         raise CommandError(str(error), Exit.STATE) from error
 
 
-async def _frames(client: Client, environment: bool) -> AsyncGenerator[bytes, None]:
+async def _frames(client: Client, environment: bool) -> AsyncGenerator[bytes]:
     """Yield the frames of the leader; after a change, those of the next leader."""
     while True:
         has_frames = False
@@ -173,7 +173,7 @@ async def _frames(client: Client, environment: bool) -> AsyncGenerator[bytes, No
                 yield data
         except api.NotLeader:
             await asyncio.sleep(_AGAIN)
-        except (api.StateError, api.ProposalUnknown):
+        except api.StateError, api.ProposalUnknown:
             # The leader behind this manager may be lost. If this manager is, the next call fails.
             if not has_frames:
                 raise

@@ -155,14 +155,14 @@ def _print_bad_rows(bad: Sequence[object]) -> None:
         print(f"{count_text(len(bad), 'row')} left out{more}", file=sys.stderr)
 
 
-def _run(machines: Sequence[Any], tasks: Sequence[Any], which: tuple[str, int]) -> "OpenbResult":
+def _run(machines: Sequence[Any], tasks: Sequence[Any], which: tuple[str, int]) -> OpenbResult:
     from swarmlab.studies.reproduce.openb_experiment import run
 
     return run(machines, tasks, *which)
 
 
 def _row(
-    own: Sequence["OpenbResult"], first: Sequence["OpenbResult"], policy: Any, known: float | None, at: int
+    own: Sequence[OpenbResult], first: Sequence[OpenbResult], policy: Any, known: float | None, at: int
 ) -> PolicyResult:
     from swarmlab.laboratory.ab.intervals import mean_interval
 

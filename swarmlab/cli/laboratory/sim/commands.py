@@ -131,7 +131,7 @@ def _check_flags(options: argparse.Namespace) -> None:
             raise UsageError(f"--page and --html need a scenario; {remedy}", "swarmlab sim run")
 
 
-def list_run_inputs(run: "Run") -> list[str]:
+def list_run_inputs(run: Run) -> list[str]:
     """Return the files that a run reads, and the values of its parameters, which may name further ones."""
     from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
     from swarmlab.laboratory.experiment.execution.output_paths import list_option_inputs
@@ -143,7 +143,7 @@ def list_run_inputs(run: "Run") -> list[str]:
     return [*inputs.files, *code, *list_option_inputs(run.parameters)]
 
 
-def _check_outputs(options: argparse.Namespace, run: "Run", directory: Path | None) -> None:
+def _check_outputs(options: argparse.Namespace, run: Run, directory: Path | None) -> None:
     from swarmlab.laboratory.experiment.execution.output_paths import check_outputs, list_option_outputs
     from swarmlab.laboratory.experiment.execution.results import RUN_FILES
 
@@ -154,7 +154,7 @@ def _check_outputs(options: argparse.Namespace, run: "Run", directory: Path | No
     check_outputs([*paths, *list_option_outputs(run.parameters)], lambda: list_run_inputs(run))
 
 
-def _require_placement(run: "Run") -> None:
+def _require_placement(run: Run) -> None:
     from swarmlab.laboratory.traces.sources import is_scenario, open_trace
 
     if is_scenario(run.workload) or open_trace(run.workload, run.seed, cluster=run.cluster).start is None:
@@ -162,7 +162,7 @@ def _require_placement(run: "Run") -> None:
         raise UsageError(f"--start has no effect on {run.workload}, wanted: {wanted}", "swarmlab sim run")
 
 
-def _runs(options: argparse.Namespace) -> list["Run"]:
+def _runs(options: argparse.Namespace) -> list[Run]:
     """Return the run that is reported, and then those that a page or Grafana shows beside it."""
     from msgspec.structs import replace
 
@@ -195,7 +195,7 @@ def _runs(options: argparse.Namespace) -> list["Run"]:
     return [replace(setting, strategy=first), *(replace(setting, strategy=name, regret="") for name in beside)]
 
 
-def _export(options: argparse.Namespace, runs: Sequence["Run"]) -> MetricsExport | None:
+def _export(options: argparse.Namespace, runs: Sequence[Run]) -> MetricsExport | None:
     if options.export is None and not options.grafana:
         return None
     is_named = options.workload or options.strategy or options.grafana or len(runs) > 1
@@ -222,12 +222,12 @@ def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) ->
 
 
 def _simulate(
-    runs: Sequence["Run"],
+    runs: Sequence[Run],
     log: Path | None,
     export: MetricsExport | None,
     end_state: EndState,
     options: argparse.Namespace,
-) -> tuple[list["RunResult"], list["ScenarioResult"]]:
+) -> tuple[list[RunResult], list[ScenarioResult]]:
     """Return the result of each run, and with --scenario its summary. `log` and `end_state` are of the first one."""
     from swarmlab.laboratory.experiment.runs import Interrupted
     from swarmlab.laboratory.experiment.scenario_run import simulate_scenario
@@ -273,7 +273,7 @@ def _join(callbacks: Sequence[Callable[..., None]]) -> Callable[..., None]:
 
 
 def _show_summary(
-    result: "ScenarioResult", explanations: Mapping[str, api.Explanation], real_seconds: float, output: str
+    result: ScenarioResult, explanations: Mapping[str, api.Explanation], real_seconds: float, output: str
 ) -> None:
     document = {**plain(result), "explanations": explanations} if explanations else result
     if not show_data([result.scenario], document, output):
@@ -309,14 +309,14 @@ def _objective(options: argparse.Namespace) -> str:
     return options.objective or "spread"
 
 
-def _show_regret(regret: "Regret") -> None:
+def _show_regret(regret: Regret) -> None:
     sums = ", ".join(f"{goal} {value:g}" for goal, value in regret.regret.items()) or "none"
     judged = f"{regret.best} of {regret.judged} plans are the best possible"
     left = f", {regret.plans - regret.judged} were too large to evaluate" if regret.plans > regret.judged else ""
     print(f"{'regret:':<14} {sums} ({regret.objective}; {judged}{left}; worst {regret.worst:.1%})")
 
 
-def format_metric(result: "RunResult", name: str) -> str:
+def format_metric(result: RunResult, name: str) -> str:
     """Return the value of a metric, with a sign if it is a lower bound."""
     return (">= " if result.is_lower_bound(name) else "") + format_figure(result.metrics[name])
 
@@ -327,7 +327,7 @@ def format_figure(value: float) -> str:
 
 
 def _show(
-    outcome: "RunResult",
+    outcome: RunResult,
     placed: Mapping[str, Mapping[str, int]] | None,
     explanations: Mapping[str, api.Explanation],
     output: str,

@@ -31,7 +31,7 @@ class EndState:
         #: {one of `explained`: its part of `explanations`}
         self._found: dict[str, dict[str, api.Explanation]] = {}
 
-    def follow(self, cluster: "CommittingCluster", _: api.Duration) -> None:
+    def follow(self, cluster: CommittingCluster, _: api.Duration) -> None:
         """Take the cluster, which has not begun to run."""
         self._cluster = cluster
 
@@ -107,7 +107,7 @@ def print_explanations(explanations: Mapping[str, api.Explanation], output: str)
         print("\n" + explanation_text(found, name, colour=uses_color(), nodes=len(found.nodes), wide=output == "wide"))
 
 
-def _list_present_tasks(view: "Snapshot") -> list[api.Task]:
+def _list_present_tasks(view: Snapshot) -> list[api.Task]:
     """Return the tasks that run or are to run, oldest first. A replica that is being moved counts once."""
     from swarmlab.plugin.hosting.usage_history import slot_key
     from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
@@ -119,7 +119,7 @@ def _list_present_tasks(view: "Snapshot") -> list[api.Task]:
     return list(slots.values())
 
 
-def _find_tasks(view: "Snapshot", word: str) -> dict[str, api.Task]:
+def _find_tasks(view: Snapshot, word: str) -> dict[str, api.Task]:
     """Return {name: task} for the name of a service or of a replica. Raises NotFound."""
     tasks = {_name_task(view, task): task for task in _list_present_tasks(view)}
     found = {name: task for name, task in tasks.items() if word in (name, task.service_annotations.name)}
@@ -130,7 +130,7 @@ def _find_tasks(view: "Snapshot", word: str) -> dict[str, api.Task]:
     return found
 
 
-def _name_task(view: "Snapshot", task: api.Task) -> str:
+def _name_task(view: Snapshot, task: api.Task) -> str:
     """Return SERVICE.SLOT, for a global service SERVICE.NODE, and for a task without a service KIND.ID."""
     node = view.node(task.node_id) if task.service_id and task.node_id else None
     return f"{task.service_annotations.name}.{task.slot or (api.node_name(node) if node else task.id)}"

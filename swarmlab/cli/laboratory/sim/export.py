@@ -67,8 +67,8 @@ class ArmExport:
     """Collects the metrics of one simulated cluster."""
 
     # Available after `follow`.
-    _scraper: "ClusterScraper"
-    _recorder: "ArmRecorder"
+    _scraper: ClusterScraper
+    _recorder: ArmRecorder
 
     def __init__(self, name: str, options: argparse.Namespace) -> None:
         from swarmlab.framework.metrics.openmetrics_writer import OpenMetricsWriter
@@ -77,7 +77,7 @@ class ArmExport:
         self._options = options
         self.scraped = OpenMetricsWriter({})
 
-    def follow(self, cluster: "CommittingCluster", end: "api.Duration") -> None:
+    def follow(self, cluster: CommittingCluster, end: api.Duration) -> None:
         """Sample the metrics of `cluster` from now on, less often in a long run."""
         from swarmlab import api
         from swarmlab.laboratory.experiment.meters.arm_recorder import ArmRecorder
@@ -97,7 +97,7 @@ class ArmExport:
         self._scraper.mark_end()
         self._recorder.mark_end()
 
-    def finish(self) -> "dict[float, ArmSample]":
+    def finish(self) -> dict[float, ArmSample]:
         """Return the samples of the arm after the run."""
         return self._recorder.ended
 
@@ -125,7 +125,7 @@ class MetricsExport:
         if options.grafana:
             prepare_folder()
 
-    def write(self, logs: Sequence[str], result: "RunResult | None" = None) -> None:
+    def write(self, logs: Sequence[str], result: RunResult | None = None) -> None:
         """Write the series, once all arms have run. `logs` are the digests of their decisions."""
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
         from swarmlab.framework.metrics.arm_sample import arm_labels

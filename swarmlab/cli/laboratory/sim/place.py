@@ -69,7 +69,7 @@ def place(options: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _find_present(trace: "Trace", options: argparse.Namespace) -> Mapping[str, Mapping[str, int]] | None:
+def _find_present(trace: Trace, options: argparse.Namespace) -> Mapping[str, Mapping[str, int]] | None:
     """Return {service: {node: tasks}} as the input shows it, if it does for the machines of the run."""
     from swarmlab.laboratory.traces.nodes.start_nodes import bind_start, count_on_nodes
     from swarmlab.laboratory.traces.sources import with_cluster
@@ -98,7 +98,7 @@ def _sum_services(placed: Mapping[str, Mapping[str, int]], services: Collection[
 
 
 def _simulate(
-    options: argparse.Namespace, strategy: str, live: "Trace | None"
+    options: argparse.Namespace, strategy: str, live: Trace | None
 ) -> tuple[dict[str, dict[str, int]], tuple[str, ...]]:
     """Return {service: {node: tasks}} at the end of a simulation, and its notes. `live`: the trace of --kube."""
     from swarmlab.laboratory.experiment.conditions import ExperimentInputs

@@ -57,7 +57,7 @@ def show(options: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _list_inputs(runs: Mapping[str, "RunResult"]) -> Iterator[str | Path]:
+def _list_inputs(runs: Mapping[str, RunResult]) -> Iterator[str | Path]:
     """Yield the files of the results in these folders, and those that a repetition of their runs reads."""
     from swarmlab.laboratory.experiment.execution.results import RUN_FILES, enter_input_directory
 
@@ -68,7 +68,7 @@ def _list_inputs(runs: Mapping[str, "RunResult"]) -> Iterator[str | Path]:
         yield from inputs
 
 
-def _play(by_folder: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
+def _play(by_folder: Mapping[str, RunResult], options: argparse.Namespace) -> int:
     from msgspec.structs import replace
 
     from swarmlab.laboratory.experiment.execution.results import enter_input_directory
@@ -109,7 +109,7 @@ def _can_draw(wanted: bool | None) -> bool:
     return True
 
 
-def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) -> None:
+def _tables(runs: Mapping[str, RunResult], names: Sequence[str], output: str) -> None:
 
     metrics = [
         (name, *(format_metric(run, name) if name in run.metrics else "" for run in runs.values())) for name in names
@@ -146,7 +146,7 @@ def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) 
     print()
 
 
-def _by_title(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
+def _by_title(runs: Mapping[str, RunResult]) -> Mapping[str, RunResult]:
     """Return the runs by the first that tells them apart: their queues, their strategies, or their folders."""
     queues = [Path(run.run.queue).stem for run in runs.values()]
     for labels in (queues, [run.run.strategy for run in runs.values()], [Path(name).name for name in runs]):
@@ -155,7 +155,7 @@ def _by_title(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
     return runs
 
 
-def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[Path]:
+def _draw(runs: Mapping[str, RunResult], folder: Path, picture: str) -> list[Path]:
     """Draw plots of all runs together, and return the files."""
     from swarmlab.laboratory.reports import plots, run_charts
     from swarmlab.laboratory.reports.placement_charts import placement_charts

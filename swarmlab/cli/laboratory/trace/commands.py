@@ -32,16 +32,16 @@ _FILES = (
 )
 
 
-FORMATS: tuple[Column[tuple[str, "TraceReader"]], ...] = (
+FORMATS: tuple[Column[tuple[str, TraceReader]], ...] = (
     Column("NAME", lambda item: item[0]),
     Column("WHAT", lambda item: item[1].what, fold=True),
 )
-SETTINGS: tuple[Column["Setting"], ...] = (
+SETTINGS: tuple[Column[Setting], ...] = (
     Column("NAME", lambda setting: setting.name),
     Column("DEFAULT", lambda setting: "required" if setting.default is None else setting.default),
     Column("WHAT", lambda setting: setting.what, fold=True),
 )
-RESOURCES: tuple[Column[tuple[str, "ResourceDemand"]], ...] = (
+RESOURCES: tuple[Column[tuple[str, ResourceDemand]], ...] = (
     Column("RESOURCE", lambda row: row[0]),
     Column("MEAN", lambda row: _amount(row[0], row[1].mean)),
     Column("PEAK", lambda row: _amount(row[0], row[1].peak)),
@@ -49,7 +49,7 @@ RESOURCES: tuple[Column[tuple[str, "ResourceDemand"]], ...] = (
     Column("MEAN SHARE", lambda row: f"{row[1].mean / row[1].capacity:.1%}" if row[1].capacity else ""),
     Column("PEAK SHARE", lambda row: f"{row[1].peak / row[1].capacity:.1%}" if row[1].capacity else ""),
 )
-KINDS: tuple[Column["CommonKind"], ...] = (
+KINDS: tuple[Column[CommonKind], ...] = (
     Column("KIND", lambda kind: kind.name),
     Column("CPUS", lambda kind: f"{kind.cpus:g}"),
     Column("MEMORY", lambda kind: _amount("memory", kind.memory_bytes)),
@@ -133,7 +133,7 @@ def show(options: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _show_summary(found: "Summary") -> None:
+def _show_summary(found: Summary) -> None:
     lives = ", ".join(f"{name} {_span(seconds)}" for name, seconds in found.lifetime_seconds.items())
     rows = {
         "workload": found.about.get("text", found.name),
@@ -166,7 +166,7 @@ def _show_summary(found: "Summary") -> None:
         show_rows(found.common, (*KINDS, share), output="table")
 
 
-def _show_shape(found: "Shape") -> None:
+def _show_shape(found: Shape) -> None:
     for title, values in (("arrivals", found.arrivals), ("running", found.running)):
         print(f"{title}, each column {_span(found.part_seconds)}, at most {max(values, default=0):,}")
         print("\n".join(heights(values)))
@@ -186,7 +186,7 @@ def _span(seconds: float) -> str:
     return api.format_duration(round(round(seconds, digits) * 10**9))
 
 
-def _report(trace: "Trace", notes: Sequence[str] = ()) -> None:
+def _report(trace: Trace, notes: Sequence[str] = ()) -> None:
     """Print what was left out of a trace, the remarks about it, and other `notes`."""
     if number := trace.about.get("left_out", 0):
         print(f"Rows left out: {number:,}", file=sys.stderr)
@@ -239,7 +239,7 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
     return Exit.OK
 
 
-def _open(options: argparse.Namespace, cluster: str = "", *, is_inspected: bool = False) -> "Trace":
+def _open(options: argparse.Namespace, cluster: str = "", *, is_inspected: bool = False) -> Trace:
     from swarmlab.laboratory.traces.sources import open_trace
 
     with progress_bar("reading") as progress:

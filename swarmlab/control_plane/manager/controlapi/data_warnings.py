@@ -123,7 +123,7 @@ class _ExpectedNodes:
         is_known = self._count == len(names) <= _MOST_REPLICAS
         self.text = f"on {', '.join(names)}" if is_known else f"on {self._count} of {len(names)} nodes"
 
-    def is_together_with(self, other: "_ExpectedNodes", *, follows: bool) -> bool:
+    def is_together_with(self, other: _ExpectedNodes, *, follows: bool) -> bool:
         """Return whether each task will have one of the other service on its node. A global service may have more."""
         common = sum(node in other._nodes for node in self._nodes)
         if not (self._count and other._count):

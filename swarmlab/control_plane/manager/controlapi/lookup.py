@@ -1,7 +1,7 @@
 """Finds the objects that a request names, and checks that names are free and that objects in use stay."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TypeVar, cast
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -11,10 +11,8 @@ from swarmlab.framework.store.find import annotations_of, matcher
 from swarmlab.framework.store.refusals import to_name_conflict, to_not_found, to_out_of_sequence
 from swarmlab.scheduling.facts.task_states import is_overlay_attachment
 
-T = TypeVar("T", bound=api.StoreObject)
 
-
-def get_object(view: Snapshot, kind: type[T], object_id: str) -> T:
+def get_object[T: api.StoreObject](view: Snapshot, kind: type[T], object_id: str) -> T:
     """Return the object of this kind and id.
 
     Raises:
@@ -29,7 +27,7 @@ def get_object(view: Snapshot, kind: type[T], object_id: str) -> T:
     return found
 
 
-def get_object_at(view: Snapshot, kind: type[T], object_id: str, version: int) -> T:
+def get_object_at[T: api.StoreObject](view: Snapshot, kind: type[T], object_id: str, version: int) -> T:
     """Return the object of this kind and id if it still has this version.
 
     The store checks the version too. It is checked here so that an outdated request fails with OutOfSequence, whatever
@@ -57,7 +55,7 @@ def require_free_name(view: Snapshot, kind: type[api.StoreObject], name: str) ->
         raise to_name_conflict(kind_name(kind), name, taken.id)
 
 
-def kind_name(kind: type[T]) -> str:
+def kind_name[T: api.StoreObject](kind: type[T]) -> str:
     """Return the name of the kind for messages, such as `service`."""
     return api.KINDS[cast(type[api.StoreObject], kind)]
 
@@ -75,7 +73,7 @@ def matches_value(value: object, wanted: Sequence[object]) -> bool:
     return not wanted or value in wanted
 
 
-def filter_objects(
+def filter_objects[T: api.StoreObject](
     objects: Iterable[T],
     filters: api.Filters,
     *,
@@ -106,7 +104,7 @@ def filter_objects(
     return tuple(sorted(kept, key=lambda found: found.id))
 
 
-def _matches(
+def _matches[T: api.StoreObject](
     candidate: T, name: Callable[[T], str], filters: api.Filters, combine: Callable[[Iterable[bool]], bool]
 ) -> bool:
     """Return whether the requested ones of these match: name, ignoring case, its prefix, and the prefix of the id."""

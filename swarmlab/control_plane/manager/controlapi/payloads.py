@@ -1,7 +1,6 @@
 """Secrets and configs: create, list, update and delete. Clients may read the data of configs, never that of secrets."""
 
 import random
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -16,8 +15,6 @@ from swarmlab.control_plane.manager.controlapi.lookup import (
     require_unused,
 )
 from swarmlab.framework.store import ReferencesConfig, ReferencesSecret, Snapshot
-
-Payload = TypeVar("Payload", api.Secret, api.Config)
 
 
 def without_data(secret: api.Secret) -> api.Secret:
@@ -76,7 +73,7 @@ def update_config(
     return api.Changes.atomic(api.Update(updated)), updated
 
 
-def _with_labels(stored: Payload, spec: api.SecretSpec | api.ConfigSpec) -> Payload:
+def _with_labels[Payload: (api.Secret, api.Config)](stored: Payload, spec: api.SecretSpec | api.ConfigSpec) -> Payload:
     """Return the object with the new spec, in which only the labels may differ.
 
     A spec without data keeps the stored data, because clients never get that of a secret and cannot send it back.

@@ -331,7 +331,7 @@ class NodeSession:
         return ended
 
     @property
-    def status(self) -> "NodeStatusUpdate":
+    def status(self) -> NodeStatusUpdate:
         """The status of the node, until its heartbeat is overdue."""
         if self.call and not self.absence:
             return NodeStatusUpdate(api.NodeState.READY, self.port_failures)

@@ -14,7 +14,7 @@ from contextlib import contextmanager, nullcontext
 from importlib import import_module
 from pathlib import Path
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from swarmlab import api
 from swarmlab.framework.process.resources import can_fork, count_processors
@@ -31,14 +31,12 @@ if TYPE_CHECKING:
 
     from swarmlab.laboratory.experiment.players.player import RunObserver
 
-A = TypeVar("A")
-R = TypeVar("R")
 
 #: Seconds between two reports of the progress of a pool.
 _POLL = 0.5
 _ENDING_SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
 #: In a process of a pool: the sum of the completed shares of all processes' present runs.
-_pool_progress: "Synchronized[float] | None" = None
+_pool_progress: Synchronized[float] | None = None
 
 
 class ProcessPool:
@@ -78,7 +76,7 @@ class ProcessPool:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def map_unordered(
+    def map_unordered[A, R](
         self,
         function: Callable[[A], R],
         arguments: Sequence[A],
@@ -120,7 +118,7 @@ class ProcessPool:
         self._pool.shutdown(cancel_futures=True)
 
 
-def _prepare_process(progress: "Synchronized[float]") -> None:
+def _prepare_process(progress: Synchronized[float]) -> None:
     """Ignore the signals that a terminal sends to all processes. The parent handles them, and ends this one."""
     global _pool_progress
     _pool_progress = progress
@@ -169,7 +167,7 @@ def reached_limit(result: object) -> bool:
 
 
 def run_job(
-    job: RunJob, observer: "RunObserver | None" = None, progress: Callable[[float], None] | None = None
+    job: RunJob, observer: RunObserver | None = None, progress: Callable[[float], None] | None = None
 ) -> JobResult:
     """Execute a job in this process. The rest is as for `simulate`, if the current version runs the job."""
     try:
@@ -212,7 +210,7 @@ def _run_in_pool(job: RunJob) -> JobResult:
     return result
 
 
-class Backend(ABC, Generic[R]):
+class Backend[R](ABC):
     """Executes runs. `R` is the result of a successful one."""
 
     #: Called now and then with the sum of the completed shares of the unfinished runs, if the backend has it.
@@ -225,11 +223,11 @@ class Backend(ABC, Generic[R]):
         Jobs of an arm that has reached a limit may be left out.
         """
 
-    def close(self) -> None:
+    def close(self) -> None:  # noqa: B027
         """Release all resources. Unfinished runs are stopped."""
 
 
-class SerialBackend(Backend[R]):
+class SerialBackend[R](Backend[R]):
     """Calls `execute` with one job after the other, in this process."""
 
     def __init__(self, execute: Callable[[RunJob], R | FailedRun]) -> None:
@@ -245,7 +243,7 @@ class SerialBackend(Backend[R]):
                     ended.add(job.arm)
 
 
-class ProcessPoolBackend(Backend[R]):
+class ProcessPoolBackend[R](Backend[R]):
     """Backend with a pool of processes on this machine.
 
     Args:

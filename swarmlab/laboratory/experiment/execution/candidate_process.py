@@ -73,7 +73,7 @@ class ForkServer:
         events.register(self._process.connection, select.POLLIN)
         return bool(events.poll(0))
 
-    def with_libraries(self, request: ForkRequest, libraries: LibraryImports) -> "ForkServer | None":
+    def with_libraries(self, request: ForkRequest, libraries: LibraryImports) -> ForkServer | None:
         """Return a fork of this server that has imported them; None if its own forks could not share them."""
         # A packet is too small for them.
         with os.fdopen(memfd_create("libraries"), "w+b") as file:

@@ -30,7 +30,7 @@ class InputSources(NamedTuple):
     files: tuple[str, ...]
 
     @classmethod
-    def of(cls, run: Run) -> "InputSources":
+    def of(cls, run: Run) -> InputSources:
         """Return those of a run."""
         files = [run.parameters[option] for option in _FILE_OPTIONS if option in run.parameters]
         return cls(" + ".join(_list_sources(run.workload)), run.cluster, tuple(files))

@@ -5,7 +5,6 @@ much less noise than two independent runs would.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
@@ -15,7 +14,6 @@ from swarmlab.laboratory.experiment.players.admission import format_work_share
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode
 
-R = TypeVar("R")
 #: Largest share of the work that may fit on no machine of a baseline.
 _MOST_MISSING_WORK = 0.5
 
@@ -47,7 +45,7 @@ def _with_common_start(job: RunJob) -> RunJob:
     return job if job.run.start else replace(job, run=replace(job.run, start="events"))
 
 
-class PairedRuns(Generic[R]):
+class PairedRuns[R]:
     """The runs of an experiment, by arm and seed. The caller decides which seeds follow, and what a failure means.
 
     Args:

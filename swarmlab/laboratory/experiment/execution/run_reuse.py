@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of
@@ -12,7 +12,6 @@ from swarmlab.laboratory.experiment.execution.run_keys import CacheRule, is_inst
 from swarmlab.laboratory.experiment.execution.run_store import RunStore, open_cache
 from swarmlab.laboratory.experiment.runs import FailedRun
 
-R = TypeVar("R")
 #: The store within the directory of `--output`.
 OWN_STORE = ".runs"
 
@@ -28,7 +27,7 @@ class ReuseSettings(NamedTuple):
     resumes: bool = False
 
 
-class ReusingBackend(Backend[R]):
+class ReusingBackend[R](Backend[R]):
     """Passes on only the jobs without a stored result. Failed runs are never stored.
 
     Args:

@@ -6,7 +6,6 @@ import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -15,7 +14,6 @@ from swarmlab.api.quantities import parse_bytes
 from swarmlab.edges.directories import create_directory, find_cache
 from swarmlab.edges.file_replacement import replace_atomically
 
-R = TypeVar("R")
 _CHECKSUM_BYTES = 32
 #: Ends the name of each file of a store. Others are never removed.
 _SUFFIX = ".run"
@@ -36,7 +34,7 @@ class RunStore:
         self._written = 0
         self._has_warned = False
 
-    def load(self, key: str, kind: type[R]) -> R | None:
+    def load[R](self, key: str, kind: type[R]) -> R | None:
         """Return the stored result; None if there is none, or if its file is damaged."""
         path = self._directory / f"{key}{_SUFFIX}"
         try:
@@ -45,7 +43,7 @@ class RunStore:
             if checksum != _to_checksum(key, packed):
                 return None
             result = msgspec.msgpack.decode(zlib.decompress(packed), type=kind)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
         with suppress(OSError):  # A store that is read-only removes nothing, and so needs no time of use.
             os.utime(path)

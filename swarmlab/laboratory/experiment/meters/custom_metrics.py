@@ -81,7 +81,7 @@ class _HookSamples:
             self._fail(self._later_error)
         self._ended = self._unavailable, self._missing.copy()
 
-    def may_share_state(self, other: "_HookSamples") -> bool:
+    def may_share_state(self, other: _HookSamples) -> bool:
         """Return whether one of the two hooks may change a variable that the other reads."""
         if is_shipped(self.hook.function) or is_shipped(other.hook.function):
             return False

@@ -7,7 +7,7 @@ Practice in Parallel Job Scheduling", JSSPP 1997. The lifetimes of a trace here 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import repeat
 from operator import attrgetter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -24,7 +24,6 @@ from swarmlab.plugin import JobPeriod, JobResult
 SHORTEST = 10 * api.SECOND
 #: Value for tasks that have not started.
 NOT_STARTED = -1
-Row = TypeVar("Row", JobResult, JobPeriod)
 
 
 class TaskTimes(NamedTuple):
@@ -268,7 +267,7 @@ def job_results(
     return results, _to_rows(JobPeriod, names, *map(_share_equal, held), (start / 1e9).tolist(), (end / 1e9).tolist())
 
 
-def _to_rows(kind: type[Row], *columns: Iterable[object]) -> tuple[Row, ...]:
+def _to_rows[Row: (JobResult, JobPeriod)](kind: type[Row], *columns: Iterable[object]) -> tuple[Row, ...]:
     """Return the rows of columns, one for each field. The constructor of a named tuple takes twice as long."""
     assert len(columns) == len(kind._fields)
     return tuple(map(tuple.__new__, repeat(kind), zip(*columns, strict=True)))

@@ -132,7 +132,7 @@ def _limit_length(scene: Scene) -> Scene:
 class _WorkloadRecording:
     """Records each change of a workload at its time, until a page cannot play more."""
 
-    def __init__(self, cluster: "VirtualCluster", on_too_large: Callable[[api.TooLarge], None]) -> None:
+    def __init__(self, cluster: VirtualCluster, on_too_large: Callable[[api.TooLarge], None]) -> None:
         self._events, self._on_too_large = cluster.events, on_too_large
         name = cluster.host.strategy.name
         rule = strategy_rule(name, cluster.host.registry.proposer_names)

@@ -64,5 +64,5 @@ def _find_invalid_label(machines: Sequence[TraceMachine]) -> str:
 def _is_valid(key: str, labels: Mapping[str, str]) -> bool:
     try:
         return 0 <= boot_time_of(labels) <= _LONGEST_BOOT if key == BOOT_TIME else 0 <= float(labels[key]) < math.inf
-    except (api.InvalidSpec, ValueError):
+    except api.InvalidSpec, ValueError:
         return False

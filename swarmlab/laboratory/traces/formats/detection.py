@@ -260,7 +260,7 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
         try:
             first = next(filter(Path.is_file, sorted(file.iterdir())), file) if file.is_dir() else file
             start = read_text(first, START)
-        except (api.InvalidSpec, api.NotFound, PermissionError):
+        except api.InvalidSpec, api.NotFound, PermissionError:
             continue
         for name in _formats_of(start):
             if name != KUBERNETES or has_nodes_or_pods(start):

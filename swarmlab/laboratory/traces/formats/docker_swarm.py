@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 NODES, SERVICES = "docker node inspect $(docker node ls -q)", "docker service inspect $(docker service ls -q)"
 TASKS = "docker inspect $(docker service ps -q $(docker service ls -q))"
 #: By Engine. Each run of an A/B test reads the swarm, and would exhaust the rate limit of a registry.
-_lookups: dict[str, "RegistryLookups"] = {}
+_lookups: dict[str, RegistryLookups] = {}
 
 
 def read_swarm(address: str) -> Trace:

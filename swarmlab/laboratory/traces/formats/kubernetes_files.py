@@ -5,7 +5,7 @@ import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -31,8 +31,6 @@ from swarmlab.laboratory.traces.files.documents import (
 )
 from swarmlab.laboratory.traces.files.text_files import find_dumped_pods, plain_name
 from swarmlab.laboratory.traces.trace import SkippedRows, join_names
-
-_Object = TypeVar("_Object")
 
 _AUTOSCALER = "HorizontalPodAutoscaler"
 #: Kinds that decide which pods a manifest creates.
@@ -95,7 +93,7 @@ class _FileObject(NamedTuple):
     def title(self) -> str:
         return f"{self.kind} {self.metadata.get('name') or 'without a name'}"
 
-    def convert(self, kind: type[_Object]) -> _Object:
+    def convert[Object](self, kind: type[Object]) -> Object:
         """Return the typed object. Raises InvalidSpec."""
         try:
             try:

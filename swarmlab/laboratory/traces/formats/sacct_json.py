@@ -50,7 +50,7 @@ def read_sacct_json(path: Path, settings: TableSettings, rename: Renaming) -> Te
     for number, job in enumerate(_read_jobs(path, left_out), 1):
         try:
             row = _to_row(job)
-        except (AttributeError, KeyError, TypeError):
+        except AttributeError, KeyError, TypeError:
             left_out.add(path, number, f"{str(job)[:40]}..., wanted: job_id, time.submission and tres, as from sacct")
             continue
         if is_in_share(row["jobid"].partition("+")[0], settings.share):

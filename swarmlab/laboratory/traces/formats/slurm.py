@@ -147,7 +147,7 @@ def _start_of(end: str, elapsed: str) -> str:
     """Return when a job began, in seconds; the cell of its end if that is no time."""
     try:
         return api.format_cpus(parse_instant(end, "") - parse_lifetime(elapsed, ""))
-    except (ValueError, api.InvalidSpec):
+    except ValueError, api.InvalidSpec:
         return end
 
 

@@ -94,7 +94,7 @@ def _parse_request(cell: str) -> tuple[int, int, int, int]:
         tres = _parse_tres(cell)
         nodes, cpus = (int(_to_count(tres.get(name, "0"))) for name in ("node", "cpu"))
         return nodes, cpus, _parse_memory(tres.get("mem", ""), "1", "1"), int(tres.get("gpu", 0))
-    except (ValueError, api.InvalidSpec):
+    except ValueError, api.InvalidSpec:
         return 0, 0, 0, 0
 
 
@@ -135,7 +135,7 @@ def _read_memory(table: TextTable, totals: Sequence[str], cpus: Sequence[str], n
         is_request = request.endswith(("c", "n")) or not total
         try:
             size = _parse_memory(request, cpus[row], nodes[row]) if is_request else _parse_memory(total, "1", "1")
-        except (ValueError, api.InvalidSpec):
+        except ValueError, api.InvalidSpec:
             seen = f"reqmem is {request!r}" if is_request else f"mem is {total!r}"
             table.skip_row(row, f"{seen}, wanted: a size such as 64G, 4Gc for each CPU or 4000Mn for each node")
             size, is_good = 0, False

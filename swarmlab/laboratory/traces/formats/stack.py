@@ -204,7 +204,7 @@ def _read_image(service: Section) -> str:
     try:
         image = interpolate(text, service.document.variables, lambda _: None) if isinstance(text, str) else ""
         check_image("image", image)
-    except (ValueError, api.InvalidSpec):
+    except ValueError, api.InvalidSpec:
         return NO_IMAGE  # A plugin that reads it causes a note.
     return image
 

@@ -285,7 +285,7 @@ def _read_queues(table: TextTable, at: NDArray[np.int64]) -> Sequence[str]:
     def is_wait(row: int) -> bool:
         try:
             return bool(parse_instant(starts[row], unit) - at[row] == parse_lifetime(queues[row]))
-        except (ValueError, api.InvalidSpec):
+        except ValueError, api.InvalidSpec:
             return False
 
     if 2 * sum(map(is_wait, rows)) <= len(rows) or all(queues[row] == "0" for row in rows):

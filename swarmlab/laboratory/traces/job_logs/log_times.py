@@ -135,7 +135,7 @@ def _read_optional(table: TextTable, column: str, parse: Callable[[str, str], in
     def parse_cell(cell: str, unit: str) -> int:
         try:
             return UNKNOWN if is_endless(cell) else parse(cell, unit)
-        except (ValueError, api.InvalidSpec):
+        except ValueError, api.InvalidSpec:
             invalid.add(cell)
             return UNKNOWN
 

@@ -119,7 +119,7 @@ class TextTable:
         """The line of each row in the file."""
         return self._lines
 
-    def with_rows(self, columns: Mapping[str, Sequence[str]], lines: Sequence[int]) -> "TextTable":
+    def with_rows(self, columns: Mapping[str, Sequence[str]], lines: Sequence[int]) -> TextTable:
         """Return another table of the same file."""
         return TextTable(self.path, columns, lines, self.left_out, self.settings, comma=self.has_decimal_comma)
 
@@ -264,7 +264,7 @@ class TextTable:
         for cell, count in filled.items():
             try:
                 reader(self.plain(cell))
-            except (ValueError, ArithmeticError, KeyError, api.InvalidSpec):
+            except ValueError, ArithmeticError, KeyError, api.InvalidSpec:
                 bad[cell] = count
         return bad, sum(filled.values())
 

@@ -1,7 +1,6 @@
 """Finds the time in which all collectors ran, and cuts the rest out of the usage."""
 
 from collections.abc import Iterator, Sequence
-from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,7 +12,7 @@ from swarmlab.laboratory.traces.usage.samples import MISSED_SAMPLES, UsageSample
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
 
 #: Beginnings and ends of periods that do not overlap, ascending; shape (2, periods).
-Periods: TypeAlias = NDArray[np.int64]
+type Periods = NDArray[np.int64]
 
 #: A collector may change its pace, but equal gaps above this one are pauses unless they are its usual ones.
 _SLOWEST_PACE = 5 * api.MINUTE

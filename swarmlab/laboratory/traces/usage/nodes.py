@@ -54,7 +54,7 @@ def name_nodes(files: Sequence[UsageSamples]) -> list[UsageSamples]:
     return [file._replace(names=[known.get(name, name) for name in file.names]) for file in files]
 
 
-def _group_logs(logs: Mapping[int, "_LogContent"]) -> Iterable[list[int]]:
+def _group_logs(logs: Mapping[int, _LogContent]) -> Iterable[list[int]]:
     """Return the keys of the logs of each node. The most similar ones join first, and two nodes at one time never."""
     groups = {place: [place] for place in logs}
     alike = {(one, other) for one, other in combinations(logs, 2) if logs[one].is_same_node(logs[other])}
@@ -99,7 +99,7 @@ class _LogContent(NamedTuple):
     resources: frozenset[int]
 
     @classmethod
-    def of(cls, file: UsageSamples) -> "_LogContent":
+    def of(cls, file: UsageSamples) -> _LogContent:
         """Return the content of a log."""
         first, last = (int(file.rounds[0]), int(file.rounds[-1])) if len(file.rounds) else (0, 0)
         resources = frozenset(np.flatnonzero((file.amounts != UNCHANGED).any(axis=1)).tolist())
@@ -107,15 +107,15 @@ class _LogContent(NamedTuple):
         slots = frozenset(name.rpartition(".")[0] if TASK_NAME.fullmatch(name) else name for name in names)
         return cls(_DATE.sub("", str(file.table.path)), names, slots, first, last, resources)
 
-    def takes_turns(self, other: "_LogContent") -> bool:
+    def takes_turns(self, other: _LogContent) -> bool:
         """Return whether one ends before the other begins."""
         return self.last < other.first or other.last < self.first
 
-    def compare(self, other: "_LogContent") -> float:
+    def compare(self, other: _LogContent) -> float:
         """Return how similar both are: 2 for one path, else the share of their containers that both have."""
         return 2.0 if self.path == other.path else len(self.slots & other.slots) / len(self.slots | other.slots)
 
-    def is_same_node(self, other: "_LogContent") -> bool:
+    def is_same_node(self, other: _LogContent) -> bool:
         """Return whether both have mostly the same containers, and these cannot be namesakes on two nodes."""
         take_turns = self.takes_turns(other)
         if take_turns and self.path == other.path:

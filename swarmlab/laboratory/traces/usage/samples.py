@@ -128,7 +128,7 @@ class UsageSamples(NamedTuple):
         """Whether the user wants each sample to hold until the next one, however late that is."""
         return self.table.settings.options.get("gaps") == "hold"
 
-    def on_node(self, node: str) -> "UsageSamples":
+    def on_node(self, node: str) -> UsageSamples:
         """Return the samples, all on this node."""
         return self._replace(node=node, names=[name._replace(node=node) for name in self.names])
 
@@ -322,7 +322,7 @@ def _find_dates(table: TextTable) -> str:
             continue
         try:
             is_date = parse_instant(table.plain(cells[0])) >= LATEST_START
-        except (ValueError, api.InvalidSpec):
+        except ValueError, api.InvalidSpec:
             continue
         names = table.peek("service")
         if is_date and len(set(zip(names, cells, strict=True))) > len(set(names)):

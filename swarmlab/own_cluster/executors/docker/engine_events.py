@@ -34,7 +34,7 @@ class ContainerWatch:
     `version` grows with each. An inspection stays valid while `version` is the same and `is_connected` is true.
     """
 
-    def __init__(self, events: "EngineEvents") -> None:
+    def __init__(self, events: EngineEvents) -> None:
         self._events = events
         self.version = 0
         self._waiting: list[asyncio.Future[None]] = []
@@ -111,7 +111,7 @@ class EngineEvents:
             except* api.ExecutorError as errors:
                 if self.connected_at != before or not self._first_attempt.is_set():
                     _log.warning("engine_silent error=%s", errors.exceptions[0])
-            except* (msgspec.DecodeError, KeyError, TypeError):
+            except* msgspec.DecodeError, KeyError, TypeError:
                 _log.exception("events_unreadable url=%s", self._engine.url)
             self._set_connected(False)
             await asyncio.sleep(RETRY_SECONDS)

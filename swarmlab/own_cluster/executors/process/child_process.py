@@ -41,7 +41,7 @@ class LaunchSpec(api.Value, frozen=True, kw_only=True):
 class ChildProcess:
     """A running process and the processes that it starts in its session."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]", pidfd: int, pipes: "list[_Pipe]") -> None:
+    def __init__(self, process: subprocess.Popen[bytes], pidfd: int, pipes: list[_Pipe]) -> None:
         self.pid = process.pid
         #: Start time in clock ticks since the boot. With the pid it identifies the process.
         self.started = start_time(process.pid) or 0
@@ -54,7 +54,7 @@ class ChildProcess:
         self._loop.add_reader(pidfd, self._on_end)
 
     @classmethod
-    def start(cls, launch: LaunchSpec, sink: Sink) -> "ChildProcess":
+    def start(cls, launch: LaunchSpec, sink: Sink) -> ChildProcess:
         """Start a process; `sink` receives its output in chunks. If it cannot be started: a final `ExecutorError`."""
         user, group, groups = launch.identity or (None, None, None)
         try:

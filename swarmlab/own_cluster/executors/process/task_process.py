@@ -204,7 +204,7 @@ class TaskProcess:
     def _read_record(self) -> ProcessRecord | None:
         try:
             return msgspec.json.decode((self.directories.task / _RECORD).read_bytes(), type=ProcessRecord)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return None  # the file is replaced atomically, so the preparation of a damaged one was never complete
 
 

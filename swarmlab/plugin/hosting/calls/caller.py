@@ -1,7 +1,7 @@
 """Calls plugins and strategies with a timeout and a circuit breaker."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -25,8 +25,6 @@ from swarmlab.plugin.hosting.calls.tracebacks import format_traceback, list_loca
 from swarmlab.plugin.hosting.calls.trial_turns import TrialTurns
 from swarmlab.plugin.strategy import Strategy
 
-_T = TypeVar("_T")
-_U = TypeVar("_U")
 #: Callback for each valid result: hook, plugin, {argument: value}, result.
 CallCallback = Callable[[str, str, Mapping[str, Any], object], None]
 #: Callback for durations: plugin, hook, duration.
@@ -91,18 +89,18 @@ class PluginCaller:
         if close := getattr(self.deadlines, "close", None):
             close()
 
-    def call(
+    def call[T, U](
         self,
-        work: Callable[[], _T],
+        work: Callable[[], T],
         plugin: str,
         hook: str,
-        otherwise: _U,
+        otherwise: U,
         *,
         timeout: api.Duration | None = None,
         arguments: Mapping[str, Any] | None = None,
         is_last: bool = True,
         scope: str = "",
-    ) -> _T | _U:
+    ) -> T | U:
         """Return the result of `work`, which calls a hook of a plugin; `otherwise` if that fails or is blocked.
 
         `timeout`: by default that of hooks. `arguments`: for `on_call`, which is not called without them.
@@ -119,7 +117,7 @@ class PluginCaller:
                 result = work()
             else:
                 result = self.call_with_timeout(work, plugin, hook, timeout or self.limits.hook, scope)
-        except (CallCancelled, KeyboardInterrupt):
+        except CallCancelled, KeyboardInterrupt:
             raise
         except BaseException as error:  # A plugin that calls sys.exit() must not end the manager.
             self._record_wait(began, scope)
@@ -196,9 +194,9 @@ class PluginCaller:
         if began is not None and self.on_duration is not None and self.deadlines is not None:
             self.on_duration(plugin, hook, api.between(began, self.deadlines.now()))
 
-    def call_with_timeout(
-        self, call: Callable[[], _T], plugin: str, hook: str, span: api.Duration, scope: str = ""
-    ) -> _T:
+    def call_with_timeout[T](
+        self, call: Callable[[], T], plugin: str, hook: str, span: api.Duration, scope: str = ""
+    ) -> T:
         """Return the result of `call`, or raise its exception, within the timeout `span`.
 
         The time of a nested call of another plugin does not count. If a nested call times out, its hook is blocked, and
@@ -229,7 +227,7 @@ class PluginCaller:
                 raise timeout
             self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook)
 
-    def run_untimed(self, work: Callable[[], _T]) -> _T:
+    def run_untimed[T](self, work: Callable[[], T]) -> T:
         """Return the result of `work`, the host's own work during a call. It does not count against the timeout."""
         if self._calls is None:
             return work()

@@ -2,12 +2,10 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import Literal, Protocol, TypeVar
+from typing import Literal, Protocol
 
 from swarmlab import api
 from swarmlab.api.errors import find_user_line
-
-T = TypeVar("T")
 
 #: "closed": calls are made. "open": calls are blocked. "half-open": one trial call decides.
 State = Literal["closed", "open", "half-open"]
@@ -57,7 +55,7 @@ class DeadlineRunner(Protocol):
     def now(self) -> api.Instant:
         """Return the current time."""
 
-    def run(self, work: Callable[[], T], due: Callable[[], api.Instant]) -> T:
+    def run[T](self, work: Callable[[], T], due: Callable[[], api.Instant]) -> T:
         """Return the result of `work`, or raise its exception.
 
         Raises:

@@ -4,9 +4,8 @@ import sys
 from collections.abc import Callable
 from contextlib import redirect_stderr, redirect_stdout
 from contextvars import ContextVar
-from typing import Any, TextIO, TypeVar
+from typing import Any, TextIO
 
-_T = TypeVar("_T")
 #: Whether `call_muted` runs. Each call of a plugin process carries it there.
 IS_MUTED = ContextVar("is muted", default=False)
 
@@ -24,7 +23,7 @@ class _MutableStream:
         return getattr(self._stream, name)
 
 
-def call_muted(work: Callable[[], _T]) -> _T:
+def call_muted[T](work: Callable[[], T]) -> T:
     """Return the result of `work`, during which `print` and `breakpoint` have no effect."""
     if IS_MUTED.get():
         return work()

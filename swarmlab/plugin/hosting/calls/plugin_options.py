@@ -24,4 +24,4 @@ class PluginOptions(dict[str, Any]):
         return super().__contains__(key) or super().__contains__(f"{self._plugin}.{key}")
 
     def get(self, key: str, default: Any = None, /) -> Any:
-        return self[key] if key in self else default  # noqa: SIM401 - this is `get`
+        return self[key] if key in self else default

@@ -5,7 +5,7 @@ The plugin process does so before it sends a result, and `validation` for code t
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from numbers import Real
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
@@ -31,8 +31,6 @@ from swarmlab.plugin.objects import NodeView, TaskView
 from swarmlab.plugin.terms import parse_term, to_node_key, to_service_text
 from swarmlab.plugin.views import ClusterView
 
-_T = TypeVar("_T")
-_V = TypeVar("_V", bound=api.Value)
 _MOVE_TYPES: tuple[type, ...] = (str, str, str, float, float)
 
 
@@ -43,7 +41,7 @@ def describe_type(value: object) -> str:
     return "None" if value is None else f"of the type {type(value).__name__}"
 
 
-def check_type(value: object, wanted: type[_T], what: str = "gave") -> _T:
+def check_type[T](value: object, wanted: type[T], what: str = "gave") -> T:
     """Return the value. Raises InvalidResult if it has another type than `wanted`; `what` begins the error."""
     if not isinstance(value, wanted):
         raise InvalidResult(f"{what} {describe_type(value)}, wanted {wanted.__name__}")
@@ -63,7 +61,7 @@ def _to_array(given: Any, empty_type: type) -> Any:
     return np.array(entries, None if entries else empty_type)
 
 
-def _with_arrays(value: _V, **empty_types: type) -> _V:
+def _with_arrays[V: api.Value](value: V, **empty_types: type) -> V:
     for name, empty_type in empty_types.items():
         if (given := getattr(value, name)) is not None and type(given) is not np.ndarray:
             value = replace(value, **{name: _to_array(given, empty_type)})

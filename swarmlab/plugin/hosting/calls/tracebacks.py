@@ -4,14 +4,12 @@ from collections.abc import Iterator
 from itertools import islice
 from traceback import FrameSummary, extract_tb, walk_tb
 from types import FrameType
-from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.api.errors import find_user_frames
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.objects import NodeView, TaskView
 
-_E = TypeVar("_E", bound=Exception)
 #: Frames at each end of a long traceback, variables of one frame, and exceptions of a chain.
 _END_FRAMES, _MOST_VARIABLES, _MOST_CAUSES = 10, 6, 3
 _FRAME = "  File "
@@ -21,7 +19,7 @@ class PluginTraceback(Exception):
     """The cause of an error whose frames are gone, or in another process. Its text is from `format_traceback`."""
 
 
-def with_traceback(error: _E, text: str) -> _E:
+def with_traceback[E: Exception](error: E, text: str) -> E:
     """Return the error with this text as its cause, where `format_traceback` and Python find it."""
     error.__cause__ = PluginTraceback(text) if text else None
     return error

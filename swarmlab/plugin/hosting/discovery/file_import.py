@@ -27,11 +27,11 @@ from swarmlab.api import PluginError, did_you_mean, summarize_exception
 INIT = "__init__.py"
 _CONFINED = "under `evaluate`, a file can read nothing beside it, so it must contain all its code and data"
 #: {absolute path: its last successful import}
-_IMPORTS: dict[Path, "FileImport"] = {}
+_IMPORTS: dict[Path, FileImport] = {}
 #: {absolute path: the `FileImport.sources` to import it with}, within `use_source`.
 _PINNED: dict[Path, dict[str, bytes]] = {}
 #: {absolute path: (its module, the load that has executed it)} for the files that are loaded together.
-_shared: dict[Path, tuple[ModuleType, "FileImport"]] = {}
+_shared: dict[Path, tuple[ModuleType, FileImport]] = {}
 #: {absolute path: the content that it has for all imports}, during an experiment.
 FROZEN_SOURCES = ContextVar[Mapping[str, bytes]]("frozen sources", default=MappingProxyType({}))
 _PREFIX = "swarmlab_file_"
@@ -150,7 +150,7 @@ class FileImport:
         for file in files:
             try:
                 tree = ast.parse(self._read(file))
-            except (OSError, SyntaxError, ValueError):
+            except OSError, SyntaxError, ValueError:
                 continue  # Its import reports the error, if it is ever imported.
             for name, level in list_imports(tree):
                 imports.append((name, level - len(Path(file).parts) if level else None))

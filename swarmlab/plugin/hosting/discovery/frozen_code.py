@@ -87,7 +87,7 @@ def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, b
         try:
             sources[path] = read_source(file)
             files += _list_helpers(Path(path), sources[path])
-        except (OSError, SyntaxError, ValueError):
+        except OSError, SyntaxError, ValueError:
             continue  # Its import reports the error, if it is ever imported.
     return sources
 
@@ -122,7 +122,7 @@ def _find_homes(name: str) -> list[Path]:
     """Return the paths of a top-level module of the user, without their suffix."""
     try:
         spec = None if name in _NOT_OF_USERS else find_spec(name)
-    except (ImportError, ValueError):  # The commit lacks it, or it was made without a file.
+    except ImportError, ValueError:  # The commit lacks it, or it was made without a file.
         return []
     if spec is None:
         return []

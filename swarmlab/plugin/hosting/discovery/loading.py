@@ -79,7 +79,7 @@ class Offers(UserDict[str, tuple[Any, str]]):
             self.data[name] = offer, origin = self._load(name, offer, origin), origin
         return offer, origin
 
-    def with_module(self, offers: Sequence[tuple[str, Any]], origin: str) -> "Offers":
+    def with_module(self, offers: Sequence[tuple[str, Any]], origin: str) -> Offers:
         """Return the offers plus those of a module, each (name, offer). Raises PluginError if a name is taken."""
         joined = dict(self.data)
         for name, offer in offers:
@@ -108,7 +108,7 @@ def _is_replaceable(name: str, origin: str) -> bool:
     return origin in SHIPPED and name not in _RESERVED
 
 
-def may_be_replaced(name: str, shipped: "Catalog") -> bool:
+def may_be_replaced(name: str, shipped: Catalog) -> bool:
     """Return whether an installed package may have a strategy or plugin in place of the shipped one of that name."""
     offer = raw_offers(shipped.strategies).get(name) or raw_offers(shipped.plugins).get(name)
     return offer is not None and _is_replaceable(name, offer[1]) and has_other_packages()
@@ -135,7 +135,7 @@ class PluginLoader(Protocol):
     def is_strategy(self, spec: str) -> bool:
         """As the function `is_strategy`, for a file."""
 
-    def load_installed(self, origins: Sequence[str]) -> "Catalog":
+    def load_installed(self, origins: Sequence[str]) -> Catalog:
         """Return the catalog of these entry points."""
 
 
@@ -301,7 +301,7 @@ def load_offers(
 
 
 @lru_cache(maxsize=1)
-def _find_entry_points(_folders: object) -> list[tuple["EntryPoint", str]]:
+def _find_entry_points(_folders: object) -> list[tuple[EntryPoint, str]]:
     """Return the entry points of `GROUP`, sorted, each with the name of its distribution.
 
     This reads a file of each installed package, so it is cached until a folder of `sys.path` changes.

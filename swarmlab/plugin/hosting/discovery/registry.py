@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from msgspec import field
 
@@ -31,7 +31,6 @@ CHOSEN_BY = "swarmlab.strategy.by"
 NODE_POOL = "node.labels.swarmlab.pool"
 #: {strategy: its former parameters}. Clusters and recordings may have stored them.
 _RETIRED = dict.fromkeys(("lasting", "lasting-moves", "optimal", "optimal-moves"), ("legacy",))
-_V = TypeVar("_V")
 
 
 class Choice(api.Value, frozen=True):
@@ -55,7 +54,7 @@ class Choices(api.Value, frozen=True):
     #: {pool: text}
     pools: Mapping[str, str] = field(default_factory=dict)
 
-    def changed(self, before: "Choices") -> tuple[tuple[str, str, str], ...]:
+    def changed(self, before: Choices) -> tuple[tuple[str, str, str], ...]:
         """Return (pool, text before, text now) of all differences; the cluster itself has the pool ""."""
         pairs = [("", before.cluster, self.cluster)]
         pairs += [
@@ -86,7 +85,7 @@ def parse_choice(text: str) -> Choice:
     return Choice(words[0], parameters)
 
 
-def drop_retired(strategies: Iterable[str], parameters: Mapping[str, _V]) -> dict[str, _V]:
+def drop_retired[V](strategies: Iterable[str], parameters: Mapping[str, V]) -> dict[str, V]:
     """Return stored parameters without those that the strategies no longer have."""
     retired = {key for name in strategies for key in _RETIRED.get(name, ())}
     return {key: value for key, value in parameters.items() if key not in retired}
@@ -384,7 +383,7 @@ class PluginRegistry:
         self.pools = {pool: strategy for pool, strategy in found if strategy is not None}
         self.proposers = self._collect_proposers()
 
-    def replace(self, other: "PluginRegistry") -> None:
+    def replace(self, other: PluginRegistry) -> None:
         """Use the plugins and the started strategies of `other` from now on. All others are created again."""
         self.loaded_hooks, self.sources = other.loaded_hooks, other.sources
         self.strategy_usages, self._plugin_usages = other.strategy_usages, other._plugin_usages

@@ -92,7 +92,7 @@ class TracedTask(Opaque):
         vars(name).update(vars(self._task.service), _find=lambda _: self._run.end("reads a member of task.service"))
         return self._reveal(Fact("service"), name, _TracedService)
 
-    def _reveal(self, fact: Fact, value: object, opaque: "type[_WithheldValue]") -> object:
+    def _reveal(self, fact: Fact, value: object, opaque: type[_WithheldValue]) -> object:
         if fact in self._facts:
             return value
         self.withheld.add(fact)

@@ -103,8 +103,8 @@ class Fork(api.Value, frozen=True, tag=True):
 
     comparison: str
     operands: tuple[int, int]
-    if_true: "Block"
-    if_false: "Block"
+    if_true: Block
+    if_false: Block
 
 
 class Block(api.Value, frozen=True):

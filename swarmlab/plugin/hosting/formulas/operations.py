@@ -27,7 +27,7 @@ class Operator(NamedTuple):
 def _call_or_nan(function: Callable[..., float], *operands: float) -> float:
     try:
         return function(*operands)
-    except (ArithmeticError, TypeError, ValueError):
+    except ArithmeticError, TypeError, ValueError:
         return math.nan  # The formula tests for it, and leaves the error to a call.
 
 
@@ -41,7 +41,7 @@ def map_over_nodes(function: Callable[..., float], operands: Sequence[Any], node
     lists = [column.tolist() for column in columns]
     try:
         results = list(map(function, *lists))
-    except (ArithmeticError, TypeError, ValueError):
+    except ArithmeticError, TypeError, ValueError:
         results = list(map(partial(_call_or_nan, function), *lists))
     found = np.zeros(len(nodes))
     found[nodes] = np.array(results)[places]

@@ -10,7 +10,7 @@ from typing import Any
 
 from swarmlab.plugin.hosting.formulas.arguments import TracedTasks
 from swarmlab.plugin.hosting.formulas.operations import MATH_FUNCTIONS
-from swarmlab.plugin.hosting.formulas.symbols import IS_SUM_COMPENSATED, Symbol, TraceRun
+from swarmlab.plugin.hosting.formulas.symbols import Symbol, TraceRun
 
 
 class _Substitute:
@@ -66,7 +66,7 @@ def _choose(name: str, *given: Any) -> object:
 def _sum(values: Iterable[Any], *start: Any) -> object:
     terms = list(values)
     run = _find_run(terms)
-    if run is not None and IS_SUM_COMPENSATED and not start:
+    if run is not None and not start:
         symbols = [run.to_symbol(term) for term in terms if type(term) is not int or term]
         if not any(symbol.bound for symbol in symbols):
             return run.apply("sum", symbols)

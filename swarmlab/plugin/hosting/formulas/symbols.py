@@ -15,8 +15,6 @@ from swarmlab.plugin.hosting.plain.node_probe import SPECIAL_METHODS
 EXACT = 2**53
 #: Most steps and comparisons of one run.
 LONGEST_RUN = 1000
-#: Whether `sum` compensates the rounding errors of floats.
-IS_SUM_COMPENSATED = sys.version_info >= (3, 12)
 
 
 class RunEnded(BaseException):
@@ -50,7 +48,7 @@ class TraceRun:
         if self.doubt or len(self._numbers) + len(self.outcomes) >= LONGEST_RUN:
             self.end(f"comes after more than {LONGEST_RUN:,} operations")
 
-    def add(self, step: Step, bound: float = 0, *, is_int: bool = False) -> "Symbol":
+    def add(self, step: Step, bound: float = 0, *, is_int: bool = False) -> Symbol:
         """Return the symbol for a step. A guard keeps its `bound` below `EXACT`."""
         if step not in self._numbers:
             self._check_length()
@@ -59,12 +57,12 @@ class TraceRun:
         symbol = Symbol(self, self._numbers[step], min(bound, EXACT - 1), is_int=is_int)
         return self.guard(symbol, EXACT) if bound >= EXACT else symbol
 
-    def apply(self, name: str, operands: Iterable[Any], bound: float = 0, *, is_int: bool = False) -> "Symbol":
+    def apply(self, name: str, operands: Iterable[Any], bound: float = 0, *, is_int: bool = False) -> Symbol:
         """Return the symbol for an operation on numbers or symbols."""
         numbers = tuple(self.to_symbol(operand).number for operand in operands)
         return self.add(Operation(name, numbers), bound, is_int=is_int)
 
-    def guard(self, symbol: "Symbol", limit: float = math.inf) -> "Symbol":
+    def guard(self, symbol: Symbol, limit: float = math.inf) -> Symbol:
         """Return the symbol, after a `Guard` for it."""
         self.add(Guard(symbol.number, limit))
         return symbol
@@ -78,7 +76,7 @@ class TraceRun:
             self.blocks.append([])
         return self.outcomes[key]
 
-    def to_symbol(self, value: Any) -> "Symbol":
+    def to_symbol(self, value: Any) -> Symbol:
         """Return the symbol for a number."""
         if type(value) is Symbol:
             return value
@@ -128,7 +126,7 @@ class Symbol(Opaque):
     def __ne__(self, other: object) -> bool:
         return not self == other
 
-    def __round__(self, digits: object = None) -> "Symbol":
+    def __round__(self, digits: object = None) -> Symbol:
         if digits is None:
             return self._to_integer("round")
         if type(digits) is not int or digits < 0:
@@ -138,18 +136,19 @@ class Symbol(Opaque):
     def _compare(self, name: str, other: object) -> bool:
         return self._run.compare(name, self, other)
 
-    def _change_sign(self, name: str) -> "Symbol":
+    def _change_sign(self, name: str) -> Symbol:
         return self._run.apply(name, [self], self.bound, is_int=self.is_int)
 
-    def _to_integer(self, name: str) -> "Symbol":
+    def _to_integer(self, name: str) -> Symbol:
         return self._run.apply(name, [self], EXACT, is_int=True)
 
-    def _combine(self, name: str, other: object, *, is_reflected: bool = False) -> "Symbol":
+    def _combine(self, name: str, other: object, *, is_reflected: bool = False) -> Symbol:
         run = self._run
         operands = (other, self) if is_reflected else (self, other)
         left, right = map(run.to_symbol, operands)
         is_int = left.is_int and right.is_int and name not in ("truediv", "pow")
-        if IS_SUM_COMPENSATED and name == "add" and not is_int and not _is_at_operator(sys._getframe(2)):
+        # `sum` compensates the rounding errors of floats, so its additions differ from those of `+`.
+        if name == "add" and not is_int and not _is_at_operator(sys._getframe(2)):
             run.end("has a sum of both integers and floats")
         if name in ("truediv", "floordiv", "mod") and not operands[1]:
             raise ZeroDivisionError

@@ -233,11 +233,11 @@ class HookImplementations:
         #: Whether a group without affinity labels is known to have no terms of its own.
         self.terms_need_labels = all(_needs_labels(plugins[each.plugin]) for each in self.affinities)
 
-    def without(self, hook: str) -> "HookImplementations":
+    def without(self, hook: str) -> HookImplementations:
         """Return a copy without the implementations of one hook."""
         return HookImplementations(self.plugins, self.options, self.given, {**self.by_hook, hook: ()})
 
-    def without_plugins(self, names: Container[str]) -> "HookImplementations":
+    def without_plugins(self, names: Container[str]) -> HookImplementations:
         """Return a copy in which these plugins are still loaded, but implement no hook."""
         by_hook = {
             hook: tuple(each for each in functions if each.plugin not in names)
@@ -271,7 +271,7 @@ def _find_resize(plugin: object) -> str:
     try:
         source = inspect.getsource(plugin if inspect.ismodule(plugin) else type(plugin))
         nodes = ast.walk(ast.parse(textwrap.dedent(source))) if "size" in source else ()
-    except (OSError, TypeError, SyntaxError):  # It has no source of its own.
+    except OSError, TypeError, SyntaxError:  # It has no source of its own.
         return ""
     for node in nodes:
         match node:

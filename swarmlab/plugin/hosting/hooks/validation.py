@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
 from numbers import Real
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
@@ -50,7 +50,6 @@ from swarmlab.plugin.strategy import AIMS, API, POD_SPREADINGS, Strategy
 from swarmlab.plugin.views import ClusterView
 
 _METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
-_T = TypeVar("_T")
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _NUMBER = (int, float)
 _FLOAT64 = np.dtype(np.float64)
@@ -188,7 +187,7 @@ def coerce_parameter(value: Any, default: Any, plugin: str, name: str) -> Any:
     elif not isinstance(value, bool):
         try:
             read = kind(value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             read = None
         if read is not None and (kind is not float or math.isfinite(read)):
             return read
@@ -465,12 +464,12 @@ def _is_one_integer(array: Any) -> bool:
     return isinstance(array, np.ndarray) and array.shape == (1,) and array.dtype.kind in "iu"
 
 
-def call_located(function: Callable[..., _T], *arguments: Any) -> _T:
+def call_located[T](function: Callable[..., T], *arguments: Any) -> T:
     """Return the result of a hook or method. The plain form checks results within the call, so this adds the line."""
     return validate_result(function, function, *arguments) if has_plain_form(function) else function(*arguments)
 
 
-def validate_result(function: object, check: Callable[..., _T], *arguments: Any) -> _T:
+def validate_result[T](function: object, check: Callable[..., T], *arguments: Any) -> T:
     """Return `check(*arguments)` for a result of `function`. An InvalidResult gets the function's file and line."""
     try:
         return check(*arguments)
@@ -555,7 +554,7 @@ def source_location(thing: Any) -> str:
         file = inspect.getsourcefile(thing)
         code = getattr(thing, "__code__", None)
         line = code.co_firstlineno if code is not None else inspect.getsourcelines(thing)[1]
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return ""
     return f" ({file.rpartition('/')[2]}, line {line})" if file and not file.startswith("<") else ""
 

@@ -236,7 +236,7 @@ def _check_step(step: dis.Instruction, before: dis.Instruction, rules: _Rules) -
 
 
 def _is_singleton(constant: dis.Instruction) -> bool:
-    """Return whether it loads None, True, False or a built-in name. Python 3.14 compares the latter for `any(...)`."""
+    """Return whether it loads None, True, False or a built-in name. Python compares the latter for `any(...)`."""
     return constant.argrepr.isidentifier() or constant.argrepr.startswith("<")
 
 

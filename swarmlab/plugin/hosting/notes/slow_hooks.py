@@ -1,11 +1,9 @@
 """Finds the lines that keep filters and scores from their shortcuts, if that has slowed a run down."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
 
-_T = TypeVar("_T")
 #: The hooks that have shortcuts.
 TIMED_HOOKS = ("score", "swarmlab_filter", "swarmlab_score")
 #: They are slow if they take more than these seconds, and more than this share of a run.
@@ -23,7 +21,7 @@ class SlowHooks:
         #: Whether any ladder was computed. Only that shows a doubt, so the first one need not save time.
         self.has_ladder = False
 
-    def call(self, function: HookFunction, hook: str, work: Callable[[], _T]) -> _T:
+    def call[T](self, function: HookFunction, hook: str, work: Callable[[], T]) -> T:
         """Return the result of `work`, which calls the function."""
         self._doubts.setdefault((function, hook), "")
         began = self._clock()

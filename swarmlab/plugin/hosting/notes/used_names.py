@@ -3,14 +3,12 @@
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from difflib import get_close_matches
-from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.api.label_keys import to_label_key
 from swarmlab.plugin.names import USED_NAMES, NameKind
 from swarmlab.plugin.nodes import NodeTable
 
-_T = TypeVar("_T")
 #: Most names of the cluster that are stored. Beyond that, no name is reported as unknown.
 MOST_KNOWN = 200_000
 #: Most unknown names that are reported for one plugin.
@@ -30,7 +28,7 @@ class UsedNames:
         self._unread: NodeTable | None = None
         self._version: object = None
 
-    def record(self, plugin: str | None, work: Callable[[], _T]) -> _T:
+    def record[T](self, plugin: str | None, work: Callable[[], T]) -> T:
         """Return the result of `work`, and keep the names that it uses for this plugin, if any."""
         token = USED_NAMES.set(None if plugin is None else self._used[plugin])
         try:

@@ -6,7 +6,7 @@ An object has what seldom changes, such as names and labels. It reads all else f
 from collections import Counter, defaultdict
 from collections.abc import Callable, Container, Mapping, Sequence
 from functools import cached_property
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import numpy as np
 from msgspec.structs import asdict
@@ -26,8 +26,6 @@ from swarmlab.plugin.nodes import NodeTable, TaskUsage
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 from swarmlab.plugin.views import ClusterView
 
-_T = TypeVar("_T", NodeView, ServiceView, TaskView)
-
 
 class _Reader(Protocol):
     view: ClusterView
@@ -37,15 +35,12 @@ class _Reader(Protocol):
     def find_service(self, service: api.ServiceId) -> ServiceView: ...
 
 
-_R = TypeVar("_R", bound=_Reader)
-
-
-class PlainObjects(Generic[_R]):
+class PlainObjects[R: _Reader]:
     """Binds objects, and keeps them. `list_keys` returns the texts in the function's sets and dictionaries."""
 
-    reader: _R
-    nodes: "_NodeObjects"
-    services: "_ServiceObjects"
+    reader: R
+    nodes: _NodeObjects
+    services: _ServiceObjects
 
     def __init__(self, list_keys: Callable[[], Container[str]] = frozenset) -> None:
         self._list_keys = list_keys
@@ -56,7 +51,7 @@ class PlainObjects(Generic[_R]):
         #: The usage of the tasks, once it was read from this version of the cluster.
         self.task_usage: Mapping[api.TaskId, TaskUsage] | None = None
 
-    def follow(self, reader: _R) -> None:
+    def follow(self, reader: R) -> None:
         """Let the objects show the view of this reader from now on."""
         self.reader, serials = reader, reader.view._serials
         if not serials[0] or serials[0] != self.serials[0]:
@@ -72,7 +67,7 @@ class PlainObjects(Generic[_R]):
     def _keys(self) -> Container[str]:
         return self._list_keys()
 
-    def bind(self, cls: type[_T], stored: _T, **changes: Any) -> _T:
+    def bind[T: (NodeView, ServiceView, TaskView)](self, cls: type[T], stored: T, **changes: Any) -> T:
         """Return a copy of an object that reads from here."""
         bound = cls(**asdict(stored) | changes)
         vars(bound).update(_objects=self, _stored=stored, _seen_at=self.reader.now)

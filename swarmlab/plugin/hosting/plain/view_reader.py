@@ -23,7 +23,7 @@ LEAST_READS = 16
 class ViewReader(TableReader):
     """Reads one view for the objects of a plain function, from now on. `group`: the tasks that are being placed."""
 
-    def __init__(self, objects: "PlainObjects[ViewReader]", view: ClusterView, group: Group | None = None) -> None:
+    def __init__(self, objects: PlainObjects[ViewReader], view: ClusterView, group: Group | None = None) -> None:
         super().__init__(view.nodes)
         self.objects, self.view, self.group, self.now = objects, view, group, view.now
         self._stack = find_stack(group.labels) if group else ""
@@ -59,7 +59,7 @@ class ViewReader(TableReader):
             self._moved[move.task] = move.to
             movable.pop(move.task, None)
 
-    def find_latest(self) -> "ViewReader":
+    def find_latest(self) -> ViewReader:
         """Return the reader that the objects have now, after all moves."""
         return self.objects.reader
 

@@ -10,13 +10,10 @@ import threading
 import time
 from collections.abc import Callable
 from types import FrameType
-from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.plugin import CallCancelled
 from swarmlab.plugin.hosting.calls.caller import PluginCaller
-
-T = TypeVar("T")
 
 #: Seconds until the next attempt if the manager's own code runs at the deadline.
 _RETRY_SECONDS = 0.002
@@ -32,7 +29,7 @@ class CallInterrupted(CallCancelled):
     """The deadline of a call inside the manager has passed."""
 
 
-def run_interruptible(work: Callable[[], T], due: Callable[[], api.Instant], now: Callable[[], api.Instant]) -> T:
+def run_interruptible[T](work: Callable[[], T], due: Callable[[], api.Instant], now: Callable[[], api.Instant]) -> T:
     """Return the result of `work`. Raise `CallInterrupted` in it after `due()`.
 
     Time in which this thread did not run does not count: a busy or suspended machine is no fault of a strategy. Other

@@ -156,7 +156,7 @@ def _run_exit_handlers(namespaces: Collection[int], seconds: float) -> None:
         atexit.unregister(handler)
         try:
             _call_with_limit(handler, max(due - time.monotonic(), _LATE_SECONDS))
-        except (Exception, SystemExit):
+        except Exception, SystemExit:
             _log.exception("exit-handler-failed handler=%s", repr(handler))
 
 

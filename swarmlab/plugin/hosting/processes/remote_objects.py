@@ -184,7 +184,7 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
             known.update(dict.fromkeys((task.id, *found[1]), found))
         return known[task.id]
 
-    def after(self, change: Any) -> "RemoteView":
+    def after(self, change: Any) -> RemoteView:
         name = next((name for name, kind in BRANCHES.items() if isinstance(change, kind)), "")
         if not name:
             raise TypeError(f"view.after got {type(change).__name__}, wanted: Plan, Placement or Moves")

@@ -190,7 +190,7 @@ class NodeReservations:
         """Return the nodes that are not reserved before this time."""
         return self._ends[: self._size] >= end
 
-    def without(self, job: str) -> "NodeReservations":
+    def without(self, job: str) -> NodeReservations:
         """Return the reservations of all other jobs."""
         if job not in self.bookings:
             return self

@@ -35,7 +35,7 @@ class QueueTimes:
     #: That of the present turn.
     placer: JobPlacer
 
-    def __init__(self, nodes_of: Callable[["TrackedJob"], Ints]) -> None:
+    def __init__(self, nodes_of: Callable[[TrackedJob], Ints]) -> None:
         self.nodes_of = nodes_of
         self.now = api.Instant(0)
         #: {name: job that is held back}, and {name of a job or an array: those of them that need it}

@@ -507,7 +507,7 @@ class SlotRules(MoveRules):
         overlay = find_changed_overlay(self._snapshot, service, node) if effect else ""
         return explain_node_write(self._snapshot, node, effect, overlay) if overlay else None
 
-    def closed_nodes(self, nodes: NodeTable) -> "ClosedNodes | None":
+    def closed_nodes(self, nodes: NodeTable) -> ClosedNodes | None:
         """Return `check_target` as a filter of the strategy's view; None if it refuses no node."""
         table = self._snapshot.table(api.Node)
         closed = self._facts.get("closed nodes", lambda: [*filter(why_closed, table.rows())], table)

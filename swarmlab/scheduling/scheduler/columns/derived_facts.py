@@ -1,12 +1,10 @@
 """Values that follow from immutable objects of the store, and so outlive the view that first needed them."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
-
-_T = TypeVar("_T")
 
 
 class DerivedFacts:
@@ -17,7 +15,7 @@ class DerivedFacts:
         #: {kind: (the table that was read last, {id of one of its objects: the facts of that object})}
         self._owned: dict[type[api.StoreObject], tuple[object, dict[str, DerivedFacts]]] = {}
 
-    def of(self, view: Snapshot, kind: type[api.StoreObject], key: str) -> "DerivedFacts":
+    def of(self, view: Snapshot, kind: type[api.StoreObject], key: str) -> DerivedFacts:
         """Return the facts of one object, such as a service. They are dropped after it has left the store."""
         table = view.table(kind)
         last, owned = self._owned.get(kind, (None, {}))
@@ -28,7 +26,7 @@ class DerivedFacts:
             owned[key] = DerivedFacts()
         return owned[key]
 
-    def get(self, name: str, compute: Callable[[], _T], *inputs: object) -> _T:
+    def get[T](self, name: str, compute: Callable[[], T], *inputs: object) -> T:
         """Return the result of `compute`, which is called again only if `inputs` have changed.
 
         They must include all that the value depends on, such as tables of the store. The value may be a cache.
@@ -36,5 +34,5 @@ class DerivedFacts:
         found = self._values.get(name)
         if found is None or found[0] != inputs:
             found = self._values[name] = inputs, compute()
-        value: _T = found[1]
+        value: T = found[1]
         return value

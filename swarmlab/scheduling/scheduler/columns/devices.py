@@ -74,7 +74,7 @@ class DeviceTable:
 
     def with_claims(
         self, nodes: Ints, counts: Ints, width: int, depth: int, rows: Sequence[tuple[int, ...]] | None
-    ) -> "DeviceTable":
+    ) -> DeviceTable:
         """Return the table after each task took `depth` thousandths of `width` devices; negative counts release them.
 
         `rows`: the devices of each task, node by node. None: chosen by `tightest`.

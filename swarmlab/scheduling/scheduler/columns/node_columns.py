@@ -4,7 +4,7 @@ from collections import Counter, deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
 from operator import sub
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -34,10 +34,8 @@ from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.scheduling.scheduler.columns.node_traits import TraitColumns
 from swarmlab.scheduling.scheduler.columns.service_index import PodServiceIndex
 
-K = TypeVar("K")
 
-
-class CopyOnWriteCounters(Generic[K]):
+class CopyOnWriteCounters[K]:
     """Counters {key: {row: count}} without zeros, with immutable snapshots.
 
     The first change of a key after a snapshot copies the counts of that key only.
@@ -111,7 +109,7 @@ class CopyOnWriteArray:
         #: The argument and the result of `snapshot`, until the next write.
         self._shared: tuple[NodeRows, npt.NDArray[Any]] | None = None
 
-    def snapshot(self, nodes: "NodeRows") -> npt.NDArray[Any]:
+    def snapshot(self, nodes: NodeRows) -> npt.NDArray[Any]:
         """Return an immutable snapshot in the order of the node ids. The next write copies the array."""
         if self._shared is None or self._shared[0] is not nodes:
             self._shared = nodes, read_only(self.array[nodes.selector])

@@ -3,7 +3,7 @@
 import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
@@ -36,7 +36,6 @@ from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, held_units, t
 from swarmlab.scheduling.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
 
-Column = TypeVar("Column", Ints, Counts)
 #: (service whose tasks changed in the last step, the lineage of the branch before); each branch has its own object.
 Lineage = tuple[api.ServiceId, "Lineage | None"]
 #: Longest list of added tasks; a longer one is summed up.
@@ -106,7 +105,7 @@ class BranchNodeTable(NodeTable):
         self._usage_before: tuple[dict[str, Floats], Ints] | None = None
 
     @classmethod
-    def of(cls, base: BaseColumns) -> "BranchNodeTable":
+    def of(cls, base: BaseColumns) -> BranchNodeTable:
         """Return the root of all branches."""
         table = cls(base, base.cpu_free, base.memory_free, base.tasks, {}, _NO_TASKS, _NO_TASKS)
         table.lineage, table.replaced = (api.ServiceId(""), None), base.replaced_places
@@ -367,7 +366,7 @@ class BranchNodeTable(NodeTable):
 
     def with_tasks(
         self, group: Group, nodes: Ints, counts: Ints, devices: DeviceChoice | None = None
-    ) -> "BranchNodeTable":
+    ) -> BranchNodeTable:
         """Return the branch with `counts` more tasks of the group on each of `nodes`; negative counts remove tasks.
 
         `devices`: as from `choose_devices`, for the families where the strategy chose; for removed tasks, all families.
@@ -412,7 +411,7 @@ class BranchNodeTable(NodeTable):
 
     def with_released(
         self, released: Iterable[tuple[api.TaskId, int, Reservation]], service: api.ServiceId
-    ) -> "BranchNodeTable":
+    ) -> BranchNodeTable:
         """Return the branch without these tasks of a service, each (id, node, reservation), without ports and devices.
 
         It equals `with_tasks` for each, but copies the columns once: a reservation of a queue removes hundreds.
@@ -445,7 +444,7 @@ class BranchNodeTable(NodeTable):
         table._devices, table.last_change, table.unreserved = self._devices, last, read_only(unreserved)
         return table
 
-    def with_room(self, room: NodeRoom, sign: int) -> "BranchNodeTable":
+    def with_room(self, room: NodeRoom, sign: int) -> BranchNodeTable:
         """Return the branch in which the room is free (1), or used again (-1)."""
         if (node := self.index(room.node)) is None:
             return self
@@ -461,7 +460,7 @@ class BranchNodeTable(NodeTable):
         table._devices, table.last_change, table.unreserved = self._devices, self.last_change, self.unreserved
         return table
 
-    def with_full_nodes(self, nodes: Flags) -> "BranchNodeTable":
+    def with_full_nodes(self, nodes: Flags) -> BranchNodeTable:
         """Return the branch in which these nodes have no free CPUs and no free memory."""
         cpu_free, memory_free = (read_only(np.where(nodes, 0, free)) for free in (self.cpu_free, self.memory_free))
         table = BranchNodeTable(
@@ -472,7 +471,7 @@ class BranchNodeTable(NodeTable):
         table._devices, table.last_change, table.unreserved = self._devices, self.last_change, self.unreserved
         return table
 
-    def with_replaced(self, group: Group, node: int) -> "BranchNodeTable":
+    def with_replaced(self, group: Group, node: int) -> BranchNodeTable:
         """Return the branch in which a newer task replaces one of the group on the node at this place.
 
         The task keeps its resources, but the numbers of tasks no longer include it.
@@ -507,7 +506,9 @@ def _job_key(group: Group) -> api.ServiceId:
     return api.ServiceId(f"job {group.job or group.id}")
 
 
-def _take(free: Column, nodes: Ints, counts: Ints, need: int, least: int = 0) -> tuple[Column, int]:
+def _take[Column: (Ints, Counts)](
+    free: Column, nodes: Ints, counts: Ints, need: int, least: int = 0
+) -> tuple[Column, int]:
     """Return the column after each task on `nodes` has subtracted `need`, and its lower bound; before: `least`."""
     size = len(nodes)
     if not need or not size:

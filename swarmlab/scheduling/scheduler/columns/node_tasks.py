@@ -1,7 +1,7 @@
 """The tasks of each node on any branch, as lists. A branch itself has only counts, and the changes that led to it."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import numpy as np
 from msgspec.structs import astuple, replace
@@ -11,13 +11,13 @@ from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Group, TaskView
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 
-_Tasks: TypeAlias = tuple[TaskView, ...]
+type _Tasks = tuple[TaskView, ...]
 
 
 class TaskChange(api.Value, frozen=True, eq=False, gc=True):
     """The last change of a branch."""
 
-    before: "TaskChange | None"
+    before: TaskChange | None
     subject: Group | api.TaskId
     nodes: Iterable[int]
     #: Tasks for each of `nodes`; negative numbers remove tasks.

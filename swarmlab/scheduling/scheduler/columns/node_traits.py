@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -27,7 +27,6 @@ MAX_VALUES = 2048
 #: Most taints that have a refusal of their own. Autoscalers give each node another value.
 MAX_TAINTS = 8
 _NAME = "metadata.name"
-_T = TypeVar("_T")
 
 
 class LabelDomains(NamedTuple):
@@ -75,9 +74,9 @@ class TraitColumns:
         self._traits = [_read_traits(node) for node in nodes]
         self._cache: dict[Hashable, Any] = {}
 
-    def cached(self, key: Hashable, compute: Callable[[], _T]) -> _T:
+    def cached[T](self, key: Hashable, compute: Callable[[], T]) -> T:
         """Return the value under `key`, computed on first use. It is dropped when a node changes."""
-        found: _T | None = self._cache.get(key)
+        found: T | None = self._cache.get(key)
         if found is None:
             if len(self._cache) >= MAX_VALUES:
                 self._cache.clear()

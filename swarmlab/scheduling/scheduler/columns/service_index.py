@@ -1,7 +1,7 @@
 """Index of the services that stand for pods: which of them each selector selects, and whose terms have it."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import (
@@ -22,7 +22,6 @@ _Anchor = tuple[str, str, str]
 _EVERY_POD: _Anchor = ("", "", "")
 #: Score that a running pod's required affinity gives. Source: kube-scheduler, hardPodAffinityWeight.
 HARD_WEIGHT: Final = 1
-_K = TypeVar("_K")
 
 
 class ServiceSet:
@@ -247,14 +246,14 @@ def _anchor_choices(selector: PodSelector) -> Iterator[tuple[_Anchor, ...]]:
     yield (_EVERY_POD,)
 
 
-def _count(sets: dict[_K, ServiceSet], key: _K, service: api.ServiceId, weight: int) -> None:
+def _count[K](sets: dict[K, ServiceSet], key: K, service: api.ServiceId, weight: int) -> None:
     services = sets.setdefault(key, ServiceSet())
     services.add(service, weight)
     if not services.weights:
         del sets[key]
 
 
-def _discard(index: dict[_Anchor, dict[_K, None]], anchor: _Anchor, entry: _K) -> None:
+def _discard[K](index: dict[_Anchor, dict[K, None]], anchor: _Anchor, entry: K) -> None:
 
     del index[anchor][entry]
     if not index[anchor]:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush
 from itertools import islice, pairwise
 from operator import attrgetter
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -34,10 +34,9 @@ LEAST_BACKLOG = 10
 #: Up to so many entries, it is faster to check the shape of each than to compare all sizes at once.
 FEW_ENTRIES = 30
 _FIRST = attrgetter("first")
-T = TypeVar("T")
 
 
-class _ListEnd(Sequence[T]):
+class _ListEnd[T](Sequence[T]):
     """A list from one place on, until that list changes. A round splits off a few tasks, and copies only these."""
 
     def __init__(self, items: list[T], first: int = 0) -> None:

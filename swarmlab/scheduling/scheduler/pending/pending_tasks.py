@@ -42,7 +42,7 @@ class TaskBatch(api.Value, frozen=True):
     is_apart: bool = False
 
     @classmethod
-    def of(cls, name: str, tasks: Sequence[api.Task]) -> "TaskBatch":
+    def of(cls, name: str, tasks: Sequence[api.Task]) -> TaskBatch:
         """Return the batch of these tasks."""
         return cls(name, tuple(tasks), tuple([task.id for task in tasks]))
 
@@ -53,18 +53,18 @@ class TaskBatch(api.Value, frozen=True):
         group = to_group(self.id, first, service, len(self.tasks))
         return replace(group, max_replicas=1) if self.is_apart else group
 
-    def to_part(self, tasks: Sequence[api.Task]) -> "TaskBatch":
+    def to_part(self, tasks: Sequence[api.Task]) -> TaskBatch:
         """Return these of its tasks, with an id that no other part has."""
         return self if len(tasks) == len(self.tasks) else self.of(f"{self.id}/{tasks[0].id}", tasks)
 
-    def split(self, count: int) -> tuple["TaskBatch", "TaskBatch"]:
+    def split(self, count: int) -> tuple[TaskBatch, TaskBatch]:
         """Return the oldest `count` tasks, and the others."""
         return (
             TaskBatch(self.id, self.tasks[:count], self.names[:count], self.is_apart),
             TaskBatch(self.id, self.tasks[count:], self.names[count:], self.is_apart),
         )
 
-    def without(self, names: Container[api.TaskId]) -> "TaskBatch":
+    def without(self, names: Container[api.TaskId]) -> TaskBatch:
         """Return the batch without these tasks."""
         tasks = tuple([task for task in self.tasks if task.id not in names])
         return TaskBatch(self.id, tasks, tuple([task.id for task in tasks]), self.is_apart)
@@ -118,7 +118,7 @@ class PendingTasks:
         """Return the number of tasks that were pending after the last round, or a few more."""
         return len(self._codes)
 
-    def for_round(self, only: Collection[api.TaskId] | None = None, snapshot: Snapshot | None = None) -> "RoundTasks":
+    def for_round(self, only: Collection[api.TaskId] | None = None, snapshot: Snapshot | None = None) -> RoundTasks:
         """Return the tasks of a round, or `only` these. Drop those whose service `snapshot` lacks."""
         if self._codes:
             for task_id in [*filterfalse(self.tasks.__contains__, self._codes if only is None else only)]:

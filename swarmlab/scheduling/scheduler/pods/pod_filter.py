@@ -178,7 +178,7 @@ class PodFilter:
             found.append(BoundSpread(term, services, topology, counted, domains, counts_self))
         return found
 
-    def as_declared(self) -> "PodFilter":
+    def as_declared(self) -> PodFilter:
         """Return the filter whose terms are not widened."""
         return (
             self

@@ -1,7 +1,6 @@
 """Affinity index: the terms that plugins give each service, and the services that these terms refer to."""
 
 from collections.abc import Iterable, Sequence, Set
-from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
@@ -20,8 +19,6 @@ from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 _Target = str | tuple[str, str]
 #: (plugin, term)
 PluginTerm = tuple[str, Term]
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 
 class AffinityIndex:
@@ -203,7 +200,7 @@ def _targets_of_term(term: Term) -> tuple[_Target, ...]:
     return (term.service,) if term.service and term.service != OWN else ()
 
 
-def _drop(index: dict[_K, dict[api.ServiceId, _V]], key: _K, service: api.ServiceId) -> None:
+def _drop[K, V](index: dict[K, dict[api.ServiceId, V]], key: K, service: api.ServiceId) -> None:
     entries = index.get(key)
     if entries is not None and service in entries:
         del entries[service]

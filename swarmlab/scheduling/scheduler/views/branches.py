@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from swarmlab import api
 from swarmlab.plugin import Placement
@@ -15,12 +15,11 @@ class NumberedBranch(Protocol):
     branch: int
 
 
-View = TypeVar("View", bound=NumberedBranch)
 #: Number of cached branches of one view. The others are computed again.
 LIMIT = 100_000
 
 
-class BranchStep(api.Value, Generic[View], frozen=True, gc=True):
+class BranchStep[View: NumberedBranch](api.Value, frozen=True, gc=True):
     """The placement that leads from one branch to the next."""
 
     before: View
@@ -28,10 +27,10 @@ class BranchStep(api.Value, Generic[View], frozen=True, gc=True):
 
 
 #: Returns the reasons of a step, from the branch before it; None if they are not needed.
-NoteFunction = Callable[[View, Placement], LazyDecisionRecord | None]
+type NoteFunction[View: NumberedBranch] = Callable[[View, Placement], LazyDecisionRecord | None]
 
 
-class BranchCache(Generic[View]):
+class BranchCache[View: NumberedBranch]:
     """Placements that were tried on each branch and fitted.
 
     Branches have numbers; the root has 0. A strategy that reads the capacity, places tasks within it and continues on
@@ -76,7 +75,7 @@ class BranchCache(Generic[View]):
             self.notes = None
 
 
-class BranchNotes(Generic[View]):
+class BranchNotes[View: NumberedBranch]:
     """Notes about steps, by the number of the branch after each."""
 
     def __init__(self, note: NoteFunction[View]) -> None:

@@ -180,7 +180,7 @@ class LazyDecisionRecord:
         """As `DecisionRecord.group`."""
         return self._record.group
 
-    def with_proof(self, proof: Proof) -> "LazyDecisionRecord":
+    def with_proof(self, proof: Proof) -> LazyDecisionRecord:
         """Return a copy with a proof."""
         return LazyDecisionRecord(replace(self._record, proof=proof), self._nodes)
 

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from itertools import compress
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 
@@ -195,7 +195,7 @@ def _to_percentiles(series: Floats, counts: Ints, percentile: float) -> Floats:
 
 
 #: The placements that lead to a branch: the earlier ones, and the last one with its group.
-PlacementChain: TypeAlias = "tuple[PlacementChain, Group, Placement] | None"
+type PlacementChain = tuple[PlacementChain, Group, Placement] | None
 
 
 class BranchUsage:

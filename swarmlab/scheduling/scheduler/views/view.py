@@ -59,12 +59,12 @@ class SchedulerView(PlacementRules):
 
     def __init__(
         self,
-        root: "SharedViewState[SchedulerView]",
+        root: SharedViewState[SchedulerView],
         table: BranchNodeTable | None = None,
         branch: int = 0,
         moved_tasks: PersistentMap[api.TaskId, api.NodeId] = NOWHERE,
         added: PlacementChain = None,
-        last_step: "BranchStep[SchedulerView] | None" = None,
+        last_step: BranchStep[SchedulerView] | None = None,
     ) -> None:
         self._root = root
         self._table = root.table if table is None and last_step is None else table
@@ -90,16 +90,16 @@ class SchedulerView(PlacementRules):
 
     def with_step(
         self, group: Group, one: Group, refusals: Sequence[Refusals], room: Ints | None = None
-    ) -> "SchedulerView":
+    ) -> SchedulerView:
         if one is not group and room is None:
             self._root.singles[group.id] = one
         return _TaskStepView(self, group, refusals, room)
 
-    def after_steps(self, placement: Placement) -> "SchedulerView":
+    def after_steps(self, placement: Placement) -> SchedulerView:
         self._root.stepwise.add(placement)
         return self._after_placement(placement, is_checked=True)
 
-    def after_checked(self, placement: Placement) -> "SchedulerView":
+    def after_checked(self, placement: Placement) -> SchedulerView:
         """Return the branch after a placement that is known to fit."""
         return self._after_placement(placement, is_checked=True)
 
@@ -111,7 +111,7 @@ class SchedulerView(PlacementRules):
         return self._root.move_rules
 
     def set_move_rules(
-        self, rules: MoveRules, find_targets: Callable[["SchedulerView", TaskView], EqualTargets] | None = None
+        self, rules: MoveRules, find_targets: Callable[[SchedulerView, TaskView], EqualTargets] | None = None
     ) -> None:
         """Set `move_rules`, and the function behind `move_targets`, for this view and its new branches."""
         self.move_rules = self._root.move_rules = rules
@@ -129,7 +129,7 @@ class SchedulerView(PlacementRules):
     @contextmanager
     def refusing(
         self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
-    ) -> Iterator["SchedulerView"]:
+    ) -> Iterator[SchedulerView]:
         """Yield a new branch on which these nodes take no task. Its branches are not valid after the context.
 
         `by_group` has other refusals for single groups.
@@ -155,7 +155,7 @@ class SchedulerView(PlacementRules):
             view, placed = view.after(Placement(one.id, np.array([node]), np.ones(1, np.int64))), placed + 1
         return max(room, placed)
 
-    def observing(self, note: "NoteFunction[SchedulerView]") -> AbstractContextManager[None]:
+    def observing(self, note: NoteFunction[SchedulerView]) -> AbstractContextManager[None]:
         """Call `note` for each step on any branch of this view, as `BranchCache.observing`."""
         return self._root.branches.observing(note)
 
@@ -165,7 +165,7 @@ class SchedulerView(PlacementRules):
         number = branches.find(self.branch, placement)
         return branches.notes.pop(number) if branches.notes is not None and number is not None else None
 
-    def after(self, change: Plan | Placement | Moves | Move) -> "SchedulerView":
+    def after(self, change: Plan | Placement | Moves | Move) -> SchedulerView:
         if isinstance(change, Placement):
             return self._after_placement(change)
         if isinstance(change, Plan):
@@ -250,7 +250,7 @@ class SchedulerView(PlacementRules):
             return int(over.argmax())
         return affinity.find_broken_node(counts, group, self.binding_terms(group), self.table)
 
-    def _after_placement(self, placement: Placement, *, is_checked: bool = False) -> "SchedulerView":
+    def _after_placement(self, placement: Placement, *, is_checked: bool = False) -> SchedulerView:
         root = self._root
         branches = root.branches
         number = branches.find(self.branch, placement)
@@ -306,7 +306,7 @@ class SchedulerView(PlacementRules):
         """Return whether a stored task takes room on a node that exists."""
         return occupies_node(task) and task.node_id in self._root.base.node_rows.index
 
-    def without_tasks(self, tasks: Iterable[api.TaskId], service: str = "") -> "SchedulerView":
+    def without_tasks(self, tasks: Iterable[api.TaskId], service: str = "") -> SchedulerView:
         """Return the branch without these tasks; quickly for those of `service`. Raises NotFound if one has no node."""
         table, stored, places = self.table, self.snapshot.task, self._root.base.node_rows.index
         released: list[tuple[api.TaskId, int, Reservation]] = []
@@ -321,7 +321,7 @@ class SchedulerView(PlacementRules):
         table = table.with_released(released, api.ServiceId(service)) if released else table
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
-    def with_rooms(self, rooms: Sequence[NodeRoom], sign: int) -> "SchedulerView":
+    def with_rooms(self, rooms: Sequence[NodeRoom], sign: int) -> SchedulerView:
         """Return the branch in which the rooms are free (1), or used again (-1)."""
         if not rooms:
             return self
@@ -330,11 +330,11 @@ class SchedulerView(PlacementRules):
             table = table.with_room(room, sign)
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
-    def with_full_nodes(self, nodes: Flags) -> "SchedulerView":
+    def with_full_nodes(self, nodes: Flags) -> SchedulerView:
         table = self.table.with_full_nodes(nodes)
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
-    def with_replaced(self, task_id: api.TaskId) -> "SchedulerView":
+    def with_replaced(self, task_id: api.TaskId) -> SchedulerView:
         """Return the branch in which a newer task replaces this one, which keeps its resources until that runs.
 
         The rules of Kubernetes must hold both with and without it.

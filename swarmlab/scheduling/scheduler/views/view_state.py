@@ -4,7 +4,6 @@ import itertools
 import random
 from collections.abc import Callable, Mapping, Sequence, Set
 from functools import cached_property
-from typing import Generic
 
 from msgspec.structs import replace
 
@@ -30,7 +29,7 @@ from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
 from swarmlab.scheduling.scheduler.rules.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.rules.tied_groups import FollowingGroup
 from swarmlab.scheduling.scheduler.rules.unchecked_tasks import list_unchecked
-from swarmlab.scheduling.scheduler.views.branches import BranchCache, View
+from swarmlab.scheduling.scheduler.views.branches import BranchCache, NumberedBranch
 from swarmlab.scheduling.scheduler.views.object_views import ServiceViewCache, TaskViewCache
 from swarmlab.scheduling.scheduler.views.run_times import load_run_times
 from swarmlab.scheduling.scheduler.views.usage import BranchUsage, TaskColumns, add_up_usage, measure_usage
@@ -38,7 +37,7 @@ from swarmlab.scheduling.scheduler.views.usage import BranchUsage, TaskColumns, 
 _SERIALS = itertools.count(1)
 
 
-class SharedViewState(Generic[View]):
+class SharedViewState[View: NumberedBranch]:
     """State that all branches of one view share."""
 
     #: Whether the view is that of a scheduling round. Moves and explanations also need filters for full nodes.

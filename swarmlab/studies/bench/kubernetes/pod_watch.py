@@ -18,7 +18,7 @@ class _WatchedPart(msgspec.Struct, rename="camel"):
     name: str = ""
     node_name: str = ""
     nominated_node_name: str = ""
-    conditions: "tuple[_WatchedPart, ...]" = ()
+    conditions: tuple[_WatchedPart, ...] = ()
     reason: str = ""
 
 

@@ -15,7 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 #: A network that is unlikely to be in use.
 NETWORK = "10.213.77"
@@ -93,7 +93,7 @@ class NetworkHost:
 
     def start(
         self, *command: str, log: str, env: Mapping[str, str] | None = None, cwd: Path | None = None
-    ) -> "subprocess.Popen[bytes]":
+    ) -> subprocess.Popen[bytes]:
         """Start a process on this host. Its output goes to the file `log` in the host's directory."""
         with (self.home / log).open("ab") as file:
             process = subprocess.Popen(  # noqa: S603
@@ -142,10 +142,7 @@ class NetworkHost:
         unmount_below(self.home)
 
 
-H = TypeVar("H", bound=NetworkHost)
-
-
-class NetworkHosts(Generic[H]):
+class NetworkHosts[H: NetworkHost]:
     """Hosts on one switch. A context: all of them are deleted on exit.
 
     Args:
@@ -279,7 +276,7 @@ def kill_all(processes: Callable[[], list[int]]) -> None:
         time.sleep(0.02)
 
 
-def end_process(process: "subprocess.Popen[bytes]", number: int = signal.SIGTERM) -> None:
+def end_process(process: subprocess.Popen[bytes], number: int = signal.SIGTERM) -> None:
     """End a process and its children: with that signal, then with SIGKILL."""
     for each in (number, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):

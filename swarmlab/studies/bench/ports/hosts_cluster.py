@@ -93,9 +93,7 @@ class PortsHarness(NodeCluster[NetworkHosts[NetworkHost]]):
     # Clients
 
     @contextmanager
-    def load(
-        self, addresses: Sequence[str], rate: float, *, kind: str = "tcp", on: str = CLIENTS
-    ) -> Iterator["LoadRun"]:
+    def load(self, addresses: Sequence[str], rate: float, *, kind: str = "tcp", on: str = CLIENTS) -> Iterator[LoadRun]:
         """Send requests from a host to these addresses, until the end of the context or of the load."""
         program = (str(_LOAD), kind, ",".join(addresses), str(rate), str(ANSWER_SECONDS))
         with start_clients(self.hosts[on], *program) as messages:

@@ -4,7 +4,7 @@ Compiled functions use only flat arrays of integers and integer arithmetic, so t
 """
 
 from collections.abc import Callable, MutableSequence, Sequence
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,8 +16,6 @@ try:
 except ImportError as error:
     raise api.Unsupported("machine reassignment needs numba, which is not installed: pip install numba") from error
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 #: An array of integers. Its elements have the type `int` for type checkers.
 Ints = MutableSequence[int]
@@ -30,17 +28,17 @@ _OPTIONS: dict[str, Any] = {"boundscheck": False, "_nrt": False}
 _INNER: dict[str, Any] = _OPTIONS | {"no_cpython_wrapper": True, "no_cfunc_wrapper": True}
 
 
-def compiled(function: Callable[P, T]) -> Callable[P, T]:
+def compiled[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Compile a function at its first call and cache it on disk."""
     return cast(Callable[P, T], numba.njit(cache=True, **_OPTIONS)(function))
 
 
-def inlined(function: Callable[P, T]) -> Callable[P, T]:
+def inlined[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Compile a function into its callers, which avoids the cost of passing many rows."""
     return cast(Callable[P, T], numba.njit(forceinline=True, **_INNER)(function))
 
 
-def called(function: Callable[P, T]) -> Callable[P, T]:
+def called[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Compile a function once, for rare calls. Inlining it would take long to compile."""
     return cast(Callable[P, T], numba.njit(**_INNER)(function))
 

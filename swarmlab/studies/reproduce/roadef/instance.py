@@ -166,7 +166,7 @@ class _Numbers:
                 warnings.simplefilter("error", DeprecationWarning)
                 try:
                     self._values = np.fromstring(data, np.int64, sep=" ")
-                except (DeprecationWarning, ValueError):
+                except DeprecationWarning, ValueError:
                     self._raise_not_a_number()
 
     def one(self, what: str, least: int = 0) -> int:

@@ -1,12 +1,10 @@
 """Harness of the control API: requests are committed at once."""
 
 import random
-from typing import Any, TypeVar
+from typing import Any
 
 from swarmlab import api
 from swarmlab.framework.store import EMPTY, apply
-
-T = TypeVar("T")
 
 
 class ApiHarness:
@@ -17,7 +15,7 @@ class ApiHarness:
         self.ids = random.Random(7)
         self.now = api.Instant(1_000_000_000)
 
-    def commit(self, answered: tuple[api.Changes, T]) -> T:
+    def commit[T](self, answered: tuple[api.Changes, T]) -> T:
         """Commit the changes of a request, and return its answer."""
         changes, answer = answered
         applied = apply(self.view, changes.groups, self.now, self.view.version + 1)

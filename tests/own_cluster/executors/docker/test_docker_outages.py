@@ -164,7 +164,7 @@ async def test_a_worker_may_start_before_its_engine(engine_at: str, engine: Cont
 
 
 @pytest.fixture
-async def own_engine() -> AsyncIterator["OwnEngine"]:
+async def own_engine() -> AsyncIterator[OwnEngine]:
     if os.getuid() != 0 or shutil.which("dockerd") is None or shutil.which("unshare") is None:
         pytest.skip("no root, dockerd or unshare: the test that kills an engine was skipped")
     made = OwnEngine()

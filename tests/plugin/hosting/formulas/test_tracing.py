@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Reservation
-from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer, operations, substitutes, symbols, tracing
+from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer, operations, tracing
 from swarmlab.plugin.names import USED_NAMES
 from swarmlab.testing import a_node, a_service, conformance
 from swarmlab.testing.shortcut_checks import find_wrong_shortcuts
@@ -150,9 +150,7 @@ def test_tuples_keep_their_order_if_all_nodes_take_one_branch():
         ("sum([node.cpus], 0.1)", False),
     ],
 )
-def test_a_compensated_sum_needs_terms_of_one_type(expression, has_formula, monkeypatch):
-    for module in (symbols, substitutes):
-        monkeypatch.setattr(module, "IS_SUM_COMPENSATED", True)
+def test_a_compensated_sum_needs_terms_of_one_type(expression, has_formula):
     trial = Trial(expression)
     found = trial.evaluate()
     assert (found and found.values.tolist()) == (trial.call().values.tolist() if has_formula else None)
