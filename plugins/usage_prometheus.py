@@ -148,8 +148,8 @@ class Source:
             with urlopen(request, timeout=TIMEOUT) as response:  # noqa: S310
                 body = json.load(response)
         except HTTPError as error:
-            # The body explains what is wrong with the query.
-            raise ValueError(f"{url}: {error}: {error.read(500).decode(errors='replace')}") from error
+            with error:  # Its body explains what is wrong with the query.
+                raise ValueError(f"{url}: {error}: {error.read(500).decode(errors='replace')}") from error
         except OSError as error:
             raise ConnectionError(f"{url}: {error}") from error
         found: dict[tuple[str, float], float] = {}

@@ -226,6 +226,7 @@ def comment(text: str, env: Mapping[str, str], *, may_create: bool = True) -> st
             return "There is no comment yet."
         _request("POST", f"{base}/{number}/comments", env, body)
     except HTTPError as error:
+        error.close()
         why = "the token may not write comments, as for forks" if error.code in (401, 403, 404) else str(error)
         return f"::notice title=swarmlab ab::The report is in the job summary alone: {why}."
     except (URLError, TimeoutError) as error:
@@ -241,6 +242,7 @@ def _is_own(found: Mapping[str, Any], env: Mapping[str, str]) -> bool:
     try:
         return bool(_request("GET", f"{_find_api(env)}/user", env)["login"] == author.get("login"))
     except HTTPError as error:
+        error.close()
         if error.code != 403:
             raise
         return False  # The token of a workflow or an app has no user.
