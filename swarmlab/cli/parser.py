@@ -94,8 +94,6 @@ class Parser(argparse.ArgumentParser):
 
     def format_usage(self) -> str:
         """Return `usage: PROG [flags] ARGUMENTS`."""
-        if self.usage:  # argparse stores it while it parses flags, because it then changes `nargs` of the arguments.
-            return f"usage: {self.usage}"
         frames = {"+": "{}...", "?": "[{}]", "*": "[{}...]", "...": "[{}]"}
         shown = [
             frames.get(str(action.nargs), "{}").format(action.metavar or action.dest)
@@ -135,8 +133,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Raise the error that argparse would print, with a hint or an example."""
-        # argparse reports this argument as missing, although it may be empty.
-        message = message.replace(", COMMAND ARG...", "").removeprefix("argument ")
+        message = message.removeprefix("argument ")
         extra = message.partition("unrecognized arguments: ")[2].split()
         if extra or message.startswith("the following arguments are required"):
             remark = f"; {self.remark}" if self.remark else ""
