@@ -15,6 +15,8 @@ from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.sim.scenarios.scenario_loader import load_scenario
 
 DEEP = 30_000
+#: Only the size of the C stack limits the decoder of JSON.
+JSON_DEEP = 1_000_000
 
 
 def multiplied(entry: str, alias: str) -> str:
@@ -66,10 +68,10 @@ def template(text: str, _: Path) -> object:
         (inventory, f"kind: Pod\na: {'[' * 200}{']' * 200}\n", "nested too deeply"),
         (inventory, LISTS + KUBERNETES, "the aliases repeat too many values"),
         (inventory, MERGES + KUBERNETES, "the aliases repeat too many values"),
-        (inventory, f'{{"kind": "Pod", "a": {"[" * DEEP}', "pods.yaml: nested too deeply"),
-        (trace, f'{{"format": "swarmlab-trace", "a": {"[" * DEEP}', "jobs.json: JSON that is nested too deeply"),
-        (trace, f'[{{"arrival": {"[" * DEEP}', "jobs.json: JSON that is nested too deeply"),
-        (plan, "[" * DEEP, "plan.json: maximum recursion depth"),
+        (inventory, f'{{"kind": "Pod", "a": {"[" * JSON_DEEP}', "pods.yaml: nested too deeply"),
+        (trace, f'{{"format": "swarmlab-trace", "a": {"[" * JSON_DEEP}', "jobs.json: JSON that is nested too deeply"),
+        (trace, f'[{{"arrival": {"[" * JSON_DEEP}', "jobs.json: JSON that is nested too deeply"),
+        (plan, "[" * JSON_DEEP, "plan.json: Stack overflow"),
         (template, f"{{{{{'(' * DEEP}1{')' * DEEP}}}}}", "nested too deeply"),
         (template, f"{'{{if 1}}' * DEEP}{'{{end}}' * DEEP}", "nested too deeply"),
         (template, f"{{{{1{' | print' * 2000}}}}}", "nested too deeply"),

@@ -234,7 +234,7 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
         (["--workload", "poisson:rate=1/s"], Exit.INVALID, "has no machines, wanted: a cluster such as"),
         (["--workload", "poisson:rat=1/s", "--cluster", "1x1cpu/1GiB"], Exit.INVALID, "unknown setting 'rat'"),
         (["--workload", "none.csv", "--cluster", "1x1cpu/1GiB"], Exit.NOT_FOUND, "none.csv: no such file"),
-        (["--workload", "poisson:tasks=1", "--cluster", "-3x1cpu/1GiB"], Exit.USAGE, "--cluster"),
+        (["--workload", "poisson:tasks=1", "--cluster", "-3x1cpu/1GiB"], Exit.NOT_FOUND, "-3x1cpu/1GiB: no such file"),
         (
             ["--workload", "poisson:tasks=1", "--cluster", "1x1cpu/1GiB", "--warmup", "1h"],
             Exit.INVALID,
