@@ -12,6 +12,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from swarmlab.plugin import Counts, Flags, Floats, Ints
 
@@ -145,5 +146,5 @@ def _round(values: Floats) -> Ints:
     return _truncate(np.floor(values + 0.5))
 
 
-def _truncate(values: Floats | Ints) -> Ints:
+def _truncate(values: NDArray[np.floating] | Ints) -> Ints:
     return values.astype(np.int64)

@@ -283,7 +283,8 @@ class BatchProblem:
 
     def _sum_squares(self, name: str, heights: Iterable[_Heights], **parts: Any) -> Goal:
         """Return a goal with the squares of these heights on all nodes."""
-        constant, squares, weight = 0, [], self.scale
+        constant: float = 0
+        squares, weight = [], self.scale
         for base, added in heights:
             outside = np.ones(len(base), np.bool_)
             outside[self.places] = False

@@ -219,7 +219,7 @@ class _CpSatModel:
         return used
 
 
-def create_goal(name: str, *, least: int | None = None, constant: int = 0, **parts: Any) -> dict[str, Any]:
+def create_goal(name: str, *, least: int | None = None, constant: float = 0, **parts: Any) -> dict[str, Any]:
     """Return a goal for `value_of`. `least` is a lower bound of its value, if one is known."""
     empty: dict[str, Any] = {"linear": [], "squares": [], "used": [], "costs": []}
     return {"name": name, "least": least, "constant": constant, **empty, **parts}

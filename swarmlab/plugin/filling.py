@@ -181,7 +181,8 @@ def nth_lowest(key: Ints | Counts | Floats, count: int) -> int | float:
                 return border
         if top - bottom <= 4 * len(key):
             # Numbers of tasks are close together, and counting them is faster than a partition.
-            return bottom + int(np.searchsorted(np.cumsum(np.bincount(key - bottom)), count))
+            offsets = cast("Ints", key - bottom)
+            return bottom + int(np.searchsorted(np.cumsum(np.bincount(offsets)), count))
     lowest: int | float = np.partition(key, count - 1)[count - 1].item()
     return lowest
 
@@ -193,7 +194,7 @@ def approximate_threshold(values: Ints | Counts | Floats, count: int) -> int | f
     """
     width = len(values) // DEPTH
     if width < count:
-        return cast("int | float", values.max().item())
+        return values.max().item()
     return nth_lowest(values[: DEPTH * width].reshape(DEPTH, width).min(axis=0), count)
 
 

@@ -362,7 +362,7 @@ class LocalSearch:
             shares -= (state.limit[:, followers] > 0).sum(axis=1)
         elif self._is_picky[group]:  # It stays on the nodes that are closed to its opponents already.
             own = nodes[(state.counts[nodes, group] > 0) & (shares[nodes] <= 1)]
-            nodes, count = (own, most) if len(own) else (nodes, min(count, 1 + most // max(1, room.max())))
+            nodes, count = (own, most) if len(own) else (nodes, min(count, 1 + most // max(1, int(room.max()))))
         order: Ints = shares[nodes].argsort(kind="stable")[:count]
         chosen: Ints = nodes[order]
         if state.rules and state.rules.is_wide:

@@ -45,7 +45,7 @@ def place_one_by_one(group: Group, view: ClusterView, sort: Callable[[Group, Clu
         nonlocal view
         room = np.zeros_like(capacity)
         room[inside] = capacity[inside]
-        for _ in range(min(count, room.sum())):
+        for _ in range(min(count, int(room.sum()))):
             node = first_node(room, sort(group, view))
             assert node is not None, "the domain has room"
             room[node] -= 1

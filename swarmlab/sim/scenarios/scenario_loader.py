@@ -143,7 +143,7 @@ class _Loader(YamlLimits, yaml.SafeLoader):
     """YAML loader that reads `on`, `off`, `yes` and `no` as texts, as YAML 1.2 does, and rejects duplicate keys."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012, PyYAML looks for a plain dict
-        first: [(tag, form) for tag, form in forms if tag != _BOOL or first in "tTfF"]
+        first: [(tag, form) for tag, form in forms if tag != _BOOL or first in ("t", "T", "f", "F")]
         for first, forms in yaml.SafeLoader.yaml_implicit_resolvers.items()
     }
 

@@ -82,7 +82,8 @@ def _find_covered(parts: Sequence[Periods], least: int) -> Periods:
     begins, ends = np.concatenate(parts, axis=1)
     times = np.union1d(begins, ends)
     is_covered = np.sort(begins).searchsorted(times, "right") - np.sort(ends).searchsorted(times, "right") >= least
-    return times[np.diff(is_covered, prepend=False)].reshape(-1, 2).T
+    borders: NDArray[np.int64] = times[np.diff(is_covered, prepend=False)]
+    return borders.reshape(-1, 2).T
 
 
 def _sum_pauses_of_tasks(trace: Trace, measured: Periods) -> int:

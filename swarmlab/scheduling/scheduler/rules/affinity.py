@@ -393,7 +393,7 @@ def _in_one_domain(room: Ints, resolved: ResolvedTerm, table: BranchNodeTable) -
 def _share(services: Sequence[api.ServiceId], term: Term, table: BranchNodeTable) -> Floats:
     """Return the tasks of the services in the domain of each node, as a share of the largest number in any domain."""
     there, codes = tasks_per_domain(services, term, table)
-    values: Floats = (there / max(there.max(initial=0), 1))[codes]
+    values: Floats = (there / there.max(initial=1))[codes]
     return values
 
 

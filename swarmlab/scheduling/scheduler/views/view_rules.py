@@ -256,7 +256,7 @@ class PlacementRules(StoreReads):
         whole = self._limit_by_domains(room, group)
         if not self._is_step and (followers := self._root.followers.get(group.id)):
             shared = self._limit_by_domains(leave_room(room, group, followers, self, table), group)
-            return shared if shared.sum() >= min(group.count, whole.sum()) else whole
+            return shared if shared.sum() >= min(group.count, int(whole.sum())) else whole
         return whole
 
     def _limit_by_domains(self, room: Ints, group: Group) -> Ints:
