@@ -94,11 +94,11 @@ def _read_definitions(module: str, body: list[ast.stmt]) -> Iterator[Definition]
     for node in body:
         if isinstance(node, ast.FunctionDef | ast.ClassDef):
             yield Definition(node.name, module, node, ast.get_docstring(node) or "")
-        elif isinstance(node, ast.Assign | ast.AnnAssign):
+        elif isinstance(node, ast.Assign | ast.AnnAssign | ast.TypeAlias):
             first = last = node.lineno - 1
             while lines[first - 1].lstrip().startswith("#:"):
                 first -= 1
             comment = "\n".join(line.strip()[3:] for line in lines[first:last])
-            for target in ast.walk(node.targets[0] if isinstance(node, ast.Assign) else node.target):
+            for target in ast.walk(next(ast.iter_child_nodes(node))):  # The left side comes first.
                 if isinstance(target, ast.Name):
                     yield Definition(target.id, module, node, comment)
