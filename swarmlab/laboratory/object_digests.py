@@ -23,9 +23,8 @@ from swarmlab.plugin.hosting.discovery.loading import SHIPPED
 _PLAIN = (type(None), bool, int, float, complex, str, bytes)
 _IMPORT_FUNCTIONS = frozenset({"import_module", "__import__", "spec_from_file_location"})
 #: Members that Python adds to a class or module, some of them at its first use.
-_ADDED = frozenset(
-    {"__builtins__", "__loader__", "__spec__", "__slotnames__", "__annotations__", "__firstlineno__", "_abc_impl"}
-)
+_ADDED = frozenset({"__builtins__", "__loader__", "__spec__", "__slotnames__", "__firstlineno__", "_abc_impl"})
+_ADDED |= {"__annotations__", "__annotations_cache__", "__annotate_func__"}
 
 
 def hash_object(given: object, ignored: Iterable[object] = ()) -> str:

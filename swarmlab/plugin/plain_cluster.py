@@ -10,6 +10,7 @@ from typing import Any, Protocol, cast
 from swarmlab import api
 from swarmlab.plugin.names import ServiceName, record_name, to_only_service
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
+from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.views import ClusterView
 
 
@@ -119,7 +120,7 @@ class PlainCluster:
 
 def with_followed_moves[F: Callable[..., Any]](function: F) -> F:
     """Return a rebalancer that lets its `cluster` make the call, for any caller. Anything else stays as it is."""
-    if not inspect.isfunction(function) or "cluster" not in inspect.signature(function).parameters:
+    if not inspect.isfunction(function) or "cluster" not in read_signature(function).parameters:
         return function
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):  # The loader refuses these.
         return function

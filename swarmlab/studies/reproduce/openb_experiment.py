@@ -6,7 +6,6 @@ Each GPU is a device (gpu_0, gpu_1 ...), and tasks request `gpu_any`.
 """
 
 import csv
-import inspect
 import io
 import statistics
 import time
@@ -23,6 +22,7 @@ from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
 from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask, gpu_models
 from swarmlab.plugin.hosting.discovery.loading import load_installed, load_strategy_class
+from swarmlab.plugin.signatures import read_signature
 from swarmlab.studies.reproduce.filling import FillingCluster
 from swarmlab.studies.reproduce.unused_room import UnusedRoom, find_unused_room
 
@@ -73,7 +73,7 @@ def policy_of(name: str) -> Policy:
     if known is not None:
         return known
     strategy, _ = load_strategy_class(name, load_installed())
-    typical = "typical" in inspect.signature(strategy).parameters
+    typical = "typical" in read_signature(strategy).parameters
     return Policy(published="", strategy=name, typical=typical, complete=getattr(strategy, "counts_memory", False))
 
 

@@ -25,6 +25,7 @@ from swarmlab.plugin.hosting.hooks.hook_implementations import (
     require_hooks,
 )
 from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
+from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.strategy import Strategy
 
 if TYPE_CHECKING:
@@ -176,7 +177,7 @@ def _with_defaults(cls: type[Strategy], values: Mapping[str, Any]) -> type[Strat
     def create(self: Strategy, **given: Any) -> None:
         cls.__init__(self, **{**values, **given})
 
-    signature = inspect.signature(cls)
+    signature = read_signature(cls)
     parameters = [
         parameter.replace(default=values.get(name, parameter.default))
         for name, parameter in signature.parameters.items()

@@ -15,6 +15,7 @@ from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS, is_file, 
 from swarmlab.plugin.hosting.discovery.module_names import resolve_module_name
 from swarmlab.plugin.hosting.hooks.hook_implementations import create_manager, hooks_of
 from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
+from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.strategy import Strategy
 
 PathArgument = str | os.PathLike[str]
@@ -68,7 +69,7 @@ def to_strategy(given: object, argument: str = "strategy", method: str = "score"
         return function(*arguments)
 
     own = inspect.Parameter("_strategy", inspect.Parameter.POSITIONAL_ONLY)
-    signature = inspect.Signature([own, *inspect.signature(function).parameters.values()])
+    signature = inspect.Signature([own, *read_signature(function).parameters.values()])
     vars(call).update(__signature__=signature, plain_function=function)  # The arguments choose the form.
     return type("FunctionStrategy", (Strategy,), {"name": name, method: call})
 

@@ -44,6 +44,7 @@ from swarmlab.plugin.hosting.calls.result_forms import (
 from swarmlab.plugin.hosting.plain.plain_form import PLAIN_ARGUMENTS, adapt_method, has_plain_form
 from swarmlab.plugin.nodes import NodeTable, Sample, Samples
 from swarmlab.plugin.power import NodePower, PowerPlan
+from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.simulated_jobs import FASTEST, LONGEST_DELAY, SLOWEST
 from swarmlab.plugin.sorting_strategy import SORTS_ONCE, SortingStrategy
 from swarmlab.plugin.strategy import AIMS, API, POD_SPREADINGS, Strategy
@@ -139,7 +140,7 @@ def validate_strategy_class(offer: Any, origin: str) -> type[Strategy]:
         adapt_method(offer, name, arguments)
         wanted = ", ".join(arguments)
         try:
-            inspect.signature(getattr(offer, name)).bind("self", *arguments)
+            read_signature(getattr(offer, name)).bind("self", *arguments)
         except TypeError as why:
             remedy = f"; write def {name}(self, {wanted})"
             remedy += f", or def {name}(self, {', '.join(plain)})" if (plain := PLAIN_ARGUMENTS.get(name)) else ""
@@ -161,7 +162,7 @@ def constructor_parameters(cls: type[Strategy], origin: str) -> dict[str, Any]:
     found: dict[str, Any] = {}
     if cls.__init__ is object.__init__:
         return found  # `inspect` would take 10 ms for this.
-    for parameter in list(inspect.signature(cls).parameters.values()):
+    for parameter in list(read_signature(cls).parameters.values()):
         if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
             continue
         if parameter.default is parameter.empty:

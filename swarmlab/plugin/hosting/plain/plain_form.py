@@ -4,12 +4,12 @@ The names of the arguments choose the form. This runs in the process of the auth
 crosses to it once.
 """
 
-import inspect
 from collections.abc import Callable, Iterable, Sequence
 from functools import wraps
 from typing import Any
 
 from swarmlab.plugin.hosting.plain.plain_calls import PlainCalls
+from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 
@@ -33,7 +33,7 @@ _NEEDED = {"swarmlab_score": "node", "score": "node"}
 
 def list_arguments(function: Callable[..., Any]) -> tuple[str, ...]:
     """Return the names of the arguments without a default."""
-    return tuple(name for name, each in inspect.signature(function).parameters.items() if each.default is each.empty)
+    return tuple(name for name, each in read_signature(function).parameters.items() if each.default is each.empty)
 
 
 def is_plain(hook: str, arguments: Iterable[str]) -> bool:
@@ -59,7 +59,7 @@ def to_column_hook(hook: str, function: Callable[..., Any], plugin: str) -> Call
     # Not `wraps`: pluggy would read the arguments of the wrapped function.
     vars(implementation).update(
         swarmlab_impl=function.swarmlab_impl,  # type: ignore[attr-defined]
-        __signature__=inspect.signature(call),
+        __signature__=read_signature(call),
         arguments=list_arguments(call),
         is_plain=True,
         plain_function=function,
@@ -73,7 +73,7 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
     method = getattr(cls, name)
     names = list_arguments(method)[1:]
     is_plain_method = is_plain(name, names)
-    is_short = set(names) < set(columns) and len(inspect.signature(method).parameters) <= len(columns)
+    is_short = set(names) < set(columns) and len(read_signature(method).parameters) <= len(columns)
     if not (is_plain_method or is_short):
         return
 
@@ -95,6 +95,6 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
         return calls
 
     vars(adapted).update(
-        is_plain=is_plain_method, find_calls=find_calls, __signature__=inspect.signature(getattr(Strategy, name))
+        is_plain=is_plain_method, find_calls=find_calls, __signature__=read_signature(getattr(Strategy, name))
     )
     setattr(cls, name, adapted)
