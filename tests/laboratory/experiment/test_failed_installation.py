@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import StateError
+from swarmlab.laboratory.experiment.execution import versions
 from swarmlab.laboratory.experiment.execution.versions import _needs_installation, _run_installer
 
 
@@ -56,3 +57,11 @@ def test_a_damaged_project_is_named(tmp_path: Path) -> None:
     (tmp_path / "pyproject.toml").write_text("[project\n")
     with pytest.raises(StateError, match=r"its pyproject\.toml is not TOML: .*line 1"):
         _needs_installation(tmp_path, "v1", tmp_path)
+
+
+def test_another_python_at_the_same_path_gets_another_environment(tmp_path, monkeypatch):
+    monkeypatch.setattr(versions, "_install", lambda tree, venv, ref: venv.mkdir())
+    first = versions._find_environment(tmp_path / "tree", "main", print)
+    assert versions._find_environment(tmp_path / "tree", "main", print) == first
+    monkeypatch.setattr(sys, "version", "3.99.0")
+    assert versions._find_environment(tmp_path / "tree", "main", print) != first
