@@ -13,6 +13,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.control_plane.node import DecisionCore, Ports
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
 from swarmlab.edges.grpc.cluster_server import user_services
@@ -269,7 +270,7 @@ class AttachedCluster(StackedContext):
                     b"" if shared.is_stored or (shared.exists and not config.writes_state) else encode_failures(view)
                 )
                 self._load(file, add_failures)
-        saved = {file: file.read_bytes() if file.exists() else b"" for file in files}
+        saved = {file: file.read_bytes() if may_exist(file) else b"" for file in files}
 
         def save() -> None:
             for file, encode in files.items():
@@ -288,7 +289,7 @@ class AttachedCluster(StackedContext):
         self._run_until_exit(stack, shared.follow(save), "shared state")
 
     def _load(self, file: Path, restore: Callable[[Snapshot, bytes], api.Changes]) -> None:
-        if file.exists() and (saved := file.read_bytes()):
+        if may_exist(file) and (saved := file.read_bytes()):
             try:
                 self.core.store.commit(restore(self.core.store.view, saved))
             except api.StateError as error:

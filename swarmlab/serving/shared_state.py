@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.edges.disk.directory import replace_file
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL, show_settings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, configure_start, load_state, state_changes
@@ -319,7 +320,7 @@ class SharedState:
 
 
 def _read_base(file: Path | None) -> dict[str, str]:
-    if file is None or not file.exists():
+    if file is None or not may_exist(file):
         return {}
     try:
         return msgspec.json.decode(file.read_bytes(), type=dict[str, str])

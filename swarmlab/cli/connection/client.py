@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.api.images import without_digest
 from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.kubectl_commands import find_instead, refuse_on_kubernetes
@@ -41,7 +42,7 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
             from swarmlab.cli.connection.kubernetes_attachment import kubernetes_socket
 
             path = await stack.enter_async_context(kubernetes_socket(options, path))
-        elif not path.exists():
+        elif not may_exist(path):
             nothing = f"no cluster runs at {path}; start one with 'swarmlab', or name its socket with --socket"
             path = await stack.enter_async_context(attached_socket(options, nothing))
         options.attaches_itself = path != usual

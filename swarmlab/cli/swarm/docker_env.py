@@ -5,6 +5,7 @@ import asyncio
 import shlex
 import sys
 
+from swarmlab.api.file_presence import may_exist
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Unreachable
 
@@ -16,7 +17,7 @@ def docker_env(options: argparse.Namespace) -> None:
     control = socket_path(options.socket)
     path = control.with_name(DOCKER_SOCKET)
     if not path.is_socket():
-        if control.is_socket():
+        if may_exist(control):
             asyncio.run(_check_command(options))
         raise Unreachable(f"no cluster serves Docker's API at {path}; start one with 'swarmlab'")
     print(f"export DOCKER_HOST={shlex.quote(f'unix://{path}')}")

@@ -11,6 +11,7 @@ from contextlib import closing
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.edges.disk.database import open_database, translate_errors
 from swarmlab.edges.disk.directory import make_directory, sync_directory
 from swarmlab.edges.disk.encryption import PLAIN, ChecksummedPayloads
@@ -37,7 +38,7 @@ _MARKER_TABLES = (
 def has_entry_log(directory: Path) -> bool:
     """Return whether the directory has such a log, and not its marker. Raises `StateError` if the file is damaged."""
     path = directory / FILE
-    if not path.exists():
+    if not may_exist(path):
         return False
     with closing(open_database(path, _APPLICATION, _SCHEMA, ())) as connection, translate_errors(path):
         query = "SELECT count(*) FROM sqlite_master WHERE name = ?"

@@ -8,6 +8,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.edges.disk.directory import make_directory, replace_file
 from swarmlab.edges.disk.encryption import KEY_BYTES, AesGcmEncrypter
 
@@ -169,7 +170,7 @@ def open_keys(directory: Path, unlock_key: bytes | None = None) -> KeyFile:
 
 def has_keys(directory: Path) -> bool:
     """Return whether a manager's directory has the file of its keys."""
-    return (directory / _NAME).exists()
+    return may_exist(directory / _NAME)
 
 
 def _associated_data(number: int) -> bytes:

@@ -12,6 +12,7 @@ from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.control_plane.node import RaftMember, RaftSnapshot, RaftWrite, RecoveredState, decode_snapshot
 from swarmlab.control_plane.node.ports import Done
 from swarmlab.control_plane.node.raft_snapshot import check_entries
@@ -57,7 +58,7 @@ class _StorageJob(NamedTuple):
 def has_raft_log(directory: Path) -> bool:
     """Return whether the directory of a manager has a log. It gets one when it joins the Raft group."""
     path = directory / FILE
-    if not path.exists():
+    if not may_exist(path):
         return False
     # A crash may have come between the creation of the file and its first content.
     try:

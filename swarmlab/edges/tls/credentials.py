@@ -12,6 +12,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.api.x509_checks import certificates_in, issuer_of, key_subject, public_key_of, validity_of
 from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.disk import make_directory, replace_file, sync_directory
@@ -73,7 +74,7 @@ class CertificateDirectory:
         self.path = path
 
     def exists(self) -> bool:
-        return (self.path / KEY_FILE).exists()
+        return may_exist(self.path / KEY_FILE)
 
     def is_sealed(self) -> bool:
         """Return whether the directory has an encrypted key."""
@@ -134,7 +135,7 @@ class CertificateDirectory:
         replace_file(self.path / STAGED_KEY_FILE, key)
 
     def has_staged_key(self) -> bool:
-        return (self.path / STAGED_KEY_FILE).exists()
+        return may_exist(self.path / STAGED_KEY_FILE)
 
     def remove(self) -> None:
         """Delete the files, after the node has left its cluster."""

@@ -9,6 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.formats.compose.yaml_document import Item, Section, latest_values, truth
 from swarmlab.formats.notation.errors import InvalidInput, suggest_names
@@ -240,7 +241,7 @@ def read_lines(section: Section, key: str) -> list[str]:
             entry.word_at("format", {"raw": True})
             entry.finish()
         try:
-            if required or Path(file.path()).exists():
+            if required or may_exist(Path(file.path())):
                 found += environment_file(Path(file.path()))
         except InvalidInput as error:
             raise file.error(str(error)) from error

@@ -6,6 +6,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.control_plane.node import RecoveredState
 from swarmlab.control_plane.raft import EntryKind
 from swarmlab.edges.disk import DirectoryLock, SqliteRaftStorage, entry_log, open_keys
@@ -42,7 +43,7 @@ def read_history(path: Path) -> tuple[Snapshot, Sequence[bytes]]:
         with earlier_log(path / "manager") as history:
             return history
     path = logs[0] if logs else path
-    if not (path / "node.json").exists():
+    if not may_exist(path / "node.json"):
         raise api.StateError(f"{path} holds no cluster, wanted: the --state-dir of a cluster or a manager")
     with StateDirectory(path) as directory:
         if not directory.manager.exists():

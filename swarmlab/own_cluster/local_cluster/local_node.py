@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 
 from swarmlab import api
+from swarmlab.api.file_presence import may_exist
 from swarmlab.api.value import OrderedIds
 from swarmlab.control_plane.manager.bootstrap import accepted_node
 from swarmlab.control_plane.node import NodeRecord
@@ -49,7 +50,7 @@ class LocalNode:
     @property
     def is_member(self) -> bool:
         """Whether its directory belongs to a member of a cluster."""
-        return (self.config.state_dir / "node.json").exists()
+        return may_exist(self.config.state_dir / "node.json")
 
     @property
     def is_raft_member(self) -> bool:
