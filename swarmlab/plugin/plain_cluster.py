@@ -8,9 +8,9 @@ from functools import partial, wraps
 from typing import Any, Protocol, cast
 
 from swarmlab import api
+from swarmlab.api.signatures import read_signature
 from swarmlab.plugin.names import ServiceName, record_name, to_only_service
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
-from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.views import ClusterView
 
 

@@ -17,12 +17,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.signatures import read_signature
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
 from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask, gpu_models
 from swarmlab.plugin.hosting.discovery.loading import load_installed, load_strategy_class
-from swarmlab.plugin.signatures import read_signature
 from swarmlab.studies.reproduce.filling import FillingCluster
 from swarmlab.studies.reproduce.unused_room import UnusedRoom, find_unused_room
 

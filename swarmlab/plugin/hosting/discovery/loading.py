@@ -16,6 +16,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab.api import PluginError, UnknownPlugin, Value, did_you_mean, summarize_exception
+from swarmlab.api.signatures import read_signature
 from swarmlab.plugin.hosting.discovery.file_import import INIT, forget_shared_modules, import_file, suggest_files
 from swarmlab.plugin.hosting.hooks.hook_implementations import (
     CALLED_HOOKS,
@@ -25,7 +26,6 @@ from swarmlab.plugin.hosting.hooks.hook_implementations import (
     require_hooks,
 )
 from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
-from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.strategy import Strategy
 
 if TYPE_CHECKING:

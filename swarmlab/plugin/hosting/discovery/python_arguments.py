@@ -10,12 +10,12 @@ from types import ModuleType, SimpleNamespace
 from typing import Any, cast
 
 from swarmlab import api
+from swarmlab.api.signatures import read_signature
 from swarmlab.plugin.hookspecs import hookimpl
 from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS, is_file, list_strategy_classes, to_plugin_name
 from swarmlab.plugin.hosting.discovery.module_names import resolve_module_name
 from swarmlab.plugin.hosting.hooks.hook_implementations import create_manager, hooks_of
 from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
-from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.strategy import Strategy
 
 PathArgument = str | os.PathLike[str]

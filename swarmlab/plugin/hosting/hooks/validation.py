@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.constraint_syntax import split_constraint
+from swarmlab.api.signatures import read_signature
 from swarmlab.framework.reductions import find_range
 from swarmlab.plugin.decisions import (
     DeferredGroups,
@@ -44,7 +45,6 @@ from swarmlab.plugin.hosting.calls.result_forms import (
 from swarmlab.plugin.hosting.plain.plain_form import PLAIN_ARGUMENTS, adapt_method, has_plain_form
 from swarmlab.plugin.nodes import NodeTable, Sample, Samples
 from swarmlab.plugin.power import NodePower, PowerPlan
-from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.simulated_jobs import FASTEST, LONGEST_DELAY, SLOWEST
 from swarmlab.plugin.sorting_strategy import SORTS_ONCE, SortingStrategy
 from swarmlab.plugin.strategy import AIMS, API, POD_SPREADINGS, Strategy

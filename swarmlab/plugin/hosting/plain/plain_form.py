@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import wraps
 from typing import Any
 
+from swarmlab.api.signatures import read_signature
 from swarmlab.plugin.hosting.plain.plain_calls import PlainCalls
-from swarmlab.plugin.signatures import read_signature
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 
