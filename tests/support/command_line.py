@@ -48,10 +48,15 @@ def run_command(words: Sequence[str], socket: Path | None = None, text: str | No
 
 @contextmanager
 def _outside_of_the_loop() -> Iterator[None]:
-    """Hide the running event loop: a command starts its own, which is not possible inside another."""
+    """Hide the running event loop and its task: a command starts its own, which is not possible inside another."""
     running = asyncio._get_running_loop()
+    task = running and asyncio.current_task()
+    if task:
+        asyncio._leave_task(running, task)
     asyncio._set_running_loop(None)
     try:
         yield
     finally:
         asyncio._set_running_loop(running)
+        if task:
+            asyncio._enter_task(running, task)
