@@ -4,6 +4,7 @@ import gzip
 import re
 from collections.abc import Iterator
 from socket import gethostname
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
@@ -89,8 +90,9 @@ def test_what_the_page_refuses(url: str) -> None:
     def ask(path: str, method: str = "GET", **headers: str) -> int:
         try:
             return int(urlopen(Request(url + path, method=method, headers=headers), timeout=PATIENCE_SECONDS).status)
-        except OSError as error:
-            return int(error.code)  # type: ignore[attr-defined]  # an HTTPError
+        except HTTPError as error:
+            with error:
+                return error.code
 
     assert ask("/", Accept="text/html") == 200
     assert ask("/", Accept="text/html", Host="example.org") == 403
