@@ -9,7 +9,8 @@ if TYPE_CHECKING:
     from hypothesis.strategies import DrawFn, SearchStrategy
 
 
-def cases(most_nodes: int = 8, most_services: int = 4, most_tasks: int = 9) -> SearchStrategy[Case]:
+# Without the quotes, `inspect.signature(cases)` would raise NameError.
+def cases(most_nodes: int = 8, most_services: int = 4, most_tasks: int = 9) -> "SearchStrategy[Case]":  # noqa: UP037
     """Return a hypothesis strategy for clusters within these bounds. Running tasks always fit.
 
     Raises ImportError, with the command to install it, if hypothesis is missing.
