@@ -174,7 +174,9 @@ def _print_cause(error: BaseException) -> None:
 
     while error.__cause__ is not None:
         error = error.__cause__
-    if isinstance(error, BdbQuit):
+    # After `breakpoint()`, pdb quits with `sys.exit`.
+    modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__)]
+    if isinstance(error, BdbQuit) or (isinstance(error, SystemExit) and modules[-1:] == ["pdb"]):
         raise KeyboardInterrupt
     traceback.print_exception(error)
 
