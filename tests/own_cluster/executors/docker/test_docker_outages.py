@@ -53,7 +53,6 @@ class Wire:
         self._server.close()
         for writer in list(self._ends):
             writer.transport.abort()
-        await asyncio.to_thread(os.unlink, self.path)
         await until(lambda: not self._ends, pause=0)
 
     async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
