@@ -333,6 +333,8 @@ class Raft:
             self._handle_leader_message(message)
         elif kind in (MessageKind.PRE_VOTE, MessageKind.VOTE):
             self._answer_vote(message)
+            if self.role == Role.PRE_CANDIDATE and message.term > self.term:
+                self._meet_rival(message)
         elif kind == MessageKind.PRE_VOTE_ANSWER:
             if self.role == Role.PRE_CANDIDATE and (message.reject or message.term > self.term):
                 self._record_vote(message.sender, not message.reject)
@@ -429,9 +431,25 @@ class Raft:
             kind = MessageKind.VOTE
         for voter in self.members.voters:
             if voter != self.raft_id:
-                self._outbox.add(kind, voter, term, index=self.log.last, log_term=self.log.last_term, context=context)
+                self._request_vote(kind, voter, term, context)
         if role == Role.PRE_CANDIDATE:
             self._record_vote(self.raft_id, True)
+
+    def _request_vote(self, kind: MessageKind, voter: RaftId, term: int, context: bytes = b"") -> None:
+        self._outbox.add(kind, voter, term, index=self.log.last, log_term=self.log.last_term, context=context)
+
+    def _meet_rival(self, pre_vote: Message) -> None:
+        """Decide which of two pre-candidates goes on: the one with the newer log, or else with the lower number.
+
+        If both went on, each would vote for itself, and the cluster would wait for another election timeout.
+        """
+        rival = (pre_vote.log_term, pre_vote.index, -pre_vote.sender)
+        own = (self.log.last_term, self.log.last, -self.raft_id)
+        if rival > own:
+            self._become_follower(self.term, NO_MEMBER)
+        else:
+            # The rival has ignored the first request if it still counted on the old leader then.
+            self._request_vote(MessageKind.PRE_VOTE, pre_vote.sender, self.term + 1)
 
     def _vote_for_itself(self) -> None:
         """Count this member's own vote if it is durable. Otherwise a restart could grant a second vote."""
