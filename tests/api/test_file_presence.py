@@ -1,20 +1,17 @@
 """A file that cannot be examined is not missing."""
 
-import os
-
-from swarmlab.api.file_presence import may_exist
+from swarmlab.api.file_presence import describe_missing, may_exist
 
 
 def test_only_an_empty_place_is_missing(tmp_path):
     (tmp_path / "file").touch()
-    assert [may_exist(tmp_path / name) for name in ("file", "none", "file/below")] == [True, False, False]
+    assert may_exist(tmp_path / "file")
+    for name in ("none", "file/below", "zero\0byte"):
+        assert not may_exist(tmp_path / name)
+        assert describe_missing(tmp_path / name) == "no such file"
 
 
-def test_a_file_in_a_closed_directory_may_exist(tmp_path, monkeypatch):
-    def refuse(*_, **__):
-        raise PermissionError
-
-    with monkeypatch.context() as patch:
-        patch.setattr(os, "stat", refuse)  # Root may examine any directory.
-        found = may_exist(tmp_path / "closed" / "file")
-    assert found
+def test_a_file_in_a_closed_directory_may_exist(tmp_path):
+    (tmp_path / "closed").symlink_to("closed")  # Unlike a mode, a loop also keeps root out.
+    assert may_exist(tmp_path / "closed" / "file")
+    assert describe_missing(tmp_path / "closed" / "file") == "Too many levels of symbolic links"

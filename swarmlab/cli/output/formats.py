@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
 import msgspec
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.formats.notation.json_text import decode_names, format_json, is_utf8
 from swarmlab.formats.notation.terminal import map_texts, printable
@@ -115,7 +116,7 @@ def output_file(flag: str, file: str | None) -> Path | None:
     """Return the path of a file to write, if there is one. Raises StateError if it cannot be written later."""
     path = Path(file) if file else None
     if path is not None and not path.absolute().parent.is_dir():
-        raise api.StateError(f"{flag}: {path}: its directory does not exist")
+        raise api.StateError(f"{flag}: {path}: {describe_missing(path, 'its directory does not exist')}")
     if path is not None and path.is_dir():
         raise api.StateError(f"{flag}: {path}: a directory, wanted: a file")
     return path

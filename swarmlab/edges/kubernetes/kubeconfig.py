@@ -23,6 +23,7 @@ from lightkube.config.models import User
 from lightkube.core.exceptions import ConfigError
 
 from swarmlab.api import InvalidSpec
+from swarmlab.api.file_presence import may_exist
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.api.yaml_limits import YamlLimits
 from swarmlab.edges.kubernetes.credentials import KubernetesCredentials
@@ -93,7 +94,12 @@ class KubernetesAccess:
 def _find_files() -> tuple[list[Path], list[Path]]:
     """Return the paths in KUBECONFIG, and the kubeconfig files that exist."""
     named = [Path(name).expanduser() for name in os.environ.get("KUBECONFIG", "").split(os.pathsep) if name]
-    return named, [path for path in named or [Path("~/.kube/config").expanduser()] if os.access(path, os.F_OK)]
+    if named:
+        # To skip a file that cannot be examined would select the cluster of the next one.
+        return named, list(filter(may_exist, named))
+    # A pod's user may have no access to the home directory of its image.
+    default = Path("~/.kube/config").expanduser()
+    return [], [default] if default.exists() else []
 
 
 def find_contexts() -> tuple[str, ...]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.edges.recording_file import is_recording
 from swarmlab.laboratory.experiment.runs import SEED, fill_seed
 from swarmlab.laboratory.traces.files.text_files import open_content
@@ -104,7 +105,7 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
         found = _list_seeds(pattern)
         hint = f"there are {len(found)}, from {min(found)} to {max(found)}" if found else "there is none"
         raise api.NotFound(
-            f"{name}: no such file, wanted: one for each seed; {hint}. "
+            f"{name}: {describe_missing(name)}, wanted: one for each seed; {hint}. "
             "--first-seed and --seeds select the seeds, and {seed:02d} adds leading zeros"
         )
     for file in (file for path in paths for file in (path, *sorted(path.rglob("*"))) if file.is_file()):

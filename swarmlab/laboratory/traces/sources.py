@@ -7,6 +7,7 @@ The text is evaluated from left to right: a step changes everything before it. A
 needs spaces around it. A file of usage adds no tasks to the other sources, but gives theirs a usage.
 """
 
+import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -17,6 +18,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.formats.notation.file_reads import report_read
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.laboratory.traces.generation.generators import GENERATORS, check_task_limit
@@ -435,7 +437,8 @@ def _locate(text: str) -> tuple[str, Path, str]:
         has_tasks = name == USAGE and not named and re.search(r"(^|&)\s*(arrival|lifetime)\s*=", settings)
         return GENERAL if has_tasks else name, path, settings
     if "/" in word or "." in word or (not sign and "/" in text):
-        raise api.NotFound(f"{text}: no such file or directory")
+        reason = describe_missing(os.path.expanduser(rest), "no such file or directory")  # noqa: PTH111
+        raise api.NotFound(f"{text}: {reason}")
     if word in FORMATS:
         raise api.InvalidSpec(f"{word!r} is a format, wanted: the path of a file or directory, or {word}:PATH")
     known = [*FORMATS, SWARM, *GENERATORS]

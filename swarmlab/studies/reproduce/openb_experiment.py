@@ -17,6 +17,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.signatures import read_signature
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
@@ -196,7 +197,7 @@ def published_allocation(path: Path, workload: str, arrived: int) -> dict[str, f
         InvalidSpec: The file lacks a column or has an invalid number.
     """
     if not path.is_file():
-        raise api.NotFound(f"{path}: no such file")
+        raise api.NotFound(f"{path}: {describe_missing(path)}")
     found: dict[str, list[float]] = {}
     with io.StringIO(decode_text(path.read_bytes(), path), newline="") as file:
         for row in csv.DictReader(file):

@@ -15,6 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import ClusterView, Group, Host, Placement, Plan, Strategy
 from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
@@ -38,7 +39,7 @@ def run_program(path: Path, instances: Sequence[PrismInstance], limits: Candidat
     from swarmlab.laboratory.experiment.meters.repacking import empty_view
 
     if not path.is_file():
-        raise api.NotFound(f"{path}: no such file")
+        raise api.NotFound(f"{path}: {describe_missing(path)}")
     spec, program = f"{__file__}:{PrismProgram.__name__}", str(path.absolute())
     about = "import"
     try:

@@ -22,6 +22,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.edges.file_replacement import replace_atomically
 from swarmlab.studies.reproduce.roadef import (
@@ -272,7 +273,8 @@ def challenge_jobs(folder: Path) -> list[tuple[Path, Path]]:
     pairs = [(model, model.with_name(model.name.replace("model_", "assignment_", 1))) for model in models]
     for model, initial in pairs:
         if not initial.is_file():
-            raise api.StateError(f"{initial}: no such file, wanted: the initial assignment for {model.name}")
+            reason = describe_missing(initial)
+            raise api.StateError(f"{initial}: {reason}, wanted: the initial assignment for {model.name}")
     return pairs
 
 

@@ -9,6 +9,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.laboratory.ab.caveats import RunPairs, find_caveats, list_prices
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.metric_changes import WORSE
@@ -303,7 +304,7 @@ def _select_workload(task: EvaluationTask, *, held_out: bool) -> str:
         open_cluster(task.cluster)  # Raises its error before any run.
     if is_scenario(text):
         if not Path(text).is_file():
-            raise api.NotFound(f"{text}: no such file")
+            raise api.NotFound(f"{text}: {describe_missing(text)}")
         return text
     trace = open_trace(text, cluster=task.cluster)
     return text if task.held_out_workload else part_of_workload(text, trace, held_out=held_out)

@@ -85,6 +85,13 @@ async def test_the_kubeconfig_comes_before_the_service_account(server, connect, 
     assert "KUBECONFIG names no file that exists" in await message_of(connect())
 
 
+async def test_a_named_file_that_cannot_be_examined_is_not_skipped(connect, tmp_path, monkeypatch):
+    (tmp_path / "closed").symlink_to("closed")  # Unlike a mode, a loop also keeps root out.
+    first = tmp_path / "closed" / "config"
+    monkeypatch.setenv("KUBECONFIG", str(first), prepend=os.pathsep)
+    assert f"cannot read the kubeconfig {first}: Too many levels" in await message_of(connect())
+
+
 async def test_without_the_extra_one_sentence_says_what_to_install(connect, monkeypatch):
     monkeypatch.setitem(sys.modules, "lightkube", None)
     assert (await message_of(connect())).endswith("pip install 'swarmlab[kubernetes]'")

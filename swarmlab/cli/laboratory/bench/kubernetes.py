@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.laboratory.bench.commands import progress_printer, show_result
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts
@@ -40,7 +41,8 @@ async def kubernetes(options: argparse.Namespace) -> None:
     if case == "openb":
         schedulers = tuple(choose_parts("--schedulers", options.schedulers, openb.OPENB_SCHEDULERS))
         if not (data := find_data() / "openb").is_dir():
-            raise api.NotFound(f"{data}: no such directory; set SWARMLAB_DATA to the directory that contains openb/")
+            reason = describe_missing(data, "no such directory")
+            raise api.NotFound(f"{data}: {reason}; set SWARMLAB_DATA to the directory that contains openb/")
         orders = call_with_flags(openb.OpenbBench, options, schedulers=schedulers)
         result = await openb.openb_bench(orders, _find_programs(options), data, progress)
     elif case == "attached":

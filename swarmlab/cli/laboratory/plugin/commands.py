@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Exit, Unreachable
@@ -200,7 +201,7 @@ def _run_checks(
 def test(options: argparse.Namespace) -> int:
     """Run pytest on the folder with this interpreter."""
     if not Path(options.path).exists():
-        raise api.NotFound(f"{options.path}: no such file or directory")
+        raise api.NotFound(f"{options.path}: {describe_missing(options.path, 'no such file or directory')}")
     if importlib.util.find_spec("pytest") is None:
         raise api.NotFound(f"pytest is not installed; run '{sys.executable} -m pip install pytest'")
     folder = Path(options.path)
@@ -261,7 +262,7 @@ def _read_workload(options: argparse.Namespace) -> str:
     if not options.scenario:
         return options.workload or ""
     if not Path(options.scenario).is_file():
-        raise InvalidInput(f"{options.scenario}: no such file")
+        raise InvalidInput(f"{options.scenario}: {describe_missing(options.scenario)}")
     from swarmlab.sim import load_scenario
 
     load_scenario(Path(options.scenario))  # It says what a stack or another kind of file lacks.

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
 from swarmlab.cli.output.formats import format_instant, print_line, show, show_data
@@ -29,7 +30,7 @@ def replay(options: argparse.Namespace) -> int:
     """Repeat the decisions and compare the placements."""
     path = Path(options.file)
     if not path.exists():
-        raise api.NotFound(f"no such file: {path}")
+        raise api.NotFound(f"{describe_missing(path)}: {path}")
     if options.html:
         check_outputs([("--html", Path(options.html))], lambda: [path])
     if wants_page(options):

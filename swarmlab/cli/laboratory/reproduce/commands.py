@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import count_text, print_line, report_failures, show
@@ -115,7 +116,8 @@ def choose_tasks(names: str | None, needs: Mapping[str, str]) -> list[str]:
     found = []
     for name in dict.fromkeys(choose_parts("--tasks", names, needs)):
         folder = find_data() / needs[name]
-        missing = f"{folder}: no such directory; set SWARMLAB_DATA to the directory with the public traces"
+        reason = describe_missing(folder, "no such directory")
+        missing = f"{folder}: {reason}; set SWARMLAB_DATA to the directory with the public traces"
         if not needs[name] or folder.is_dir():
             found.append(name)
         elif names:
@@ -129,9 +131,9 @@ def _files(options: argparse.Namespace) -> tuple[Path, Path, Path | None]:
     """Return the files with machines, tasks and, if available, published results."""
     data = find_data() / "openb"
     if not (options.nodes and options.pods) and not data.is_dir():
+        reason = describe_missing(data, "no such directory")
         raise api.NotFound(
-            f"{data}: no such directory; set SWARMLAB_DATA to the directory that contains openb/, "
-            "or add --nodes and --pods"
+            f"{data}: {reason}; set SWARMLAB_DATA to the directory that contains openb/, or add --nodes and --pods"
         )
     tasks = Path(options.pods or data / "openb_pod_list_default.csv")
     reference = Path(options.reference) if options.reference else data / f"reference_{_list_name(tasks)}.csv"

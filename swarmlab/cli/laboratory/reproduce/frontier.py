@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import asdict
 
+from swarmlab.api.file_presence import may_exist
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.laboratory.reproduce.commands import choose_tasks
@@ -49,7 +50,7 @@ def frontier(options: argparse.Namespace) -> int:
     data = find_data()
     needs = {name: task.needs for name, task in FRONTIER.items()}
     tasks = [FRONTIER[name] for name in choose_tasks(options.tasks, needs)]
-    if FRONTIER["binpacking"] in tasks and not packing_file(data).exists():
+    if FRONTIER["binpacking"] in tasks and not may_exist(packing_file(data)):
         print_line(f"{packing_file(data)}: no such file; instances of the same distribution are drawn", error=True)
     page, picture_file = output_file("--html", options.html), output_file("--picture", options.picture)
     if picture_file and FRONTIER["openb"] not in tasks:

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
@@ -106,7 +107,7 @@ def queues(options: argparse.Namespace) -> int:
 def _own_cases(options: argparse.Namespace) -> list[RuleCase]:
     log = Path(options.log)
     if not log.is_file():
-        raise api.NotFound(f"{log}: no such file")
+        raise api.NotFound(f"{log}: {describe_missing(log)}")
     is_batch = locate_trace(log)[0] == "swf"
     if is_batch and options.nodes:
         raise UsageError(f"--nodes: {log} has its processors in its header, wanted: only with a table of GPU jobs")
@@ -117,7 +118,7 @@ def _own_cases(options: argparse.Namespace) -> list[RuleCase]:
     beside = _find_expected(log) if is_batch or _LOGS.get(log.name) == options.nodes else None
     expected = Path(options.expected) if options.expected else beside
     if expected is not None and not expected.is_file():
-        raise api.NotFound(f"{expected}: no such file")
+        raise api.NotFound(f"{expected}: {describe_missing(expected)}")
     directory = Path(options.results) if options.results else None
     return [RuleCase(log, options.nodes or 0, rule, expected, directory and directory / rule) for rule in rules]
 
@@ -138,7 +139,8 @@ def _public_cases(options: argparse.Namespace) -> list[RuleCase]:
     unserved = rules.keys() - {case.rule for case in cases} if options.rules or not cases else set()
     for log in missing:
         if unserved & (GPU_RULES if _LOGS[log.name] else BATCH_RULES).keys():
-            raise api.NotFound(f"{log}: no such file; set SWARMLAB_DATA to the directory with queues/, or add --log")
+            reason = describe_missing(log)
+            raise api.NotFound(f"{log}: {reason}; set SWARMLAB_DATA to the directory with queues/, or add --log")
     if missing:
         print_line(f"Note: logs that {folder} lacks are left out: {', '.join(log.name for log in missing)}", error=True)
     return cases

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.logins import hide_logins
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
@@ -122,7 +123,7 @@ def _check_flags(options: argparse.Namespace) -> None:
         if options.warmup and not (options.results or wants_page(options)):
             raise UsageError("--warmup needs --workload or --output, which have metrics", "swarmlab sim run")
         if not Path(options.scenario).is_file():
-            raise InvalidInput(f"{options.scenario}: no such file")
+            raise InvalidInput(f"{options.scenario}: {describe_missing(options.scenario)}")
     elif wants_page(options):
         from swarmlab.laboratory.traces.sources import is_scenario
 

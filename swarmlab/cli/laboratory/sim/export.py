@@ -6,6 +6,7 @@ from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.export_flags import (
     add_export_start,
@@ -117,7 +118,8 @@ class MetricsExport:
         self._options = options
         self._path = Path(options.export[1]) if options.export else None
         if self._path is not None and not self._path.absolute().parent.is_dir():
-            raise CommandError(f"{self._path}: its directory does not exist", Exit.STATE)
+            reason = describe_missing(self._path, "its directory does not exist")
+            raise CommandError(f"{self._path}: {reason}", Exit.STATE)
         self._labels = export_labels(options, *(("arm", "cluster") if len(arms) > 1 else ()))
         self._run = run
         self.arms = [ArmExport(self._labels.get("arm", name), options) for name in arms]

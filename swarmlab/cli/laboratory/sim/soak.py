@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.output.formats import show_data
@@ -41,7 +42,7 @@ def soak(options: argparse.Namespace) -> int:
         raise UsageError(f"--managers: {options.managers}, wanted: 2 to {MOST_MANAGERS}", "swarmlab sim soak")
     folder = Path(options.stories) if options.stories else None
     if folder is not None and not folder.is_dir():
-        raise api.StateError(f"{folder}: no such directory")
+        raise api.StateError(f"{folder}: {describe_missing(folder, 'no such directory')}")
     if options.operations and folder is not None:
         raise UsageError(
             "--stories: operations have no scenario files; one seed prints its events", "swarmlab sim soak"

@@ -30,6 +30,7 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.formats.notation.json_text import decode_names
@@ -165,7 +166,8 @@ def load(directory: PathArgument) -> RunResult:
     """
     directory = to_path(directory, "directory")
     if not (directory / MANIFEST).is_file():
-        raise api.NotFound(f"{directory}: no results found, wanted: a directory with {MANIFEST}")
+        reason = describe_missing(directory / MANIFEST, "no results found")
+        raise api.NotFound(f"{directory}: {reason}, wanted: a directory with {MANIFEST}")
     try:
         manifest = msgspec.json.decode((directory / MANIFEST).read_bytes(), type=Manifest)
         if manifest.format > FORMAT:

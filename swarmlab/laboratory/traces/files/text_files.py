@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from swarmlab import api
+from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.file_reads import report_read
 
@@ -75,7 +76,7 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
         InvalidSpec: The file is empty, truncated, misnamed or no text, or expands past the limit.
     """
     if not path.is_file():
-        raise api.NotFound(f"{path}: {'a directory, wanted a file' if path.is_dir() else 'no such file'}")
+        raise api.NotFound(f"{path}: {'a directory, wanted a file' if path.is_dir() else describe_missing(path)}")
     if most < 0:
         report_read(path)
     try:
@@ -142,7 +143,7 @@ def expand_glob(path: Path) -> list[Path]:
     # Unlike `Path.glob`, it takes absolute patterns, and skips hidden files as a shell does.
     matches = map(Path, glob.glob(os.path.expanduser(path), recursive=True))  # noqa: PTH111, PTH207
     if not (files := sorted({file for file in matches if file.is_file()})):
-        raise api.NotFound(f"{path}: no file matches")
+        raise api.NotFound(f"{path}: {describe_missing(path, 'no file matches')}")
     return files
 
 
