@@ -78,6 +78,8 @@ class Raft:
         self._leader_role: Leader | None = None
         #: {voter: whether it granted this candidate its vote}
         self._votes: dict[RaftId, bool] = {}
+        #: The last term in which this member withdrew as a pre-candidate.
+        self._withdrawal_term: int | None = None
         self._election_elapsed = 0
         self._election_timeout = 0
         self._draw_timeout()
@@ -334,7 +336,7 @@ class Raft:
         elif kind in (MessageKind.PRE_VOTE, MessageKind.VOTE):
             self._answer_vote(message)
             if self.role == Role.PRE_CANDIDATE and message.term > self.term:
-                self._meet_rival(message)
+                self._break_pre_vote_tie(message)
         elif kind == MessageKind.PRE_VOTE_ANSWER:
             if self.role == Role.PRE_CANDIDATE and (message.reject or message.term > self.term):
                 self._record_vote(message.sender, not message.reject)
@@ -423,33 +425,34 @@ class Raft:
         self._votes.clear()
         self._election_elapsed = 0
         self._draw_timeout()
-        term = self.term + 1
-        kind = MessageKind.PRE_VOTE
         if role == Role.CANDIDATE:
-            self.term = term
+            self.term += 1
             self._vote = self.raft_id
-            kind = MessageKind.VOTE
-        for voter in self.members.voters:
-            if voter != self.raft_id:
-                self._request_vote(kind, voter, term, context)
-        if role == Role.PRE_CANDIDATE:
+            self._request_votes(MessageKind.VOTE, self.term, context)
+        else:
+            self._request_votes(MessageKind.PRE_VOTE, self.term + 1)
             self._record_vote(self.raft_id, True)
 
-    def _request_vote(self, kind: MessageKind, voter: RaftId, term: int, context: bytes = b"") -> None:
-        self._outbox.add(kind, voter, term, index=self.log.last, log_term=self.log.last_term, context=context)
+    def _request_votes(self, kind: MessageKind, term: int, context: bytes = b"") -> None:
+        """Ask each other voter that has not answered yet."""
+        for voter in self.members.voters:
+            if voter != self.raft_id and voter not in self._votes:
+                self._outbox.add(kind, voter, term, index=self.log.last, log_term=self.log.last_term, context=context)
 
-    def _meet_rival(self, pre_vote: Message) -> None:
-        """Decide which of two pre-candidates goes on: the one with the newer log, or else with the lower number.
+    def _break_pre_vote_tie(self, pre_vote: Message) -> None:
+        """Keep one of two pre-candidates: the one with the newer log, or else with the lower number.
 
-        If both went on, each would vote for itself, and the cluster would wait for another election timeout.
+        If both became candidates, each would vote for itself, and the cluster would wait for another election timeout.
         """
         rival = (pre_vote.log_term, pre_vote.index, -pre_vote.sender)
         own = (self.log.last_term, self.log.last, -self.raft_id)
-        if rival > own:
+        if own > rival:
+            # Voters that still had a recent leader have ignored the first request.
+            self._request_votes(MessageKind.PRE_VOTE, self.term + 1)
+        elif self._withdrawal_term != self.term:
+            # Only once in a term, since the rival may be cut off from a majority that this member reaches.
+            self._withdrawal_term = self.term
             self._become_follower(self.term, NO_MEMBER)
-        else:
-            # The rival has ignored the first request if it still counted on the old leader then.
-            self._request_vote(MessageKind.PRE_VOTE, pre_vote.sender, self.term + 1)
 
     def _vote_for_itself(self) -> None:
         """Count this member's own vote if it is durable. Otherwise a restart could grant a second vote."""

@@ -1,4 +1,4 @@
-"""After the loss of their leader, two members elect another within the two election timeouts that commands wait."""
+"""After the loss of their leader, members elect another within the two election timeouts that commands wait."""
 
 import random
 
@@ -10,7 +10,7 @@ from swarmlab.control_plane.raft import RaftId
 ELECTION_TICKS = 10
 #: A tick has this many steps, and a message takes one.
 STEPS = 10
-LEADER, TWO, THREE = RaftId(1), RaftId(2), RaftId(3)
+LEADER, TWO, THREE, FOUR, FIVE = map(RaftId, range(1, 6))
 
 
 def deliver_step(cluster: RaftTestCluster) -> None:
@@ -24,10 +24,10 @@ def deliver_all(cluster: RaftTestCluster) -> None:
         cluster.deliver(0)
 
 
-def lose_leader(seed: int, behind: RaftId | None) -> RaftTestCluster:
+def lose_leader(seed: int, behind: RaftId | None, members: int = 3) -> RaftTestCluster:
     """Return a cluster whose leader has just crashed. The member `behind` lacks the last entry."""
     cluster = RaftTestCluster(seed)
-    cluster.bootstrap(3, election_ticks=ELECTION_TICKS)
+    cluster.bootstrap(members, election_ticks=ELECTION_TICKS)
     leader = cluster.members[LEADER]
     leader.raft.campaign()
     cluster.settle(leader)
@@ -69,10 +69,36 @@ def test_a_member_that_asked_too_early_asks_again_when_the_other_campaigns(behin
     cluster = lose_leader(0, behind)
     campaign(cluster, early)
     deliver_all(cluster)
-    assert leaders_with_terms(cluster) == []  # The other one still counts on the old leader.
+    assert leaders_with_terms(cluster) == []  # The other one still has a recent leader.
     campaign(cluster, late)
     deliver_all(cluster)
     assert [term for _, term in leaders_with_terms(cluster)] == [3]
+
+
+def test_it_asks_all_voters_again():
+    cluster = lose_leader(0, None, members=5)
+    cluster.crash(cluster.members[FIVE], keep=True)
+    campaign(cluster, TWO)
+    deliver_all(cluster)
+    for _ in range(ELECTION_TICKS):
+        tick(cluster, FOUR)
+    assert cluster.in_flight == []  # Member 4 now answers, but does not campaign yet.
+    campaign(cluster, THREE)
+    deliver_all(cluster)
+    assert leaders_with_terms(cluster) == [(TWO, 3)]
+
+
+def test_the_only_member_that_reaches_a_majority_withdraws_only_once():
+    cluster = lose_leader(0, None, members=5)
+    cluster.crash(cluster.members[FIVE], keep=True)
+    cluster.cut |= {(TWO, THREE), (THREE, TWO)}
+    for raft_id in (TWO, THREE, FOUR):
+        campaign(cluster, raft_id)
+        deliver_all(cluster)
+    assert leaders_with_terms(cluster) == []
+    campaign(cluster, FOUR)
+    deliver_all(cluster)
+    assert leaders_with_terms(cluster) == [(FOUR, 3)]
 
 
 @pytest.mark.search(10)
