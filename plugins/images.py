@@ -81,12 +81,14 @@ class ImageCaches:
 
 def _read_table(path: str) -> dict[str, dict[str, float]]:
     """Return {image: {layer: megabytes}}. Without a column `layer`, each image is one layer of its own."""
-    if not Path(path).expanduser().is_file():
-        raise ValueError(f"images.table is {path!r}, wanted: a file that exists")
+    try:
+        data = Path(path).expanduser().read_bytes()
+    except OSError as error:
+        raise ValueError(f"images.table is {path!r} ({error.strerror}), wanted: a file that can be read") from None
     images: dict[str, dict[str, float]] = {}
     sizes: dict[str, float] = {}
     digests: dict[str, str] = {}
-    with io.StringIO(decode_text(Path(path).expanduser().read_bytes(), path), newline="") as file:
+    with io.StringIO(decode_text(data, path), newline="") as file:
         rows = csv.DictReader(file, restval="", skipinitialspace=True)
         columns = rows.fieldnames = [name.strip().lower() for name in rows.fieldnames or ()]
         if not {"image", "megabytes"} <= set(columns):

@@ -13,7 +13,6 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.control_plane.node import DecisionCore, Ports
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
 from swarmlab.edges.grpc.cluster_server import user_services
@@ -21,6 +20,7 @@ from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.live_plugin_server import start_plugin_server
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers
 from swarmlab.edges.stacked_context import StackedContext
+from swarmlab.framework.file_presence import may_exist
 from swarmlab.framework.metrics.arm_sample import with_headline_series
 from swarmlab.framework.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.framework.store import Snapshot

@@ -15,8 +15,8 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.edges.disk.directory import replace_file
+from swarmlab.framework.file_presence import may_exist
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL, show_settings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, configure_start, load_state, state_changes
 from swarmlab.scheduling.scheduler.plugin_state import PluginState, load_plugin_state, save_plugin_state

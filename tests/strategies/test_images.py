@@ -88,7 +88,7 @@ def test_a_task_without_an_image_evicts_nothing(table):
 
 
 def test_a_missing_table_is_refused():
-    with pytest.raises(ValueError, match=r"images\.table is 'none\.csv', wanted: a file that exists"):
+    with pytest.raises(ValueError, match=r"images\.table is 'none\.csv' \(No such file or directory\), wanted"):
         open_caches("none.csv")
 
 

@@ -6,7 +6,6 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.api.images import without_digest
 from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.kubectl_commands import find_instead, refuse_on_kubernetes
@@ -14,6 +13,7 @@ from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.notation.errors import CommandError, quote, suggest_names
+from swarmlab.framework.file_presence import may_exist
 from swarmlab.scheduling.facts.job_labels import has_slot_number
 from swarmlab.scheduling.facts.service_health import newest_first, place_of, slot_name
 

@@ -20,6 +20,7 @@ def socket_path(chosen: str | None = None) -> Path:
     """
     named = chosen or os.environ.get("SWARMLAB_SOCKET")
     path = Path(named).absolute() if named else runtime_directory() / _SOCKET_NAME
+    # After `su`, both directories may be those of the earlier user. A socket in a closed one is not this user's.
     if not named and not path.exists():
         daemon = state_directory() / DAEMON_SOCKET
         path = daemon if daemon.exists() else path

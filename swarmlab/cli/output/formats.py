@@ -21,10 +21,10 @@ from typing import TYPE_CHECKING, Any, get_args, get_origin, get_type_hints
 import msgspec
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.formats.notation.json_text import decode_names, format_json, is_utf8
 from swarmlab.formats.notation.terminal import map_texts, printable
+from swarmlab.framework.file_presence import describe_missing
 
 if TYPE_CHECKING:
     from argparse import Namespace

@@ -5,9 +5,9 @@ import asyncio
 import shlex
 import sys
 
-from swarmlab.api.file_presence import may_exist
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Unreachable
+from swarmlab.framework.file_presence import may_exist
 
 
 def docker_env(options: argparse.Namespace) -> None:

@@ -11,11 +11,11 @@ from contextlib import closing
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.edges.disk.database import open_database, translate_errors
 from swarmlab.edges.disk.directory import make_directory, sync_directory
 from swarmlab.edges.disk.encryption import PLAIN, ChecksummedPayloads
 from swarmlab.edges.disk.keys import open_keys
+from swarmlab.framework.file_presence import may_exist
 from swarmlab.framework.store import EMPTY, Snapshot, decode_chunks
 
 #: Name of the file in the directory of the manager.

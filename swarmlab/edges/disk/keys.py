@@ -8,9 +8,9 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.edges.disk.directory import make_directory, replace_file
 from swarmlab.edges.disk.encryption import KEY_BYTES, AesGcmEncrypter
+from swarmlab.framework.file_presence import may_exist
 
 _SCHEMA = 1
 _NONCE_BYTES = 12

@@ -12,7 +12,6 @@ from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.control_plane.node import RaftMember, RaftSnapshot, RaftWrite, RecoveredState, decode_snapshot
 from swarmlab.control_plane.node.ports import Done
 from swarmlab.control_plane.node.raft_snapshot import check_entries
@@ -20,6 +19,7 @@ from swarmlab.control_plane.raft import EntryKind, HardState, LogEntry, RaftId
 from swarmlab.edges.disk.database import open_database, transaction, translate_errors
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory
 from swarmlab.edges.disk.encryption import PLAIN, ChecksummedPayloads, Encrypter
+from swarmlab.framework.file_presence import may_exist
 
 FILE = "raft.db"
 #: "sraf" in ASCII.

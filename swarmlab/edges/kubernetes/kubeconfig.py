@@ -23,12 +23,12 @@ from lightkube.config.models import User
 from lightkube.core.exceptions import ConfigError
 
 from swarmlab.api import InvalidSpec
-from swarmlab.api.file_presence import may_exist
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.api.yaml_limits import YamlLimits
 from swarmlab.edges.kubernetes.credentials import KubernetesCredentials
 from swarmlab.edges.kubernetes.errors import KubernetesError
 from swarmlab.edges.kubernetes.transport import ApiEndpoint
+from swarmlab.framework.file_presence import may_exist
 
 #: Fields that have an effect. `extensions` belong to other programs.
 _FIELDS = {

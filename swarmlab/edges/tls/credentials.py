@@ -12,11 +12,11 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.api.x509_checks import certificates_in, issuer_of, key_subject, public_key_of, validity_of
 from swarmlab.control_plane.ca import Identity
 from swarmlab.edges.disk import make_directory, replace_file, sync_directory
 from swarmlab.edges.tls.x509 import check_chain, identity_of
+from swarmlab.framework.file_presence import may_exist
 
 ROOT_FILE = "swarm-root-ca.crt"
 CERTIFICATE_FILE = "swarm-node.crt"

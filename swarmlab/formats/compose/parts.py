@@ -9,7 +9,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.formats.compose.yaml_document import Item, Section, latest_values, truth
 from swarmlab.formats.notation.errors import InvalidInput, suggest_names
@@ -17,6 +16,7 @@ from swarmlab.formats.notation.key_values import environment_file, words_of
 from swarmlab.formats.notation.mounts import RECURSIVE
 from swarmlab.formats.notation.paths import absolute_path, is_windows_path
 from swarmlab.formats.notation.references import USUAL_FILE, FileRequest
+from swarmlab.framework.file_presence import may_exist
 
 _PROPAGATIONS, _CONSISTENCIES = words_of(api.Propagation), words_of(api.MountConsistency)
 

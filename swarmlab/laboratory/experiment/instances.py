@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.edges.recording_file import is_recording
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.runs import SEED, fill_seed
 from swarmlab.laboratory.traces.files.text_files import open_content
 from swarmlab.laboratory.traces.generation.generators import GENERATORS

@@ -18,8 +18,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.formats.notation.file_reads import report_read
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.laboratory.traces.generation.generators import GENERATORS, check_task_limit
 from swarmlab.laboratory.traces.job_logs.dependencies import join_jobs

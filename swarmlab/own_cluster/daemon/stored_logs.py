@@ -6,10 +6,10 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.control_plane.node import RecoveredState
 from swarmlab.control_plane.raft import EntryKind
 from swarmlab.edges.disk import DirectoryLock, SqliteRaftStorage, entry_log, open_keys
+from swarmlab.framework.file_presence import may_exist
 from swarmlab.framework.store import Snapshot
 from swarmlab.own_cluster.daemon.state_directory import StateDirectory
 

@@ -5,12 +5,12 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 
 from swarmlab import api
-from swarmlab.api.file_presence import may_exist
 from swarmlab.api.value import OrderedIds
 from swarmlab.control_plane.manager.bootstrap import accepted_node
 from swarmlab.control_plane.node import NodeRecord
 from swarmlab.edges.disk import has_raft_log
 from swarmlab.edges.tls.credentials import CertificateDirectory
+from swarmlab.framework.file_presence import may_exist
 from swarmlab.framework.store import Snapshot
 from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
 from swarmlab.own_cluster.daemon.config import resolve_addresses

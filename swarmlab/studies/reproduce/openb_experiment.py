@@ -17,10 +17,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.signatures import read_signature
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask, gpu_models
 from swarmlab.plugin.hosting.discovery.loading import load_installed, load_strategy_class

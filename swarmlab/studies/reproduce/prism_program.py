@@ -15,7 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import ClusterView, Group, Host, Placement, Plan, Strategy
 from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded

@@ -22,9 +22,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.edges.file_replacement import replace_atomically
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.studies.reproduce.roadef import (
     Ints64,
     Search,

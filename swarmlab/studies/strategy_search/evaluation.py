@@ -9,7 +9,7 @@ from typing import Literal
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.ab.caveats import RunPairs, find_caveats, list_prices
 from swarmlab.laboratory.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.laboratory.ab.metric_changes import WORSE

@@ -7,12 +7,12 @@ import time
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.laboratory.bench.commands import progress_printer, show_result
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.file_presence import describe_missing
 
 _COMMAND = "swarmlab bench kubernetes"
 #: {flag that not every case has: those that have it}

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import Exit, Unreachable
@@ -24,6 +23,7 @@ from swarmlab.cli.parser import limits_of
 from swarmlab.cli.strategy.commands import user_at_host
 from swarmlab.formats.notation.errors import CommandError, InvalidInput
 from swarmlab.formats.notation.key_values import labels
+from swarmlab.framework.file_presence import describe_missing, may_exist
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 
 if TYPE_CHECKING:
@@ -325,7 +325,7 @@ def _mark_unloaded(row: api.PluginInfo, nodes: Sequence[api.Node]) -> api.Plugin
 
 async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
     named = options.socket or os.environ.get("SWARMLAB_SOCKET") or is_kube(options)
-    if named or socket_path().exists():
+    if named or may_exist(socket_path()):
         try:
             async with connect(options) as client:
                 nodes = await client.list_nodes()

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
 from swarmlab.cli.output.formats import format_instant, print_line, show, show_data
@@ -17,6 +16,7 @@ from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.shadow.commands import show_shadows
 from swarmlab.formats.notation.errors import InvalidInput
 from swarmlab.formats.notation.key_values import labels
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 
 if TYPE_CHECKING:

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import count_text, print_line, report_failures, show
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.file_presence import describe_missing
 
 if TYPE_CHECKING:
     from swarmlab.studies.reproduce.openb_experiment import OpenbResult

@@ -7,13 +7,13 @@ from pathlib import Path
 
 from msgspec.structs import asdict
 
-from swarmlab.api.file_presence import may_exist
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.laboratory.reproduce.commands import choose_tasks
 from swarmlab.cli.output.formats import output_file, print_line, report_failures, show, write_file
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.file_presence import may_exist
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.reports.report_text import format_mean
 from swarmlab.plugin.hosting.discovery.frozen_code import read_code

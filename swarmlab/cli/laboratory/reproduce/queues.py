@@ -5,12 +5,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.experiment.execution.results import make_results_directory
 from swarmlab.laboratory.experiment.meters.measures import metric_info

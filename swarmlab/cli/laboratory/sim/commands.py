@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.logins import hide_logins
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
@@ -23,6 +22,7 @@ from swarmlab.cli.parser import call_with_flags, limits_of, needs_estimates
 from swarmlab.formats.notation.errors import InvalidInput, UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.formats.notation.terminal import map_texts
+from swarmlab.framework.file_presence import describe_missing
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.players.player import RunObserver

@@ -6,7 +6,6 @@ from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.export_flags import (
     add_export_start,
@@ -18,6 +17,7 @@ from swarmlab.cli.laboratory.export_flags import (
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import CommandError, UsageError
 from swarmlab.formats.notation.numbers import span
+from swarmlab.framework.file_presence import describe_missing
 
 if TYPE_CHECKING:
     from swarmlab import api

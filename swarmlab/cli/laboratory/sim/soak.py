@@ -7,11 +7,11 @@ from functools import partial
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.output.formats import show_data
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.sim import SeedResult, draw_manager_scenario, reproduce_command, run_operations, run_seed, write_scenario
 
 #: Default of --seeds.

@@ -30,11 +30,11 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.formats.notation.json_text import decode_names
 from swarmlab.formats.notation.terminal import map_texts
+from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.files.text_files import expand_glob, is_glob

@@ -11,6 +11,7 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
+from swarmlab.framework.file_presence import may_be_file
 from swarmlab.laboratory.traces.files.text_files import (
     MisnamedFile,
     expand_glob,
@@ -114,7 +115,7 @@ def _walk_documents(folder: Path) -> Iterator[Path]:
             # The data of a container often lies beside its stack, and belongs to another user.
             if not (file.name.startswith(".") or file.is_symlink()) and os.access(file, os.R_OK | os.X_OK):
                 yield from _walk_documents(file)
-        elif _is_document(file) or (has_compose_name(file) and file.is_file()):
+        elif _is_document(file) or (has_compose_name(file) and may_be_file(file)):
             yield file
 
 
@@ -146,7 +147,9 @@ def _read_start(file: Path, size: int = _START) -> str:
 
 
 def _is_document(file: Path) -> bool:
-    return plain_name(file).endswith(_ENDINGS) and file.is_file() and file.stat().st_size > 1
+    if not plain_name(file).endswith(_ENDINGS):
+        return False
+    return file.stat().st_size > 1 if file.is_file() else may_be_file(file)
 
 
 def list_documents(path: Path) -> list[Path]:

@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.api.file_presence import describe_missing
 from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.file_reads import report_read
+from swarmlab.framework.file_presence import describe_missing, may_be_file
 
 
 class MisnamedFile(api.InvalidSpec):
@@ -142,14 +142,14 @@ def expand_glob(path: Path) -> list[Path]:
     """Return the sorted files that a pattern matches. Raises NotFound if there are none."""
     # Unlike `Path.glob`, it takes absolute patterns, and skips hidden files as a shell does.
     matches = map(Path, glob.glob(os.path.expanduser(path), recursive=True))  # noqa: PTH111, PTH207
-    if not (files := sorted({file for file in matches if file.is_file()})):
+    if not (files := sorted({file for file in matches if may_be_file(file)})):
         raise api.NotFound(f"{path}: {describe_missing(path, 'no file matches')}")
     return files
 
 
 def find_file(folder: Path, *names: str) -> Path | None:
     """Return the first of these files in a folder, in any case, plain or compressed."""
-    files = {plain_name(file): file for file in sorted(folder.iterdir(), reverse=True) if file.is_file()}
+    files = {plain_name(file): file for file in sorted(folder.iterdir(), reverse=True) if may_be_file(file)}
     return next((files[name.lower()] for name in names if name.lower() in files), None)
 
 

@@ -18,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.framework.file_presence import may_be_file
 from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
 from swarmlab.laboratory.traces.nodes.machines import MachineRecord, machines_over_time
@@ -241,7 +242,7 @@ def _files(path: Path, form: GoogleFormat) -> dict[str, list[Path]]:
     found = {}
     for table in form.tables:
         inside = path.glob("*") if path.resolve().name == table else ()
-        files = {file for file in (*path.glob(f"{table}*"), *path.glob(f"{table}/*"), *inside) if file.is_file()}
+        files = {file for file in (*path.glob(f"{table}*"), *path.glob(f"{table}/*"), *inside) if may_be_file(file)}
         if files:
             found[table] = sorted(files)
     if not found:

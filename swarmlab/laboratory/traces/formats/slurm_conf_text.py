@@ -10,6 +10,7 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.formats.notation.file_reads import report_read
+from swarmlab.framework.file_presence import find_stat_error, may_be_file
 from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.nodes.machines import MAX_MACHINES
 
@@ -125,10 +126,12 @@ def _find_includes(name: str, file: Path, records: list[ConfRecord], where: str)
     named = Path(name)
     tails = [Path(*named.parts[cut:]) for cut in range(1, len(named.parts))] if named.is_absolute() else []
     for path in (file.parent / tail for tail in (*tails, named)):
-        candidates = sorted(path.parent.glob(path.name)) if "*" in path.name else [path]
-        if files := [candidate for candidate in candidates if candidate.is_file()]:
+        if "*" in path.name and (files := list(filter(may_be_file, sorted(path.parent.glob(path.name))))):
             return files
-    raise api.NotFound(f"{where}: includes {name}, which does not exist; copy it into the directory of {file}")
+        if path.is_file():
+            return [path]
+    problem = f"cannot be examined: {reason}" if (reason := find_stat_error(file.parent / named)) else "does not exist"
+    raise api.NotFound(f"{where}: includes {name}, which {problem}; copy it into the directory of {file}")
 
 
 def expand_hosts(hosts: str) -> list[str]:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.framework.file_presence import may_be_file
 from swarmlab.laboratory.traces.files.text_files import MisnamedFile, expand_glob, is_glob, plain_name, read_text
 from swarmlab.laboratory.traces.formats.detection import MOST_FILES, START, TraceReader
 from swarmlab.laboratory.traces.tables.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
@@ -55,7 +56,7 @@ def read_usage_files(path: Path, settings: TableSettings) -> list[UsageSamples]:
     """Read a file or glob of usage, or all tables in a folder and below it. Raises the same as `read_samples`."""
     if not path.is_dir():
         return [read_samples(file, settings) for file in (expand_glob(path) if is_glob(path) else [path])]
-    files = [file for file in sorted(path.rglob("[!.]*")) if file.is_file() and plain_name(file).endswith(_TABLES)]
+    files = [file for file in sorted(path.rglob("[!.]*")) if may_be_file(file) and plain_name(file).endswith(_TABLES)]
     if not files:
         raise api.NotFound(f"{path}: no file of usage, wanted: names that end in {', '.join(_TABLES)}")
     return [read_samples(file, settings) for file in files]

@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.api.objects import task_name
 from swarmlab.edges.directories import READABLE, create_directory
 from swarmlab.edges.process_table import MARK, task_marker
+from swarmlab.framework.file_presence import find_stat_error
 from swarmlab.own_cluster.executors.container_spec import container_of, resource_environment
 from swarmlab.own_cluster.executors.process.child_process import LaunchSpec
 from swarmlab.own_cluster.executors.template import Tree, expand
@@ -74,6 +75,8 @@ def host_platform() -> api.Platform:
 
 def program_path(name: str, directory: Path, env: Mapping[str, str]) -> str:
     """Return the path of the program. If there is none: a final `ExecutorError` that names it."""
+    if reason := find_stat_error(directory):
+        raise api.ExecutorError(f"working directory {directory}: {reason}")
     if not directory.is_dir():
         raise api.ExecutorError(f"working directory {directory} does not exist on this node")
     if "/" in name:
@@ -245,6 +248,8 @@ def link_mounts(spec: api.ContainerSpec, data: Tree, directories: TaskDirectorie
 def _source(mount: api.Mount, source: str, directories: TaskDirectories) -> Path:
     if mount.type is api.MountType.BIND:
         path = directories.start / source
+        if reason := find_stat_error(path):
+            raise api.ExecutorError(f"mount source {path}: {reason}")
         if not path.exists():
             if mount.bind_options is None or not mount.bind_options.createmountpoint:
                 raise api.ExecutorError(f"mount source {path} does not exist on this node")

@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 
 from swarmlab.api import PluginError, did_you_mean, summarize_exception
-from swarmlab.api.file_presence import describe_missing
+from swarmlab.framework.file_presence import find_stat_error
 
 INIT = "__init__.py"
 _CONFINED = "under `evaluate`, a file can read nothing beside it, so it must contain all its code and data"
@@ -382,11 +382,11 @@ def import_file(path: str) -> ModuleType:
     """Import a file and return its module. Raises PluginError."""
     file = Path(path)
     if not _has_source(file):
+        if reason := find_stat_error(file):
+            raise PluginError(path, "", reason)
         folder = file.parent
         if file.name == INIT and folder.is_dir():
             raise PluginError(str(folder), "", f"is no package; add an {INIT}{suggest_files(path)}")
-        if reason := describe_missing(file, ""):
-            raise PluginError(path, "", reason)
         if "," in path:
             raise PluginError(path, "", "there is no such file; where a flag takes several, repeat the flag")
         near = get_close_matches(file.name, sorted(p.name for p in folder.glob("*.py")), n=3) if folder.is_dir() else []

@@ -267,6 +267,14 @@ async def test_mounts_appear_below_the_tasks_mounts(node: LiveExecutorHarness, t
     assert content(tmp_path / "volumes/keep-web/n") == "x\nx\n"
 
 
+async def test_a_closed_directory_is_not_called_missing(node: LiveExecutorHarness, tmp_path: Path) -> None:
+    (tmp_path / "closed").symlink_to("closed")  # Unlike a mode, a loop also keeps root out.
+    problem = f"{tmp_path}/closed/data: Too many levels of symbolic links"
+    assert refused(await node.do(PREPARE, node.task("pwd", dir="closed/data"))) == f"working directory {problem}"
+    task = node.task("true", mounts=(Mount(type=MountType.BIND, source=f"{tmp_path}/closed/data", target="/x"),))
+    assert refused(await node.do(PREPARE, task)) == f"mount source {problem}"
+
+
 async def test_a_bind_of_nothing_is_an_error(node: LiveExecutorHarness) -> None:
     task = node.task("true", mounts=(Mount(type=MountType.BIND, source="/no/such", target="/x"),))
     assert refused(await node.do(PREPARE, task)) == "mount source /no/such does not exist on this node"

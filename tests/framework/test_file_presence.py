@@ -1,6 +1,6 @@
 """A file that cannot be examined is not missing."""
 
-from swarmlab.api.file_presence import describe_missing, may_exist
+from swarmlab.framework.file_presence import describe_missing, may_exist
 
 
 def test_only_an_empty_place_is_missing(tmp_path):

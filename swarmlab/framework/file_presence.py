@@ -1,0 +1,29 @@
+"""Tells a missing file from one that cannot be examined. `Path.exists` and `Path.is_file` are false for both."""
+
+from pathlib import Path
+
+
+def find_stat_error(path: Path | str) -> str:
+    """Return why a path cannot be examined, such as "Permission denied"; "" if it can be, or if nothing is there."""
+    try:
+        Path(path).stat()
+    except FileNotFoundError, NotADirectoryError, ValueError:  # No file has a zero byte in its name.
+        pass
+    except OSError as error:
+        return str(error.strerror)
+    return ""
+
+
+def may_exist(path: Path) -> bool:
+    """Return False only if nothing is at the path. If it cannot be examined, opening it gives the reason."""
+    return path.exists() or bool(find_stat_error(path))
+
+
+def may_be_file(path: Path) -> bool:
+    """Return False only if no regular file is at the path. If it cannot be examined, opening it gives the reason."""
+    return path.is_file() or bool(find_stat_error(path))
+
+
+def describe_missing(path: Path | str, missing: str = "no such file") -> str:
+    """Return why a file was not found: `missing`, unless the path cannot be examined."""
+    return find_stat_error(path) or missing
