@@ -56,10 +56,8 @@ def read_records(path: Path) -> list[ConfRecord]:
     included: list[Path] = []
 
     def read(file: Path, parents: tuple[Path, ...]) -> None:
-        # An included file may be empty.
         report_read(file)
-        # Comments may have any bytes, and Slurm ignores them.
-        text = decode_text(file.read_bytes(), file, strict=False) if parents else read_text(file, note=lambda _: None)
+        text = _read_included(file) if parents else read_text(file, note=lambda _: None)
         is_shown = _SHOWN.search(re.sub("#.*", "", text)) is not None
         for number, line in _join_lines(text, is_shown=is_shown):
             where = f"{file}:{number}"
@@ -76,6 +74,14 @@ def read_records(path: Path) -> list[ConfRecord]:
 
     read(path, ())
     return records
+
+
+def _read_included(file: Path) -> str:
+    """Return the text of an included file. It may be empty, and its comments may have any bytes."""
+    try:
+        return decode_text(file.read_bytes(), file, strict=False)
+    except OSError as error:
+        raise api.InvalidSpec(f"{file}: {error.strerror}") from error
 
 
 def _join_lines(text: str, *, is_shown: bool) -> Iterator[tuple[int, str]]:
