@@ -2,7 +2,7 @@
 
 Everything comes from this machine: the interpreter, its standard library without tests and graphics, redis-server
 if it is installed, the shared libraries that they need, and the files in this directory. So it needs no registry.
-The image has about 70 MB.
+The image has 70 to 110 MB.
 """
 
 import os
@@ -33,7 +33,7 @@ def libraries(programs: list[Path]) -> list[Path]:
         sys.exit("image.py: ldd is not on this machine; it comes with the C library")
     for program in programs:
         listed = subprocess.run([ldd, str(program)], capture_output=True, text=True, check=False).stdout  # noqa: S603
-        found.update(Path(path) for path in re.findall(r"(/\S+) \(0x", listed))
+        found.update(Path(os.path.normpath(path)) for path in re.findall(r"(/\S+) \(0x", listed))
     for directory in {path.parent for path in found}:
         found.update(directory / name for name in BY_NAME if (directory / name).exists())
     return sorted(found)
@@ -46,6 +46,13 @@ def as_root(entry: tarfile.TarInfo) -> tarfile.TarInfo:
     return entry
 
 
+def add_link(tar: tarfile.TarFile, name: str, target: str) -> None:
+    """Add a symbolic link."""
+    link = tarfile.TarInfo(name)
+    link.type, link.linkname = tarfile.SYMTYPE, target
+    tar.addfile(link)
+
+
 def write(tar: tarfile.TarFile) -> None:
     """Write all files of the image."""
     program = Path(os.path.realpath(getattr(sys, "_base_executable", sys.executable)))
@@ -56,9 +63,7 @@ def write(tar: tarfile.TarFile) -> None:
         entry.type, entry.mode = tarfile.DIRTYPE, mode
         tar.addfile(entry)
     tar.add(program, f"usr/local/bin/{PYTHON}", filter=as_root)
-    link = tarfile.TarInfo("usr/local/bin/python3")
-    link.type, link.linkname = tarfile.SYMTYPE, PYTHON
-    tar.addfile(link)
+    add_link(tar, "usr/local/bin/python3", PYTHON)
     tar.add(
         standard,
         f"usr/local/lib/{PYTHON}",
@@ -69,7 +74,11 @@ def write(tar: tarfile.TarFile) -> None:
         programs.append(Path(redis).resolve())
         tar.add(programs[-1], "usr/local/bin/redis-server", filter=as_root)
     for path in libraries(programs):
-        tar.add(os.path.realpath(path), str(path).lstrip("/"), filter=as_root)
+        # A Python from conda-forge or uv looks for its own libraries beside itself, and others by their full paths.
+        place = Path("/usr/local/lib", path.name) if path.parent == standard.parent else path
+        tar.add(os.path.realpath(path), str(place).lstrip("/"), filter=as_root)
+        if place != path:
+            add_link(tar, str(path).lstrip("/"), str(place))
     for path in sorted(HERE.glob("*.py")):
         tar.add(path, f"examples/dockercoins/{path.name}", filter=as_root)
 
