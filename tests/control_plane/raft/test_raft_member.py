@@ -201,3 +201,13 @@ def test_majorities() -> None:
     assert count_votes(voters, {ONE: True, TWO: True, THREE: True}) == VoteResult.WON
     assert count_votes(voters, {ONE: True, TWO: False, THREE: False}) == VoteResult.LOST
     assert count_votes((), {ONE: True}) == VoteResult.LOST
+
+
+@pytest.mark.parametrize(("term", "role"), [(2, Role.PRE_CANDIDATE), (3, Role.FOLLOWER)])
+def test_a_pre_candidate_withdraws_only_for_a_rival_that_plans_a_later_term(term: int, role: Role) -> None:
+    """The election of the present term has already failed."""
+    raft = a_member(a_log(1, 2), TWO)
+    raft.campaign()
+    raft.step(Message(kind=MessageKind.PRE_VOTE, to=TWO, sender=ONE, term=term, index=2, log_term=2))
+
+    assert raft.role == role
