@@ -11,7 +11,17 @@ from swarmlab.cli.exit_codes import Exit
 TINY = "--workload poisson:tasks=3 --cluster 2x4cpu/8GiB"
 REASON = "Too many levels of symbolic links"
 STACK = "services:\n  web:\n    image: nginx\n"
-TASKS = "arrival,lifetime,cpus\n0,10,1\n"
+DEPLOYMENT = """\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {containers: [{name: web, image: nginx}]}
+"""
+TASKS = "service,arrival,lifetime,cpus\nweb,0,10,1\n"
 NODES = "NodeName=a CPUs=4 RealMemory=8000\n"
 
 
@@ -79,6 +89,41 @@ def test_such_a_file_is_not_left_out_of_an_input(flags, files, link, tmp_path, m
     assert result.code != Exit.OK
     assert link in result.err
     assert REASON in result.err
+
+
+@pytest.mark.parametrize(
+    ("workload", "name", "link"),
+    [
+        ("in", "a.yml", "acme.json"),
+        ("stack:in/*", "a.yml", "data"),
+        ("in/*", "a.yml", "acme.json"),
+        ("in", "deployment.yml", "acme.json"),
+        ("in", "tasks.csv", "salaries.csv"),
+        ("in/tasks.csv + usage:in/usage", "tasks.csv", "usage/notes"),
+    ],
+)
+def test_an_unrelated_file_of_that_kind_changes_nothing(workload, name, link, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("in/usage").mkdir(parents=True)
+    Path("in", name).write_text({"a.yml": STACK, "deployment.yml": DEPLOYMENT, "tasks.csv": TASKS}[name])
+    if "usage:" in workload:
+        Path("in/usage/cpu.csv").write_text("at,service,cpus\n0,web,0.5\n")
+    command = ["sim", "run", "--workload", workload, "--cluster", "2x4cpu/8GiB", "--skip-estimates"]
+    before = run_command(command)
+    Path("closed").symlink_to("closed")
+    Path("in", link).symlink_to(tmp_path / "closed" / "file")
+    after = run_command(command)
+    assert (before.code, after.code) == (Exit.OK, Exit.OK), before.err + after.err
+    assert after.lines[-1] == before.lines[-1]  # The hash of the decision log.
+
+
+def test_closed_instances_are_not_replaced_by_drawn_ones(tmp_path, monkeypatch):
+    (tmp_path / "data").symlink_to("data")
+    monkeypatch.setenv("SWARMLAB_DATA", str(tmp_path / "data"))
+    result = run_command(["reproduce", "frontier", "--tasks", "binpacking", "--jobs", "1"])
+    assert result.code != Exit.OK
+    assert f"instances.json: {REASON}" in result.err
+    assert "drawn" not in result.err
 
 
 def test_plugin_ls_warns_if_it_cannot_look_for_a_cluster(run_dir, monkeypatch):

@@ -52,6 +52,8 @@ def read_instances(path: Path) -> list[PackingInstance]:
         return msgspec.json.decode(
             sets.get(SET, b"[]"), type=Annotated[list[PackingInstance], msgspec.Meta(min_length=1)]
         )
+    except OSError as error:
+        raise api.InvalidSpec(f"{path}: {error.strerror}") from error
     except msgspec.DecodeError as error:
         wanted = f'{{"{SET}": [{{"capacity": {CAPACITY}, "items": [1 to {CAPACITY}, ...]}}, ...]}}'
         raise api.InvalidSpec(f"{path}: {error}, wanted: {wanted}") from error

@@ -11,7 +11,7 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.framework.file_presence import may_be_file
+from swarmlab.framework.file_presence import find_stat_error
 from swarmlab.laboratory.traces.files.text_files import (
     MisnamedFile,
     expand_glob,
@@ -115,7 +115,7 @@ def _walk_documents(folder: Path) -> Iterator[Path]:
             # The data of a container often lies beside its stack, and belongs to another user.
             if not (file.name.startswith(".") or file.is_symlink()) and os.access(file, os.R_OK | os.X_OK):
                 yield from _walk_documents(file)
-        elif _is_document(file) or (has_compose_name(file) and may_be_file(file)):
+        elif _is_document(file) or (has_compose_name(file) and file.is_file()):
             yield file
 
 
@@ -142,6 +142,10 @@ def _read_start(file: Path, size: int = _START) -> str:
         return read_text(file, size)
     except MisnamedFile:
         raise  # It may be a part of the workload.
+    except api.NotFound:
+        if _is_closed_yaml(file):
+            raise
+        return ""
     except api.InvalidSpec:
         return ""  # Such as an empty or a binary file.
 
@@ -149,7 +153,12 @@ def _read_start(file: Path, size: int = _START) -> str:
 def _is_document(file: Path) -> bool:
     if not plain_name(file).endswith(_ENDINGS):
         return False
-    return file.stat().st_size > 1 if file.is_file() else may_be_file(file)
+    return file.stat().st_size > 1 if file.is_file() else _is_closed_yaml(file)
+
+
+def _is_closed_yaml(file: Path) -> bool:
+    """Return whether a YAML file cannot be examined. Other such files, like a proxy's `acme.json`, are skipped."""
+    return file.suffix in (".yml", ".yaml") and bool(find_stat_error(file))
 
 
 def list_documents(path: Path) -> list[Path]:

@@ -71,6 +71,10 @@ def with_usage_beside(trace: Trace, others: Sequence[Path], written: Sequence[st
             continue
         try:
             start = read_text(file, START)
+        except api.NotFound:  # It cannot be examined.
+            if is_named:
+                raise
+            continue
         except api.InvalidSpec as error:
             trace = with_doubt(trace, str(error)) if is_named or isinstance(error, MisnamedFile) else trace
             continue
