@@ -117,6 +117,13 @@ def test_an_unrelated_file_of_that_kind_changes_nothing(workload, name, link, tm
     assert after.lines[-1] == before.lines[-1]  # The hash of the decision log.
 
 
+def test_a_link_to_nothing_is_no_manifest(tmp_path):
+    (tmp_path / "deployment.yml").write_text(DEPLOYMENT)
+    (tmp_path / "removed.yml").symlink_to("nothing.yml")
+    result = run_command(["sim", "run", "--workload", str(tmp_path), "--cluster", "2x4cpu/8GiB"])
+    assert result.code == Exit.OK, result.err
+
+
 def test_closed_instances_are_not_replaced_by_drawn_ones(tmp_path, monkeypatch):
     (tmp_path / "data").symlink_to("data")
     monkeypatch.setenv("SWARMLAB_DATA", str(tmp_path / "data"))

@@ -203,6 +203,17 @@ def test_majorities() -> None:
     assert count_votes((), {ONE: True}) == VoteResult.LOST
 
 
+def test_a_pre_candidate_asks_again_only_those_that_have_not_answered() -> None:
+    raft = a_member(a_log(1, 2))
+    raft.campaign()
+    raft.step(Message(kind=MessageKind.PRE_VOTE_ANSWER, to=ONE, sender=THREE, term=2, reject=True))
+    run_ready(raft)
+    raft.step(Message(kind=MessageKind.PRE_VOTE, to=ONE, sender=TWO, term=3, index=2, log_term=2))
+
+    [ready] = run_ready(raft)
+    assert [message.to for message in ready.messages if message.kind == MessageKind.PRE_VOTE] == [TWO]
+
+
 @pytest.mark.parametrize(("term", "role"), [(2, Role.PRE_CANDIDATE), (3, Role.FOLLOWER)])
 def test_a_pre_candidate_withdraws_only_for_a_rival_that_plans_a_later_term(term: int, role: Role) -> None:
     """The election of the present term has already failed."""
