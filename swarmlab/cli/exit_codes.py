@@ -37,7 +37,7 @@ MEANING: dict[int, str] = {
     Exit.UNREACHABLE: "the cluster is unreachable, or cannot write its state",
     Exit.INVALID: "a spec, stack file, scenario, strategy or plugin is invalid",
     Exit.REFUSED: "the cluster does not allow the command, either at all or in its present state",
-    Exit.STATE: "a state directory or socket path cannot be used",
+    Exit.STATE: "a file, state directory or socket path cannot be used",
     Exit.VIOLATED: "`violations` found tasks that violate a hard rule",
     Exit.INTERRUPTED: "stopped by Ctrl-C",
 }

@@ -89,6 +89,8 @@ def _complain(error: Exception, words: list[str]) -> int:
     from swarmlab.formats.notation.terminal import printable_lines
 
     error = api.single_exception(error)
+    if isinstance(error, PermissionError) and error.filename:
+        error = api.StateError(f"{error.filename}: {error.strerror}")
     if not isinstance(error, CommandError | api.SwarmlabError):
         raise error
     print(printable_lines(hide_logins(f"Error: {error}")), file=sys.stderr)

@@ -153,12 +153,13 @@ def test_exit_codes(error: Exception, code: int) -> None:
     assert exit_of(error) == code
 
 
-def test_our_own_bugs_keep_their_trace(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("bug", [ZeroDivisionError, PermissionError], ids=["any", "refusal without a file"])
+def test_our_own_bugs_keep_their_trace(monkeypatch: pytest.MonkeyPatch, bug: type[Exception]) -> None:
     def broken(options: object) -> None:
-        raise ZeroDivisionError
+        raise bug
 
     monkeypatch.setattr("swarmlab.cli.completion.commands.completion", broken)
-    with pytest.raises(ZeroDivisionError):
+    with pytest.raises(bug):
         main(["completion", "bash"])
 
 

@@ -1,6 +1,10 @@
 """A file in a directory that cannot be examined is not reported as missing."""
 
+import os
+import re
 import shlex
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -115,6 +119,37 @@ def test_an_unrelated_file_of_that_kind_changes_nothing(workload, name, link, tm
     after = run_command(command)
     assert (before.code, after.code) == (Exit.OK, Exit.OK), before.err + after.err
     assert after.lines[-1] == before.lines[-1]  # The hash of the decision log.
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        ("sim run --workload closed --cluster 2x4cpu/8GiB", "closed"),
+        ("sim run --workload stack:closed --cluster 2x4cpu/8GiB", "closed"),
+        ("sim run --workload listed --cluster 2x4cpu/8GiB", "listed/stack.yml"),
+        ("ab --candidate binpack --workload closed --cluster 2x4cpu/8GiB", "closed"),
+        ("plugin new --score --file mine", "mine.py"),
+        (f"sim run {TINY} --plugin ./closed", "closed"),
+        (f"sim run {TINY} --plugin ./secret.py", "secret.py"),
+    ],
+)
+def test_a_missing_permission_is_named_without_a_traceback(command, name, tmp_path):
+    folder = tmp_path / "read-only"
+    for directory, mode in (("closed", 0o000), ("listed", 0o400)):
+        (folder / directory).mkdir(parents=True)
+        (folder / directory / "stack.yml").write_text(STACK)
+        (folder / directory).chmod(mode)
+    (folder / "secret.py").touch(0o000)
+    folder.chmod(0o500)
+    # Without these capabilities, modes also bind root.
+    bound = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+    words = [*bound, sys.executable, "-m", "swarmlab", *command.split()]
+    done = subprocess.run(words, cwd=folder, capture_output=True, text=True, check=False)
+    for directory in (folder, folder / "closed", folder / "listed"):
+        directory.chmod(0o700)
+    assert done.returncode not in (Exit.OK, Exit.ERROR)
+    assert re.match(f"Error: .*{name}.*Permission denied", done.stderr), done.stderr
 
 
 def test_a_link_to_nothing_is_no_manifest(tmp_path):

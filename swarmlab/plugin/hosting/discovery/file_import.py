@@ -260,7 +260,7 @@ class FileImport:
         try:
             self._read(file)
         except PermissionError as error:
-            raise ModuleNotFoundError(f"{file} cannot be read; {_CONFINED}", name=name) from error
+            raise ModuleNotFoundError(f"{file} cannot be read: {error.strerror}; {_CONFINED}", name=name) from error
         path, shared = self._folder / file, self._find_shared(file)
         if shared:
             lender = self._shared[path][1]
