@@ -1,5 +1,6 @@
 """Builds the image of `examples/Dockerfile` without registries: on this machine's Python, with downloaded wheels."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -88,7 +89,8 @@ def _libraries(files: Iterable[Path]) -> Iterator[str]:
     """Yield the paths of the shared libraries that these files and wheels need."""
     listed = subprocess.run(["ldd", *files], capture_output=True, text=True, check=True).stdout
     words = {word for line in listed.splitlines() if line.startswith("\t") for word in line.split()}
-    found = {word for word in words if word.startswith("/")}
+    # A Python from conda-forge reaches one library by several paths with "..".
+    found = {os.path.normpath(word) for word in words if word.startswith("/")}
     folders = sorted({Path(path).parent for path in found})
     for name in LIBRARIES:
         found |= {str(folder / name) for folder in folders if (folder / name).exists()}
