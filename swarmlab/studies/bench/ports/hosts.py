@@ -278,6 +278,8 @@ def kill_all(processes: Callable[[], list[int]]) -> None:
 
 def end_process(process: subprocess.Popen[bytes], number: int = signal.SIGTERM) -> None:
     """End a process and its children: with that signal, then with SIGKILL."""
+    if process.returncode is not None:
+        return  # Another process may have its number by now. Its children end with their host.
     for each in (number, signal.SIGKILL):
         with contextlib.suppress(ProcessLookupError):
             process.send_signal(each)
