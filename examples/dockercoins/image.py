@@ -56,7 +56,8 @@ def add_link(tar: tarfile.TarFile, name: str, target: str) -> None:
 def write(tar: tarfile.TarFile) -> None:
     """Write all files of the image."""
     program = Path(os.path.realpath(getattr(sys, "_base_executable", sys.executable)))
-    standard = Path(sysconfig.get_path("stdlib", vars={"installed_base": sys.base_prefix, "base": sys.base_prefix}))
+    prefix = os.path.realpath(sys.base_prefix)
+    standard = Path(sysconfig.get_path("stdlib", vars={"installed_base": prefix, "base": prefix}))
     extensions = sorted((standard / "lib-dynload").glob("*.so"))
     for directory, mode in (("tmp", 0o1777), ("root", 0o700), ("etc", 0o755)):
         entry = tarfile.TarInfo(directory)

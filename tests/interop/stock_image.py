@@ -57,7 +57,7 @@ def build_image(host: Host, name: str = "swarmlab", *build_arguments: str) -> No
 def _write_base(archive: Path) -> None:
     """Write the root file system: Python without packages, a few programs, and their libraries."""
     python = Path(sys.executable).resolve()
-    standard = Path(sysconfig.get_path("stdlib"))
+    standard = Path(sysconfig.get_path("stdlib")).resolve()
     programs = [Path(tool(name)) for name in PROGRAMS]
     with tarfile.open(archive, "w", dereference=True) as tar:
         for path in programs:
