@@ -40,6 +40,8 @@ def refuse(event, arguments):
 
 
 sys.__class__ = DarwinSys
+# From its second run on, a line would read the module's dictionary instead of the property.
+del vars(sys)["platform"]
 sys.addaudithook(refuse)
 # The default of its shells.
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
