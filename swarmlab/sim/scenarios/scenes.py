@@ -69,19 +69,23 @@ class ScenarioRecording:
             cluster.view, events.start, self._strategy, self._rule, now=events.now, agentless=agentless
         )
 
+        def look_for_leader(now: api.Instant) -> None:
+            recorder.set_outage(NO_LEADER if cluster.managers.leader is None else "", now)
+
         def look(now: api.Instant) -> None:
             silent = [worker.node_id for worker in cluster.workers if worker.agent is None]
             down = (cluster.view.node(api.NodeId(one.name)) for one in cluster.managers.all if not one.up)
             silent += (node.id for node in down if node is not None and _is_manager(node))
             recorder.advance(now)
             recorder.set_silent(dict.fromkeys(silent), now)
-            recorder.set_outage(NO_LEADER if cluster.managers.leader is None else "", now)
+            look_for_leader(now)
 
         def apply(committed: Committed) -> None:
             # Only a manager without an agent begins in that role. A worker is promoted later.
             created = (change.object for change in committed.changes if change.kind is api.ChangeKind.CREATED)
             agentless.update(node.id for node in created if isinstance(node, api.Node) and _is_manager(node))
             recorder.apply(committed, events.now)
+            look_for_leader(events.now)  # A new leader commits before the next sample.
 
         self._recorder = recorder
         cluster.subscribe(apply)
