@@ -380,7 +380,7 @@ def _estimate_seeds(effects: Sequence[MetricChange], gates: Sequence[GateResult]
         return needed
     losses, gains = [], []
     for effect in effects:
-        if effect.counts and effect.may_be_worse:
+        if effect.counts and effect.is_open_loss:
             losses.append(effect.estimate_seeds(count, for_gain=False))
         elif effect.metric in ruling.open_gains or (effect.counts and effect.verdict == INCONCLUSIVE):
             gains.append(effect.estimate_seeds(count, for_gain=True))
@@ -467,7 +467,7 @@ def compare_arms(
         effects=tuple(effects),
         gates=tuple(gates),
         undone=deciding,
-        open_losses=tuple(one.metric for one in effects if one.counts and one.may_be_worse),
+        open_losses=tuple(one.metric for one in effects if one.counts and one.is_open_loss),
         seeds_needed=_estimate_seeds(effects, gates, ruling, len(pairs)),
         waits=tuple(
             wait

@@ -94,6 +94,11 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
         """The same for a relevant loss."""
         return self._may_reach(is_down=self.better != "lower")
 
+    @property
+    def is_open_loss(self) -> bool:
+        """Whether a possible loss keeps the verdict open. A guardrail metric must be worse at some seed."""
+        return self.may_be_worse and (self.role != "harm" or self.worse_seeds > 0)
+
     def _may_reach(self, *, is_down: bool) -> bool:
         if self.verdict != INCONCLUSIVE:
             return False

@@ -206,11 +206,6 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
     if comparison.verdict == SAME:
         if comparison.cannot_differ:
             return [f"{name} cannot differ from {baseline}: {comparison.cannot_differ}"]
-        if maybe := [_describe_possible_gain(effect) for effect in judged if effect.verdict == INCONCLUSIVE]:
-            return [
-                f"{name} is not worse than {baseline}, and may be better: {join_texts(maybe)}",
-                more,
-            ]
         if comparison.caveats:
             return [f"{name} equals {baseline} in the judged metrics"]
         return [f"{name} is as good as {baseline}: no judged metric differs by an amount that matters"]
@@ -248,13 +243,17 @@ def _describe_gain_so_far(comparison: Comparison) -> str:
 
 
 def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
-    """Return the sentences for a loss or a price that a gain may outweigh."""
+    """Return the sentences for a trade-off, or for a gain that is not decided."""
     verdict, effects = _describe_verdict(comparison, baseline), comparison.judged
     losses = _describe_changes([effect for effect in effects if effect.verdict == WORSE])
     if comparison.basis == TRADE_OFF:
         gains = _describe_changes([effect for effect in effects if effect.verdict == BETTER])
         first = f"{comparison.candidate} is a trade-off against {baseline}: {gains}, but {losses}"
         return [first, "Choose with --metric which of them decides"]
+    if not any(effect.role and effect.verdict == WORSE for effect in comparison.effects):
+        bounds = [_describe_possible_gain(effect) for effect in effects if effect.metric in comparison.open_gains]
+        gain = _describe_gain_so_far(comparison) or join_texts(bounds)
+        return [f"{comparison.candidate} is not worse than {baseline}, and may be better: {gain}", more]
     gain = _describe_gain_so_far(comparison) or f"it may be better in {join_texts(comparison.open_gains)}"
     return [f"{verdict}: {gain}", *([f"But {losses}"] if losses else []), more]
 

@@ -23,7 +23,7 @@ from swarmlab.laboratory.experiment.meters.measures import (
     has_jobs,
 )
 
-#: Values of `Ruling.basis`. Only the price differs; a gain that would outweigh a loss or the price is not decided yet;
+#: Values of `Ruling.basis`. Only the price differs; a gain that would change the verdict is not decided yet;
 #: the metrics of one aim contradict each other.
 BY_PRICE, OPEN_GAIN, TRADE_OFF = "price", "undecided gain", "trade-off"
 #: Restarts are no harm, since they mostly show which nodes happen to fail.
@@ -104,7 +104,13 @@ def apply_rule(
         return decided._replace(judged=judged)
     if undecided := next((ruling for ruling in rulings if ruling.basis), None):
         return undecided._replace(judged=judged)
-    return decided if _with_verdict(judged, BETTER) else _weigh_price(decided, prices, side_effects)
+    if _with_verdict(judged, BETTER):
+        return decided
+    ruling = _weigh_price(decided, prices, side_effects)
+    if ruling.verdict == SAME and (hopes := _with_verdict(ruling.judged, INCONCLUSIVE)):
+        names = tuple(effect.metric for effect in hopes)
+        return Ruling(INCONCLUSIVE, f"not worse; may be better: {_list(hopes)}", ruling.judged, OPEN_GAIN, names)
+    return ruling
 
 
 def _weigh_levels(levels: Sequence[Sequence[MetricChange]]) -> Ruling:
@@ -167,18 +173,14 @@ def _combine(effects: Sequence[MetricChange]) -> Ruling:
         return rule_inconclusive("; ".join([_list(doubts), *parts]), effects)
     if gains:
         return Ruling(BETTER, parts[0], effects)
-    maybe = _with_verdict(effects, INCONCLUSIVE)
-    return Ruling(SAME, f"not worse; may be better: {_list(maybe)}" if maybe else "no relevant difference", effects)
+    return Ruling(SAME, "no relevant difference", effects)
 
 
 def _is_doubtful(effect: MetricChange, *, beside_gain: bool) -> bool:
     """Return whether a loss that is not ruled out leaves the verdict open."""
-    if effect.role == "harm":
-        if not effect.worse_seeds:
-            return False  # It is no more doubtful than harm that is equal at every seed.
-        if beside_gain and effect.is_probable_gain:
-            return False  # Large gains at some seeds widen the interval at both ends.
-    return effect.may_be_worse
+    if effect.role == "harm" and beside_gain and effect.is_probable_gain:
+        return False  # Large gains at some seeds widen the interval at both ends.
+    return effect.is_open_loss
 
 
 def _with_verdict(effects: Sequence[MetricChange], verdict: str) -> list[MetricChange]:

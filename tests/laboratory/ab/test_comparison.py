@@ -70,20 +70,18 @@ def test_moves_are_judged_by_what_they_change(aim: str, imbalance: float, packin
     assert found.verdict == verdict
 
 
-def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
-    """A metric that is certainly not worse leaves the overall verdict to the others."""
+def test_a_metric_that_may_be_better_is_not_the_same() -> None:
     candidate = [value - step for value, step in zip(BASE, (0, -20, 30, 0, 25, -15, 0, 0), strict=True)]
     found = _compare(BASE, candidate)
     assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "inconclusive")
     found = _compare(
         BASE, [value - step for value, step in zip(BASE, (-0.1, 0.1, 9, -0.1, 0.1, 8, -0.1, 0.1), strict=True)]
     )
-    assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "same")
+    assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "inconclusive")
     assert found.reason == "not worse; may be better: moves"
-    gain = f"moves by up to {-100 * found.effects[0].change_low:.1f} %"
-    assert (
-        verdict_sentence(found, "old") == f"new is not worse than old, and may be better: {gain}, "
-        "with 100 moves instead of 102. More seeds can decide; try --seeds 40."
+    assert verdict_sentence(found, "old") == (
+        "new is not worse than old, and may be better: move count is 100 instead of 102, which is not statistically "
+        "significant. More seeds can decide; try --seeds 40."
     )
     assert verdict_sentence(found, "old", has_windows=True).endswith("More windows or a longer trace can decide.")
     assert verdict_sentence(_compare(BASE, BASE), "old").startswith("new is as good as old")
@@ -357,7 +355,7 @@ def test_a_candidate_that_never_ends_at_one_seed_has_no_gain_at_the_others() -> 
         ([0.1, -0.2], "same", "kept"),
         ([12], "inconclusive", "inconclusive"),
         ([3], "same", "kept"),
-        ([-40, -9, -70], "same", "kept"),
+        ([-40, -9, -70], "inconclusive", "kept"),
         ([-40, 70], "inconclusive", "inconclusive"),
         ([30, 25, 40, 35, 20, 50, 45, 30, 30], "worse", "failed"),
     ],
