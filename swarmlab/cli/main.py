@@ -44,7 +44,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _replace_missing_letters()
     words = list(sys.argv[1:] if arguments is None else arguments)
     try:
-        code = _exit_code(words, _begin_collections if arguments is None else None)
+        code = _exit_code(words, _prepare_program if arguments is None else None)
         # Python writes the rest of the output after the program, where no handler catches an error.
         sys.stdout.flush()
     except BrokenPipeError:
@@ -62,8 +62,12 @@ def _replace_missing_letters() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")
 
 
-def _begin_collections() -> None:
-    """Collect garbage from now on, but seldom, and only among new objects."""
+def _prepare_program() -> None:
+    """Set up the whole process once the command is loaded. A program that calls `main` keeps its own settings."""
+    from swarmlab.framework.process.resources import fork_pools_by_default
+
+    fork_pools_by_default()  # For plugins that run in this process, as with --debug.
+    # Collect garbage from now on, but seldom, and only among new objects.
     gc.freeze()
     gc.set_threshold(100_000, 10, 10)
     gc.enable()

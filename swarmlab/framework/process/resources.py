@@ -1,6 +1,7 @@
 """The processors and the memory that this process may use, and whether it may fork."""
 
 import math
+import multiprocessing
 import os
 import resource
 import sys
@@ -73,6 +74,16 @@ def can_fork() -> bool:
                 os._exit(0)
         os.waitpid(child, 0)
     return _count_threads() == 1
+
+
+def fork_pools_by_default() -> None:
+    """Make `fork` the start method of plugins' process pools on Linux. Call it only in swarmlab's own programs.
+
+    The workers of Python's default, `forkserver`, import the plugin and its libraries again. That takes longer than
+    the timeout of a live hook.
+    """
+    if sys.platform == "linux":
+        multiprocessing.set_start_method("fork", force=True)
 
 
 def _count_threads() -> int:

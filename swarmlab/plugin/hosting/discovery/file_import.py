@@ -108,9 +108,24 @@ class FileImport:
         return self._modules[self._name]
 
     @property
+    def is_current(self) -> bool:
+        """Whether `sys.modules` has the module of the file."""
+        return self._name in self._modules and sys.modules.get(self.module.__name__) is self.module
+
+    @property
     def neighbours(self) -> dict[ModuleType, str]:
         """{module: dotted name} of the neighbours that are imported so far."""
         return {module: name for name, module in self._modules.items() if name and module is not self.module}
+
+    @property
+    def top_name(self) -> str:
+        """The first word of its modules' names in `sys.modules`."""
+        return self._prefix
+
+    def import_siblings(self, names: Collection[str]) -> None:
+        """Import the modules with these names of `neighbours`, after `run`."""
+        for name in names:
+            self._load(name)
 
     def share_only(self, modules: Collection[ModuleType]) -> None:
         """Forget all other modules of the files that were loaded together with this one."""
@@ -172,6 +187,8 @@ class FileImport:
             self._pop_registered()
             sys.modules.update(before)
             raise
+        # A file in a package has a dotted module name, and pickle imports its first word, too.
+        sys.modules.setdefault(self._prefix, self._modules[""])
 
     def explain(self, error: BaseException) -> str:
         """Return the end of the message for an error of `run`, if the files beside this one are its cause."""
@@ -406,6 +423,11 @@ def import_file(path: str) -> ModuleType:
 def find_import(path: str) -> FileImport | None:
     """Return the last successful import of a file in this process."""
     return _IMPORTS.get(Path(path).absolute())
+
+
+def list_current_imports() -> list[FileImport]:
+    """Return the imports whose module is in `sys.modules`. Others were released, or replaced by an equal file name."""
+    return [load for load in _IMPORTS.values() if load.is_current]
 
 
 def read_sources(path: str) -> dict[Path, bytes]:

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 
 from swarmlab.api import PluginError, UnknownPlugin, Value, did_you_mean, summarize_exception
 from swarmlab.api.signatures import read_signature
-from swarmlab.plugin.hosting.discovery.file_import import INIT, forget_shared_modules, import_file, suggest_files
+from swarmlab.plugin.hosting.discovery.file_import import INIT, forget_shared_modules, suggest_files
+from swarmlab.plugin.hosting.discovery.pool_imports import import_file_for_pools
 from swarmlab.plugin.hosting.hooks.hook_implementations import (
     CALLED_HOOKS,
     call_registration_hook,
@@ -385,7 +386,7 @@ def load_strategy_class(spec: str | type[Strategy], catalog: Catalog) -> tuple[t
 
 def _load_strategy_file(spec: str) -> tuple[type[Strategy], str]:
     path, name = split_spec(spec)
-    module = import_file(path)
+    module = import_file_for_pools(path)
     if name:
         return validate_strategy_class(member_of(module, path, name), spec), path
     classes = list_strategy_classes(module)
@@ -423,7 +424,7 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
         return catalog.loader.load_plugin(spec)
     if is_file(spec):
         path, name = split_spec(spec)
-        module = import_file(path)
+        module = import_file_for_pools(path)
         plugin: Any = member_of(module, path, name) if name else module
     else:
         plugin, _ = look_up(DEFAULT_ALIASES.get(spec, spec), catalog.plugins, "plugin", catalog)
@@ -506,7 +507,7 @@ def is_strategy(spec: str, catalog: Catalog) -> bool:
     if catalog.loader is not None:
         return catalog.loader.is_strategy(spec)
     path, name = split_spec(spec)
-    module = import_file(path)
+    module = import_file_for_pools(path)
     if name:
         found = member_of(module, path, name)
         return isinstance(found, type) and issubclass(found, Strategy)
