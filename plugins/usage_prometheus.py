@@ -16,7 +16,7 @@ from urllib.error import HTTPError
 from urllib.parse import unquote_to_bytes, urlencode, urlsplit
 from urllib.request import Request, urlopen
 
-from swarmlab.plugin import MINUTE, SECOND, Duration, Instant, Option, Sample, Samples, hookimpl
+from swarmlab.plugin import MINUTE, SECOND, Duration, Instant, Option, Sample, Samples, create_tls_context, hookimpl
 
 _NODE, _SERVICE = "container_label_com_docker_swarm_node_id", "container_label_com_docker_swarm_service_name"
 #: A rate needs two scrapes in its range. With one scrape a minute, Prometheus' default, only the longer range has them.
@@ -85,6 +85,7 @@ class Source:
         self.samples: tuple[Sample, ...] = ()
         #: Error of the last round, if it failed.
         self.error: Exception | None = None
+        self._tls = create_tls_context()
         self._last_request = time.monotonic()
         self._thread = threading.Thread(target=self._run, name="usage_prometheus", daemon=True)
         self._thread.start()
@@ -145,7 +146,7 @@ class Source:
         if self.settings.login:
             request.add_unredirected_header("Authorization", f"Basic {self.settings.login}")
         try:
-            with urlopen(request, timeout=TIMEOUT) as response:  # noqa: S310
+            with urlopen(request, timeout=TIMEOUT, context=self._tls) as response:  # noqa: S310
                 body = json.load(response)
         except HTTPError as error:
             with error:  # Its body explains what is wrong with the query.

@@ -8,19 +8,16 @@ import socket
 import sys
 from typing import Any
 
-from swarmlab.edges.log_output import ConsoleFormatter, JsonFormatter, configure_logging
+from swarmlab.edges.log_output import configure_logging, find_log_format
 from swarmlab.framework.process.owned_process import Program, StartedProcess
 from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER
-
-_FORMATS: dict[type, str] = {ConsoleFormatter: "console", JsonFormatter: "json"}
 
 
 def start_plugin_server(connection: socket.socket) -> StartedProcess:
     """Start a plugin process with the log of this process, if that has one."""
     level = logging.getLevelName(logging.getLogger("swarmlab.plugin").getEffectiveLevel())
-    for handler in logging.getLogger().handlers:
-        if form := _FORMATS.get(type(handler.formatter)):
-            return Program(("-m", __name__, form, level)).start(connection)
+    if form := find_log_format():
+        return Program(("-m", __name__, form, level)).start(connection)
     return PLUGIN_SERVER.start(connection)
 
 

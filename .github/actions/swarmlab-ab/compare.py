@@ -10,6 +10,7 @@ import os
 import re
 import shlex
 import shutil
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -255,8 +256,16 @@ def _find_api(env: Mapping[str, str]) -> str:
 def _request(method: str, url: str, env: Mapping[str, str], body: object = None) -> Any:
     headers = {"Accept": "application/vnd.github+json", "Authorization": f"Bearer {env.get('AB_TOKEN', '')}"}
     data = None if body is None else json.dumps(body).encode()
-    with urlopen(Request(url, data, headers, method=method), timeout=30) as answer:  # noqa: S310
+    with urlopen(Request(url, data, headers, method=method), timeout=30, context=_create_tls_context()) as answer:  # noqa: S310
         return json.load(answer)
+
+
+def _create_tls_context() -> ssl.SSLContext:
+    """Return the context of `swarmlab.plugin.create_tls_context`, which accepts an authority without a key usage."""
+    context = ssl.create_default_context()
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
 
 
 def _append(path: str | None, text: str) -> None:

@@ -12,6 +12,7 @@ from docker.utils import kwargs_from_env, parse_host
 
 from swarmlab import api
 from swarmlab.api.logins import hide_logins
+from swarmlab.framework.tls_context import create_tls_context
 
 DEFAULT_URL = "unix:///var/run/docker.sock"
 
@@ -77,9 +78,7 @@ def _tls_context(config: TLSConfig | None) -> ssl.SSLContext | None:
     """Return the TLS context with these files; None if there are none."""
     if config is None:
         return None
-    context = ssl.create_default_context(cafile=config.ca_cert if config.verify else None)
-    # As the `docker` command: it trusts an intermediate authority, and demands no further extensions.
-    context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    context = create_tls_context(config.ca_cert if config.verify else None)
     if not config.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

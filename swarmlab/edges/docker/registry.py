@@ -22,12 +22,14 @@ import msgspec
 import requests
 from oras.auth import get_auth_backend
 from oras.auth.utils import parse_auth_header
+from requests.adapters import HTTPAdapter
 
 from swarmlab import api
 from swarmlab.api.images import DOCKER_HUB, familiar_image
 from swarmlab.edges.directories import find_cache
 from swarmlab.edges.docker.logins import read_login
 from swarmlab.formats.docker_json.tasks import image_facts_from_json
+from swarmlab.framework.tls_context import create_tls_context
 from swarmlab.scheduling.facts.constraint import ARCHITECTURES
 
 TIMEOUT_SECONDS = 5.0
@@ -77,6 +79,20 @@ class RegistryBackoff:
             raise api.ExecutorError("the rate limit of its registry is exceeded (HTTP status 429)")
 
 
+class _RegistryAdapter(HTTPAdapter):
+    """Verifies certificates as Docker does: by the authorities of the system, and those that a request names."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        # urllib3 adds the authorities of each request to the context, so two registries must not share one.
+        self._tls = create_tls_context()
+        self._tls.hostname_checks_common_name = False  # As in the context of urllib3.
+
+    def build_connection_pool_key_attributes(self, request: Any, verify: Any, cert: Any = None) -> Any:
+        host, options = super().build_connection_pool_key_attributes(request, verify, cert)
+        return host, {**options, "ssl_context": self._tls}
+
+
 class _RegistrySession(requests.Session):
     """Has a timeout, trusts the usual authorities beside a registry's own, and never uses ~/.netrc."""
 
@@ -84,6 +100,7 @@ class _RegistrySession(requests.Session):
         super().__init__()
         self.backoff = backoff
         self.auth = lambda request: request
+        self.mount("https://", _RegistryAdapter())
 
     def rebuild_auth(self, prepared_request: requests.PreparedRequest, response: requests.Response) -> None:
         if urlsplit(prepared_request.url or "")[:2] != urlsplit(response.url)[:2]:

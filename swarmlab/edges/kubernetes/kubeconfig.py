@@ -29,6 +29,7 @@ from swarmlab.edges.kubernetes.credentials import KubernetesCredentials
 from swarmlab.edges.kubernetes.errors import KubernetesError
 from swarmlab.edges.kubernetes.transport import ApiEndpoint
 from swarmlab.framework.file_presence import may_exist
+from swarmlab.framework.tls_context import use_go_verification
 
 #: Fields that have an effect. `extensions` belong to other programs.
 _FIELDS = {
@@ -278,10 +279,7 @@ def _create_tls(config: SingleConfig, where: str) -> ssl.SSLContext:
             f"a certificate or key of {where} is not valid PEM, or the key does not belong to the certificate; "
             "get a new kubeconfig"
         ) from None
-    # Python demands extensions that the authorities of older clusters lack, and that kubectl does not demand.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    # Go trusts each certificate of the bundle, also an intermediate one.
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    use_go_verification(context)
     return context
 
 

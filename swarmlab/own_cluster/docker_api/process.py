@@ -16,6 +16,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.edges.grpc import sockets
 from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
+from swarmlab.edges.log_output import Format, find_log_format
 from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.edges.tls.https_context import https_context
 from swarmlab.framework.process.message_stream import Backoff, RunningProgram, keep_running
@@ -56,6 +57,8 @@ class GatewayArguments(api.Value, frozen=True, kw_only=True):
     tls: DockerTcpConfig | None = None
     #: How long it keeps the unix socket for the next process of the node; 0: it does not.
     linger_seconds: float = 0.0
+    #: Format of the node's log; None: it has none.
+    log_format: Format | None = None
 
 
 class GatewayProcess:
@@ -148,6 +151,7 @@ class GatewayProcess:
             tcp=tcp[0] if tcp else None,
             tls=self._tcp,
             linger_seconds=self._linger_seconds,
+            log_format=find_log_format(),
         )
         program = Program(
             ("-m", "swarmlab.own_cluster.docker_api.server_process", msgspec.json.encode(arguments).decode()),

@@ -15,6 +15,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.log_output import configure_logging
 from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.process.message_socket import connect_owner
 from swarmlab.framework.process.message_stream import MessageStream
@@ -33,6 +34,8 @@ def main() -> None:
 
 
 async def _run(arguments: GatewayArguments) -> None:
+    if arguments.log_format is not None:
+        configure_logging(arguments.log_format, {"": "warning"})  # Lower levels have a line for each connection.
     if arguments.tls is not None:
         import swarmlab.own_cluster.docker_api.tls_server  # noqa: F401 - with a low priority, this takes long on a busy machine
     # The manager has priority, and an answer does not interrupt a decision.

@@ -1,6 +1,8 @@
 """The process of the Docker API starts at the first connection and after a failure, and ends with its owner."""
 
 import asyncio
+import json
+import logging
 import os
 import signal
 import ssl
@@ -11,16 +13,18 @@ import aiohttp
 import pytest
 from docker_node import docker_client
 from msgspec.structs import replace
-from support.certificates import make_certificates
+from support.certificates import issue_certificate, make_certificates
 from support.child_processes import children
 from support.command_line import run_command
 from support.waiting import PATIENCE_SECONDS
 
 from swarmlab.api import InvalidSpec, StateError
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.edges.log_output import JsonFormatter
 from swarmlab.framework.process.message_stream import Backoff
 from swarmlab.own_cluster.daemon import Daemon, DaemonConfig
 from swarmlab.own_cluster.docker_api.process import DockerTcpConfig, GatewayProcess
+from swarmlab.plugin import create_tls_context
 
 
 @asynccontextmanager
@@ -77,6 +81,29 @@ async def test_tcp_only_with_a_certificate(tmp_path):
             await session.get(url.replace("https", "http"))
     with pytest.raises(InvalidSpec, match="certificates of the Docker API"):
         await GatewayProcess(tmp_path / "s", replace(tcp, clients=key)).__aenter__()
+
+
+@pytest.mark.slow
+async def test_a_refused_certificate_is_logged_once_in_the_format_of_the_node(tmp_path, monkeypatch, capfd):
+    monkeypatch.setattr(logging.getLogger().handlers[-1], "formatter", JsonFormatter())
+    own, valid, expired = (tmp_path / f"{name}.pem" for name in ("own", "valid", "expired"))
+    issue_certificate(own)
+    issue_certificate(valid, own, address="127.0.0.1")
+    issue_certificate(expired, own, address="127.0.0.1", hours=(-2, -1))
+    tcp = DockerTcpConfig(host="127.0.0.1", port=0, clients=str(own), certificate=str(valid), key=str(valid))
+    async with gateway(tmp_path / "n", tcp) as (process, _), aiohttp.ClientSession() as session:
+
+        async def ping(certificate):
+            context = create_tls_context(own)
+            context.load_cert_chain(certificate)
+            return (await session.get(f"https://127.0.0.1:{process.port}/_ping", ssl=context)).status
+
+        for _ in range(3):
+            with pytest.raises(aiohttp.ClientError):
+                await ping(expired)
+        assert await ping(valid) == 200
+    [line] = map(json.loads, capfd.readouterr().err.splitlines())
+    assert (line["level"], line["server"], line["reason"]) == ("warning", "the Docker API", "certificate has expired")
 
 
 async def test_a_mounted_socket_outlives_a_restart(tmp_path):

@@ -182,8 +182,8 @@ def test_the_file_of_an_installed_package_stands_for_its_copy(tmp_path: Path) ->
             ":Some",
             "its name 'spread' is taken by the strategy of",
         ),
-        (strategy_with("    api = (2, 0)\n"), ":Some", "is written for plugin API 2.0, this is 1.7"),
-        (strategy_with("    api = (1, 8)\n"), ":Some", "is written for plugin API 1.8"),
+        (strategy_with("    api = (2, 0)\n"), ":Some", "is written for plugin API 2.0, this is 1.8"),
+        (strategy_with("    api = (1, 9)\n"), ":Some", "is written for plugin API 1.9"),
         (
             strategy_with("    def place(self, batch): ...\n"),
             ":Some",
@@ -346,7 +346,7 @@ def test_the_fall_back_must_be_there_unless_the_host_is_strict() -> None:
 
 
 def test_the_api_is_the_one_that_authors_write_against() -> None:
-    assert API == (1, 7)
+    assert API == (1, 8)
     assert Strategy.api == API
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import ssl
 import subprocess
 import sys
 import time
@@ -20,6 +19,7 @@ from swarmlab.edges.kubernetes.local_plane import API_SERVER, ETCD, SCHEDULER, C
 from swarmlab.edges.process_table import stat_of
 from swarmlab.edges.scratch import scratch_directory, socket_directory
 from swarmlab.edges.stacked_context import CleanupStack, StackedContext
+from swarmlab.framework.tls_context import create_tls_context
 from swarmlab.own_cluster.executors.task_ports import free_port
 from swarmlab.studies.bench.kubernetes.manifests import Manifest
 from swarmlab.studies.bench.process_usage import read_cpu_seconds
@@ -155,8 +155,7 @@ class BenchPlane(StackedContext):
 
     async def _store_objects(self) -> None:
         folder = self._plane.directory
-        tls = ssl.create_default_context(cafile=self._plane.authority)
-        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        tls = create_tls_context(self._plane.authority)
         tls.load_cert_chain(folder / "server.crt", folder / "server.key")
         url = f"https://127.0.0.1:{self._plane.ports[1]}"
         async with aiohttp.ClientSession(url, connector=aiohttp.TCPConnector(ssl=tls), raise_for_status=True) as etcd:
