@@ -79,10 +79,16 @@ runs:
         AB_COMMENT: ${{ inputs.comment }}
         AB_TOKEN: ${{ inputs.token }}
     - name: Install swarmlab
+      id: install
       shell: bash
       run: |
         python="${{ steps.python.outputs.python-path }}"
         export LD_LIBRARY_PATH="${python%/*/*}/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
+        # Other steps and jobs may share this Python, and another use of the action may have other requirements.
+        venv="$(mktemp -d "${RUNNER_TEMP}/swarmlab-venv-XXXXXX")"
+        "$python" -m venv "$venv"
+        python="$venv/bin/python"
+        echo "python-path=$python" >> "$GITHUB_OUTPUT"
         "$python" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]"
         if [ -n "$AB_REQUIREMENTS" ]; then
           "$python" -P -m swarmlab.testing.install_requirements "$AB_REQUIREMENTS"
@@ -95,6 +101,7 @@ runs:
       run: |
         python="${{ steps.python.outputs.python-path }}"
         export LD_LIBRARY_PATH="${python%/*/*}/lib${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}"
+        python="${{ steps.install.outputs.python-path }}"
         PATH="$(dirname "$python"):$PATH" "$python" "${GITHUB_ACTION_PATH}/compare.py"
       env:
         AB_CANDIDATE: ${{ inputs.candidate }}

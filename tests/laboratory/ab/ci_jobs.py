@@ -25,6 +25,12 @@ ROOT = Path(__file__).resolve().parents[3]
 ACTION = ROOT / ".github/actions/swarmlab-ab"
 BOT = {"login": "github-actions[bot]", "type": "Bot"}
 _CALL = re.compile(r"(contains|format)\((.+), (.+)\)")
+#: Installs nothing. Its virtual environments link to its own directory.
+_FAKE_PYTHON = f"""case "$1 $2" in
+    "-m pip") ;;
+    "-m venv") ln -s "${{0%/python}}" "$3/bin" ;;
+    *) exec {shlex.quote(sys.executable)} "$@" ;;
+esac"""
 
 
 class FakeGitHub(HTTPServer):
@@ -161,7 +167,7 @@ class Forge:
         # Most jobs use the installed swarmlab, since a build takes longer than their A/B test.
         self.tools = folder / "tools/bin"
         self.tools.mkdir(parents=True)
-        self._write_tool("python", f'[ "$1 $2" = "-m pip" ] || exec {shlex.quote(sys.executable)} "$@"')
+        self._write_tool("python", _FAKE_PYTHON)
         self._write_tool("pip", 'exec python -m pip "$@"')
         (self.tools / "swarmlab").symlink_to(Path(sys.executable).with_name("swarmlab"))
 

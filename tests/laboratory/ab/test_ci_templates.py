@@ -2,6 +2,7 @@
 
 import hashlib
 import re
+import site
 import subprocess
 import zipfile
 from xml.etree import ElementTree
@@ -279,6 +280,8 @@ def test_a_job_installs_swarmlab_and_a_lock_file(forge, host):
     forge.commit("main", {"own/pyproject.toml": PROJECT, "own/own.py": ""})
     forge.commit("main", SCORE | {"mine.py": f"{SCORE['mine.py']}import own, zones\n", "requirements.txt": lock})
     template = re.sub("# (requirements: |- python)", r"\1", read_template(host))
+    forge.variables["PYTHONPATH"] = site.getsitepackages()[0]  # The libraries, for the environment of the action.
     job = (forge.run_on_github if host == "github" else forge.run_on_gitlab)(template, forge.push(README))
     assert (job.status, job.verdict) == ("passed", "same")
-    assert (forge.tools / "swarmlab").is_file()
+    installed = sorted(path.name.partition("-")[0] for path in forge.tools.parent.glob("lib/*/*/*.dist-info"))
+    assert installed == ([] if host == "github" else ["own", "swarmlab", "zones"])

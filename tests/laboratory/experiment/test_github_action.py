@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from types import ModuleType
 
@@ -261,15 +262,41 @@ def test_the_action_skips_estimates_unless_its_user_wants_their_values(step, tmp
     assert words.count("--skip-estimates") == skips
 
 
+def run_step(name: str, python: Path, temp: Path, **env: str) -> str:
+    """Run a step of the action with this Python from the tool cache. Compare gets the environment `temp`/venv."""
+    steps = yaml.safe_load((ACTION / "action.yml").read_text())["runs"]["steps"]
+    [script] = [each["run"] for each in steps if each.get("name") == name]
+    script = script.replace("${{ steps.python.outputs.python-path }}", str(python))
+    script = script.replace("${{ steps.install.outputs.python-path }}", str(temp / "venv/bin/python"))
+    env |= {"RUNNER_TEMP": str(temp), "GITHUB_OUTPUT": str(temp / "output")}
+    return subprocess.check_output(["bash", "-ec", script], env=os.environ | env, text=True)
+
+
+def write_program(path: Path, line: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(f"#!/bin/sh\n{line}\n")
+    path.chmod(0o700)
+
+
 def test_the_action_leaves_the_python_of_later_steps(tmp_path: Path) -> None:
-    """Its own step still finds the commands beside the Python that it has set up."""
+    """Its own step still finds the commands of its environment."""
     steps = {each.get("id"): each for each in yaml.safe_load((ACTION / "action.yml").read_text())["runs"]["steps"]}
     assert steps["python"]["with"]["update-environment"] is False
-    for name, script in (("python", "swarmlab"), ("swarmlab", "echo found")):
-        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
-        (tmp_path / name).chmod(0o700)
-    script = steps["compare"]["run"].replace("${{ steps.python.outputs.python-path }}", str(tmp_path / "python"))
-    assert subprocess.run(["sh", "-c", script], capture_output=True, check=True).stdout == b"found\n"
+    write_program(tmp_path / "venv/bin/python", "swarmlab")
+    write_program(tmp_path / "venv/bin/swarmlab", "echo found")
+    assert run_step("Compare", tmp_path / "tools/bin/python", tmp_path) == "found\n"
+
+
+@pytest.mark.slow
+def test_each_use_in_a_job_installs_into_a_new_environment(tmp_path: Path) -> None:
+    """The fake pip prints the environment in which it runs."""
+    (tmp_path / "pip.py").write_text("import sys; print(sys.prefix)")
+    (temp := tmp_path / "runner temp").mkdir()
+    install = partial(run_step, "Install swarmlab", Path(sys.executable), temp, PYTHONPATH=str(tmp_path))
+    first, second = Path(install().strip()), Path(install().strip())
+    assert first != second
+    assert first.parent == second.parent == temp
+    assert (temp / "output").read_text().splitlines() == [f"python-path={one}/bin/python" for one in (first, second)]
 
 
 @pytest.mark.parametrize(
@@ -310,13 +337,11 @@ def test_a_pull_request_that_adds_code_passes_with_a_notice(
 @pytest.mark.parametrize(("before", "rest"), [("", ""), ("/own", ":/own")])
 def test_python_finds_its_library_in_any_tool_cache(before: str, rest: str, tmp_path: Path) -> None:
     python = tmp_path / "tool cache/bin/python"
-    python.parent.mkdir(parents=True)
-    python.write_text('#!/bin/sh\necho "$LD_LIBRARY_PATH"\n')
-    python.chmod(0o700)
-    for each in yaml.safe_load((ACTION / "action.yml").read_text())["runs"]["steps"][1:4]:
-        script = each["run"].replace("${{ steps.python.outputs.python-path }}", str(python))
-        found = subprocess.check_output(["bash", "-c", script], env=os.environ | {"LD_LIBRARY_PATH": before}, text=True)
-        assert found == f"{tmp_path}/tool cache/lib{rest}\n"
+    for path in (python, tmp_path / "venv/bin/python"):
+        write_program(path, 'echo "$LD_LIBRARY_PATH"; [ "$2" != venv ] || ln -s "${0%/python}" "$3/bin"')
+    for name in ("Withdraw the last verdict", "Install swarmlab", "Compare"):
+        found = run_step(name, python, tmp_path, LD_LIBRARY_PATH=before)
+        assert set(found.splitlines()) == {f"{tmp_path}/tool cache/lib{rest}"}
 
 
 @pytest.mark.parametrize("kind", ["ab", "plugin"])
