@@ -1,7 +1,6 @@
 """Finds the file of a module that `compare` takes. Each run imports it again, so that none inherits its variables."""
 
 import os
-import random
 import sys
 from collections.abc import Iterator
 from functools import cache, partial
@@ -9,64 +8,38 @@ from importlib.util import module_from_spec
 from pathlib import Path
 from types import ModuleType
 
-import numpy as np
-
 from swarmlab import api
-from swarmlab.laboratory.object_digests import find_variables, hash_object
+from swarmlab.laboratory.object_digests import hash_object
 from swarmlab.plugin.hosting.discovery.file_import import INIT, read_sources
 
 #: Their modules have no state, and as files their names would be taken.
 _BUILT_IN_STRATEGIES = "swarmlab_strategies."
-#: The global generators belong to the caller's program. A module reaches them by `from random import random`.
-_GENERATORS = [getattr(function, "__self__", None) for function in (random.random, np.random.rand)]
-_hash_state = partial(hash_object, ignored=_GENERATORS)
 
 
-class ModuleFiles:
-    """Replaces the caller's modules by their files, and refuses those whose files would give other results."""
+def to_module_file(given: object) -> object:
+    """Return the path of a module, and any other object as it is.
 
-    def __init__(self) -> None:
-        #: {module: (its hash, {variable: its hash})} before the first run
-        self._hashes: dict[ModuleType, tuple[str, dict[str, str]]] = {}
-
-    def to_file(self, given: object) -> object:
-        """Return the path of a module, and any other object as it is. Raises InvalidSpec, PluginError."""
-        if not isinstance(given, ModuleType) or given.__name__.startswith(_BUILT_IN_STRATEGIES):
-            return given
-        file = _find_file(given)
-        if file is None:
+    Raises:
+        InvalidSpec: The module has no file, or its file would give other results.
+        PluginError: Its file raises an exception.
+    """
+    if not isinstance(given, ModuleType) or given.__name__.startswith(_BUILT_IN_STRATEGIES):
+        return given
+    file = _find_file(given)
+    if file is None:
+        raise api.InvalidSpec(
+            f"the module {given.__name__} has no file that each run could import, "
+            "wanted: a file, or a class with the state in its instance"
+        )
+    path = file.parent if file.name == INIT else file
+    for module in _list_own_modules(given, file):
+        if name := _find_changed_global(module):
             raise api.InvalidSpec(
-                f"the module {given.__name__} has no file that each run could import, "
-                "wanted: a file, or a class with the state in its instance"
+                f"{module.__name__}.{name} differs from its file, which each run imports again; your program or "
+                f"`run_workload` has changed it, wanted: the path {str(path)!r} in place of the module, "
+                "with settings as parameters"
             )
-        path = file.parent if file.name == INIT else file
-        for module in _list_own_modules(given, file):
-            if name := _find_changed_global(module):
-                raise api.InvalidSpec(
-                    f"{module.__name__}.{name} differs from its file, which each run imports again; your program or "
-                    f"`run_workload` has changed it, wanted: the path {str(path)!r} in place of the module, "
-                    "with settings as parameters"
-                )
-        digest = _hash_state(given)
-        if digest == _hash_state(given):  # Some values have no hash.
-            self._hashes[given] = digest, _hash_variables(given)
-        return path
-
-    def check_unchanged(self) -> None:
-        """Raise InvalidSpec if a run has changed a module that the file shares with this program, such as a helper."""
-        for module, (digest, before) in self._hashes.items():
-            if _hash_state(module) == digest:
-                continue
-            changed = {name for name, _ in before.items() ^ _hash_variables(module).items()}
-            variable = min(changed, default="the state of a function that it imports")
-            raise api.InvalidSpec(
-                f"{module.__name__} changes {variable}, which later runs would inherit, "
-                f"wanted: that state in {module.__file__} itself, functools.cache for a cache, or `swarmlab ab`"
-            )
-
-
-def _hash_variables(module: ModuleType) -> dict[str, str]:
-    return {name: _hash_state(value) for name, value in find_variables(module).items()}
+    return path
 
 
 def _find_file(module: ModuleType) -> Path | None:

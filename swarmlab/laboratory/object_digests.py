@@ -1,4 +1,4 @@
-"""Hashes the classes, functions and instances that `compare` takes, so that it resumes only runs of equal ones."""
+"""Hashes the classes, functions and instances that `compare` takes: to resume runs, and to find what a run changes."""
 
 import dis
 import hashlib
@@ -6,12 +6,16 @@ import inspect
 import io
 import logging
 import os
+import random
 import secrets
 import sys
-from collections.abc import ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, Sequence, ValuesView
+from contextlib import suppress
 from functools import cached_property
+from importlib import import_module
 from importlib.util import resolve_name
 from types import CodeType, GetSetDescriptorType, MappingProxyType
+from typing import NamedTuple
 
 import numpy as np
 
@@ -24,14 +28,39 @@ _PLAIN = (type(None), bool, int, float, complex, str, bytes)
 _IMPORT_FUNCTIONS = frozenset({"import_module", "__import__", "spec_from_file_location"})
 #: Members that Python adds to a class or module, some of them at its first use.
 _ADDED = frozenset({"__builtins__", "__loader__", "__spec__", "__slotnames__", "__firstlineno__", "_abc_impl"})
-_ADDED |= {"__annotations__", "__annotations_cache__", "__annotate_func__"}
+_ADDED |= {"__annotations__", "__annotations_cache__", "__annotate_func__", "__warningregistry__"}
+#: The global generators, which code reaches by `from random import random`. `compare` seeds them for each run.
+_GENERATORS = [getattr(function, "__self__", None) for function in (random.random, np.random.rand)]
 
 
-def hash_object(given: object, ignored: Iterable[object] = ()) -> str:
-    """Return a hash of the code of an object, and of the values that it has or names. Libraries count by name.
+class _OpaqueValue(NamedTuple):
+    """Stands for an object whose content cannot be read."""
 
-    The state of the `ignored` objects does not count.
+    type_name: str
+    is_iterator: bool
+
+
+class _FunctionImports(NamedTuple):
+    """Stands for the modules that a function imports in its body."""
+
+    code: CodeType
+    package: str | None
+
+
+def hash_object(given: object) -> str:
+    """Return a hash of the code of an object, and of the values that it has or names. Libraries count by name."""
+    return _hash_parts(given, _list_lasting_parts)
+
+
+def hash_state(given: object) -> str:
+    """Return a hash that changes if a run changes a value that the object has or names. Files do not count.
+
+    The position of an iterator may be unreadable. Then each call returns another hash.
     """
+    return _hash_parts(given, _list_state_parts, _GENERATORS)
+
+
+def _hash_parts(given: object, list_parts: Callable[[object], Iterable[object]], ignored: Iterable[object] = ()) -> str:
     digest, pending = hashlib.sha256(), [given]
     #: {id: (its number, the object)}. Keeping the object keeps the id unique.
     seen = {id(one): (number, one) for number, one in enumerate(ignored)}
@@ -44,11 +73,32 @@ def hash_object(given: object, ignored: Iterable[object] = ()) -> str:
         else:
             if type(one) is not tuple:  # The compiler may or may not share equal ones.
                 seen[id(one)] = len(seen), one
-            parts = list(_list_parts(one))
+            parts = list(list_parts(one))
             pending += parts
             text = f"{type(one).__name__} of {len(parts)}"
         digest.update(f"{text}\n".encode())
     return digest.hexdigest()
+
+
+def _list_lasting_parts(one: object) -> Iterable[object]:
+    """Return parts that are equal in another process."""
+    if type(one) is _OpaqueValue:
+        return [_prevent_reuse(one.type_name)]
+    if type(one) is _FunctionImports:
+        return _read_imports(one.code, one.package)
+    return _list_parts(one)
+
+
+def _list_state_parts(one: object) -> Iterable[object]:
+    if type(one) is _OpaqueValue:
+        return [secrets.token_hex()] if one.is_iterator else []
+    if type(one) is _FunctionImports:
+        return _import_own_modules(one.code, one.package)
+    if inspect.ismodule(one) and not _is_installed(one.__name__):
+        return _list_module_state(one)
+    if inspect.isfunction(one):
+        return [*_list_parts(one), *(value for _, value in _list_variables(one))]
+    return _list_parts(one)
 
 
 def _list_parts(one: object) -> Iterable[object]:
@@ -59,7 +109,7 @@ def _list_parts(one: object) -> Iterable[object]:
         if _is_installed(str(one.__globals__.get("__name__"))):  # It may wrap a function of the user.
             return one.__module__, one.__qualname__, closure
         named = [one.__globals__.get(name) for name in list_code_names(one.__code__)]
-        imported = list(_read_imports(one.__code__, one.__globals__.get("__package__")))
+        imported = _FunctionImports(one.__code__, one.__globals__.get("__package__"))
         return one.__code__, named, imported, closure, one.__defaults__, one.__kwdefaults__, vars(one)
     if inspect.ismodule(one):
         return [one.__name__] if _is_installed(one.__name__) else _list_members(one)
@@ -72,26 +122,47 @@ def _list_parts(one: object) -> Iterable[object]:
     return _list_values(one)
 
 
-def find_variables(module: object) -> dict[str, object]:
-    """Return {"module.name": value} for the global variables that a module has, or reaches in the user's code."""
+def find_variables(given: object) -> dict[str, object]:
+    """Return {qualified name: value} for the variables that an object reaches in the user's code."""
     variables: dict[str, object] = {}
-    pending, seen = [module], set[int]()
+    pending, seen = [given], dict[int, object]()
     while pending:
         one = pending.pop()
-        if id(one) in seen:
+        if type(one) in _PLAIN or id(one) in seen:
             continue
-        seen.add(id(one))
-        members = one.__globals__ if inspect.isfunction(one) else vars(one)
-        home = str(members.get("__name__"))
-        if _is_installed(home):
-            continue
-        names = list_code_names(one.__code__) if inspect.isfunction(one) else members
-        for name in [name for name in names if name in members and name not in _ADDED]:
-            if inspect.isfunction(members[name]) or inspect.ismodule(members[name]):
-                pending.append(members[name])
-            else:
-                variables[f"{home}.{name}"] = members[name]
+        seen[id(one)] = one
+        pending += _list_state_parts(one)
+        for name, value in _list_variables(one):
+            if not (inspect.isfunction(value) or inspect.isclass(value) or inspect.ismodule(value)):
+                variables[name.removeprefix("__main__.")] = value
     return variables
+
+
+def _list_variables(one: object) -> Iterator[tuple[str, object]]:
+    """Yield (qualified name, value) for the variables of a function, class or module of the user."""
+    if inspect.isfunction(one) and not _is_installed(home := str(one.__globals__.get("__name__"))):
+        yield from _list_globals(home, one.__globals__, list(list_code_names(one.__code__)))
+        for name, value in inspect.getclosurevars(one).nonlocals.items():
+            yield f"the variable {name} of {one.__name__}", value
+        yield f"a default argument of {one.__name__}", (one.__defaults__, one.__kwdefaults__)
+        yield f"an attribute of {one.__name__}", vars(one)
+    elif inspect.isclass(one) and not _is_installed(one.__module__):
+        yield from ((f"{one.__name__}.{name}", value) for name, value in _list_members(one))
+    elif inspect.ismodule(one) and not _is_installed(one.__name__):
+        yield from ((f"{one.__name__}.{name}", value) for name, value in _list_module_state(one))
+
+
+def _list_globals(home: str, members: Mapping[str, object], names: Sequence[str]) -> Iterator[tuple[str, object]]:
+    """Yield the global variables with these names, also those of the user's modules among them."""
+    for name in filter(members.__contains__, names):
+        yield f"{home}.{name}", (value := members[name])
+        if inspect.ismodule(value) and not _is_installed(value.__name__):
+            yield from ((f"{value.__name__}.{key}", each) for key, each in _list_members(value) if key in names)
+
+
+def _list_module_state(module: object) -> list[tuple[str, object]]:
+    """Return the members without iterators, such as a `csv.reader` of the import. Those count if code names them."""
+    return [(name, value) for name, value in _list_members(module) if not isinstance(value, Iterator)]
 
 
 def list_edited_modules(sources: Mapping[str, bytes]) -> list[object]:
@@ -115,6 +186,18 @@ def _read_imports(code: CodeType, package: str | None) -> Iterator[object]:
             yield _prevent_reuse("relative import outside an importable package")
     for inner in filter(inspect.iscode, code.co_consts):
         yield from _read_imports(inner, package)
+
+
+def _import_own_modules(code: CodeType, package: str | None) -> Iterator[object]:
+    """Yield the user's modules that a function imports. They are imported now, so that no run seems to change them."""
+    for name in _list_imported_names(code):
+        # The name may end with a variable. Any other error is raised again by a run that reaches the import.
+        with suppress(Exception):
+            if read_module_code(absolute := resolve_name(name, package)):
+                yield import_module(absolute.partition(".")[0])
+                import_module(absolute)
+    for inner in filter(inspect.iscode, code.co_consts):
+        yield from _import_own_modules(inner, package)
 
 
 def _list_imported_names(code: CodeType) -> Iterator[str]:
@@ -145,7 +228,7 @@ def _list_values(one: object) -> Iterable[object]:
     except Exception:  # Each type has its own error.
         if isinstance(one, io.IOBase | GetSetDescriptorType) or type(one).__module__ == "_thread":
             return ()  # A lock or descriptor has no value, and no key covers the content of a file.
-        return [_prevent_reuse(type(one).__name__)]
+        return [_OpaqueValue(type(one).__name__, isinstance(one, Iterator))]
 
 
 def _prevent_reuse(reason: str) -> str:
@@ -154,11 +237,13 @@ def _prevent_reuse(reason: str) -> str:
     return secrets.token_hex()
 
 
-def _list_members(one: object) -> list[object]:
+def _list_members(one: object) -> list[tuple[str, object]]:
     return [member for member in vars(one).items() if member[0] not in _ADDED]
 
 
 def _is_installed(module: str) -> bool:
+    if module == "__main__":  # Under a profiler or debugger, its file is that of the tool.
+        return False
     top = module.partition(".")[0]
     file = getattr(sys.modules.get(module), "__file__", None) or ""
     return top in ("swarmlab", *SHIPPED) or top in sys.stdlib_module_names or is_library(file)

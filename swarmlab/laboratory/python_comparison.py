@@ -37,7 +37,7 @@ from swarmlab.laboratory.experiment.runs import (
     advise_on_speed,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.laboratory.module_files import ModuleFiles
+from swarmlab.laboratory.module_files import to_module_file
 from swarmlab.laboratory.object_digests import hash_object, list_edited_modules
 from swarmlab.laboratory.python_run import to_inputs, to_parameters
 from swarmlab.laboratory.reports.aim_text import baseline_lines, verdict_lines
@@ -48,6 +48,7 @@ from swarmlab.laboratory.reports.report_text import (
     reader_notes,
     to_plain_lines,
 )
+from swarmlab.laboratory.run_isolation import RunIsolation
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
 from swarmlab.plugin.hosting.discovery.loading import QUEUE_PREFIX, Catalog, load_installed
@@ -143,7 +144,7 @@ def compare(
 
     Raises:
         NotFound: A file does not exist.
-        InvalidSpec: An argument is invalid, a module differs from its file, or there is nothing to compare.
+        InvalidSpec: An argument is invalid, state would pass from run to run, or there is nothing to compare.
         PluginError: A strategy or plugin is invalid, or has raised an exception, which is the cause of this one.
         KeyboardInterrupt: You have interrupted it. The attribute `result` covers the finished seeds.
     """
@@ -207,7 +208,8 @@ def _run_trial(experiment: Experiment, plan: TrialPlan, own: _OwnCode, reuse: Re
         return replace(job, objects=(*digests, *(edited if job.sources else ())))
 
     trial = Trial(plan, create_job, own_chance=own.chance, on_result=partial(folder.add, 0) if folder else None)
-    with closing(ReusingBackend(lambda: SerialBackend(partial(_run_job, own)), RunResult, reuse)) as backend:
+    run_job = partial(_run_job, own.catalog, RunIsolation(own.arguments, experiment.snapshot.sources))
+    with closing(ReusingBackend(lambda: SerialBackend(run_job), RunResult, reuse)) as backend:
         report = trial.run(backend)
     if folder:
         folder.finish()
@@ -257,15 +259,13 @@ def _check_numbers(seeds: int | None, windows: int | None, floor: float, confide
             raise api.InvalidSpec(f"{name} is {share!r}, wanted: a share of at least {least} and less than 1")
 
 
-def _run_job(own: _OwnCode, job: RunJob) -> RunResult | FailedRun:
+def _run_job(catalog: Catalog, isolation: RunIsolation, job: RunJob) -> RunResult | FailedRun:
     """Execute a run. Its errors reach the caller with their traceback, except the one that is a verdict."""
-    try:
-        with job.freeze():
-            result = simulate(job.run, own=own.catalog)
-    except EndlessPreemption as error:
-        return error.to_failed_run()
-    own.modules.check_unchanged()
-    return result
+    with job.freeze(), isolation.isolate(job.run):
+        try:
+            return simulate(job.run, own=catalog)
+        except EndlessPreemption as error:
+            return error.to_failed_run()
 
 
 def _to_result(report: TrialReport, reused: int) -> ComparisonResult:
@@ -295,7 +295,8 @@ class _OwnCode:
         self._strategies: dict[str, tuple[type[Strategy], str]] = {}
         self._plugins: dict[str, tuple[object, str]] = {}
         self.catalog = Catalog(self._strategies, self._plugins)
-        self.modules = ModuleFiles()
+        #: All arguments with code, also the modules that their files replace.
+        self.arguments: list[object] = []
         #: As `own` of `find_chance`.
         self.chance: dict[str, str] = {}
         #: {kind: {name in the catalog: the object}}
@@ -323,7 +324,8 @@ class _OwnCode:
 
     def add_strategy(self, given: object, argument: str, method: str) -> str:
         """Return the name or file of a strategy. The arguments are as for `to_strategy`."""
-        strategy = to_strategy(self.modules.to_file(given), argument, method)
+        self.arguments.append(given)
+        strategy = to_strategy(to_module_file(given), argument, method)
         if isinstance(strategy, str):
             return strategy
         name = strategy.__name__ if strategy.name in self._installed.strategies else strategy.name
@@ -335,7 +337,8 @@ class _OwnCode:
 
     def add_plugin(self, given: object, convert: Callable[[object], tuple[str, object]], prefix: str = "") -> str:
         """Return the name or file of a plugin or queue. Its name in the catalog begins with `prefix`."""
-        name, plugin = convert(self.modules.to_file(given))
+        self.arguments.append(given)
+        name, plugin = convert(to_module_file(given))
         if plugin is None:
             return name
 

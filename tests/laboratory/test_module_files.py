@@ -11,7 +11,7 @@ from swarmlab_strategies import binpack
 
 from swarmlab import api
 from swarmlab.laboratory import compare, run_workload
-from swarmlab.laboratory.module_files import ModuleFiles
+from swarmlab.laboratory.module_files import to_module_file
 
 SETTING = "poisson:rate=1/s,tasks=4,cpu=1", "2x8cpu/32GiB"
 HEAD = "from swarmlab.plugin import Strategy, hookimpl\n"
@@ -109,19 +109,19 @@ def test_a_module_that_differs_from_its_file_is_refused(files, change, name):
 @pytest.mark.parametrize(
     ("helper", "head", "name"),
     [
-        (STATE, "from helper import warm, DELAY", "mine.warm"),
+        (STATE, "from helper import warm, DELAY", "helper.warm, mine.warm"),
         (STATE + HEAD + HOOK, "from helper import swarmlab_start_delay", "helper.warm"),
         (STATE + HEAD + HOOK, "import helper\nswarmlab_start_delay = helper.swarmlab_start_delay", "helper.warm"),
         (
             HEAD + "@hookimpl\ndef swarmlab_observe(): swarmlab_observe.ran = True",
             "from helper import swarmlab_observe",
-            "the state of a function that it imports",
+            "an attribute of swarmlab_observe",
         ),
     ],
 )
 def test_state_in_a_shared_helper_is_refused(helper, head, name):
     mine = import_mine({"helper.py": helper, "mine.py": HEAD + head + HOOK * (helper == STATE)})
-    with pytest.raises(api.InvalidSpec, match=f"mine changes {name}, which later runs would inherit"):
+    with pytest.raises(api.InvalidSpec, match=f"a run has changed {name}, which later runs would inherit"):
         list_values(plugins=mine)
 
 
@@ -141,7 +141,7 @@ def test_a_global_generator_or_a_cached_function_is_no_state(line):
 
 
 def test_a_namespace_of_its_hooks_uses_a_module_as_it_is():
-    mine = import_mine({"mine.py": HEAD + USUAL + STATE + HOOK})
+    mine = import_mine({"mine.py": HEAD + USUAL + STATE + HOOK.replace("warm.add", "str")})
     mine.DELAY = 9
     plugin = SimpleNamespace(__name__="mine", swarmlab_start_delay=mine.swarmlab_start_delay, aim="pack")
     assert max(list_values(plugins=plugin)) == 9
@@ -150,7 +150,7 @@ def test_a_namespace_of_its_hooks_uses_a_module_as_it_is():
 def test_the_check_executes_a_module_at_most_twice():
     code = "import os\nwith open('imports', 'a') as file: file.write('x')\ndel file\n"
     code += "a, b, c = (os.urandom(16) for _ in 'abc')"
-    ModuleFiles().to_file(import_mine({"mine.py": code}))
+    to_module_file(import_mine({"mine.py": code}))
     assert Path("imports").read_text() == "xxx"
 
 

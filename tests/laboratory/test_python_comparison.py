@@ -76,14 +76,13 @@ def test_a_queue_and_a_rebalancer_may_be_functions():
     Path("jobs.csv").write_text(JOBS)
     result = compare("jobs.csv", "1x4cpu/16GiB", queue="fcfs", candidate_queue=lambda turn: None, seeds=1)
     assert (result.verdict, "fcfs starts job 1, and function does not" in result.summary) == ("worse", True)
-    calls = []
 
     def idle(view, trigger):
-        calls.append(trigger)
+        Path("called").touch()
         return []
 
     result = compare("services:count=1,replicas=3", SETTING[1], candidate_rebalance=idle, seeds=1, horizon="5m")
-    assert calls
+    assert Path("called").exists()
     assert "were not tested, because no node fails or joins" in result.summary
 
 
@@ -91,7 +90,7 @@ def test_a_queue_and_a_rebalancer_may_be_functions():
     ("cell", "uses_chance"),
     [
         ("import random\ndef draw(): return random.Random(1).uniform(1, 2)", True),
-        ("from random import Random\ndice = Random(1)\ndef draw(): return dice.uniform(1, 2)", True),
+        ("from random import uniform\ndef draw(): return uniform(1, 2)", True),
         ("import random\ndef draw(): return 1", False),
     ],
 )

@@ -1,0 +1,53 @@
+"""Keeps the runs of `compare` independent of each other, although they share the caller's process."""
+
+import os
+import random
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.object_digests import find_variables, hash_state
+from swarmlab.plugin.hosting.discovery.frozen_code import list_imported_modules
+from swarmlab.plugin.hosting.processes.shared_libraries import seed_generators
+
+
+class RunIsolation:
+    """Seeds the global random generators for each run, and refuses code that leaves other state behind.
+
+    Args:
+        arguments: The strategies, plugins and queues, as the caller has passed them.
+        sources: The user's code that the runs load from files. Its helper modules are imported only once.
+    """
+
+    def __init__(self, arguments: Sequence[object], sources: Mapping[str, bytes]) -> None:
+        files = {name: os.path.abspath(file) for name, file in list_imported_modules().items()}  # noqa: PTH100
+        self._code = [*arguments, *(sys.modules[name] for name, file in files.items() if file in sources)]
+        self._variable_hashes = self._hash_variables()
+        self._hash = hash_state(self._code)
+
+    @contextmanager
+    def isolate(self, run: Run) -> Iterator[None]:
+        """Let the block execute the run. Raises InvalidSpec if it has changed a variable that later runs share."""
+        python_state, numpy_state = random.getstate(), np.random.get_state(legacy=False)
+        seed_generators(str(run.decision_seed))
+        try:
+            yield
+        finally:
+            random.setstate(python_state)
+            np.random.set_state(numpy_state)
+        if hash_state(self._code) != self._hash:
+            raise api.InvalidSpec(
+                f"a run has changed {self._name_change()}, which later runs would inherit, wanted: a class that "
+                "creates its state in __init__, cluster.rng for random numbers, or functools.cache for a cache"
+            )
+
+    def _hash_variables(self) -> dict[str, str]:
+        return {name: hash_state(value) for name, value in find_variables(self._code).items()}
+
+    def _name_change(self) -> str:
+        changed = {name for name, _ in self._variable_hashes.items() ^ self._hash_variables().items()}
+        return ", ".join(sorted(changed)) or "an object that was passed"

@@ -1,0 +1,119 @@
+"""In `compare`, the result of a seed does not depend on the runs before it."""
+
+import random
+import sys
+from pathlib import Path
+
+import pytest
+
+from swarmlab import api
+from swarmlab.laboratory import compare
+
+SETTING = "poisson:rate=1/s,tasks=6,cpu=1", "4x8cpu/32GiB"
+HEAD = "import functools, itertools, random, numpy\nfrom swarmlab.plugin import Strategy, hookimpl\n"
+SCORE = "\n@hookimpl\ndef swarmlab_score(node{}):\n    {}\nit = swarmlab_score"
+METHOD = "\n    @hookimpl\n    def swarmlab_score(self, node):\n        {}\n"
+
+
+@pytest.fixture(autouse=True)
+def _in_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    Path("helper.py").write_text("import csv\nseen = []\nPRICE = 2\nrows = csv.reader(map(str, range(999)))")
+    yield
+    sys.modules.pop("helper", None)
+
+
+def run_cell(text):
+    """Return the variable `it` of a notebook's cell."""
+    names = {"__name__": "__main__"}
+    exec(HEAD + text, names)
+    return names["it"]
+
+
+def read_last_run(first_seed=1, **given):
+    """Return the metrics of the candidate at seed 2 that depend on its decisions."""
+    result = compare(*SETTING, first_seed=first_seed, seeds=3 - first_seed, skip_estimates=True, **given)
+    return [result.runs[-1][key] for key in ("seed", "nodes_used", "imbalance_cpu")]
+
+
+@pytest.mark.parametrize(
+    ("cell", "name"),
+    [
+        ("used = set()" + SCORE.format("", "used.add(node.name)"), "used"),
+        ("calls = 0" + SCORE.format("", "global calls; calls += 1"), "calls"),
+        (SCORE.format("", "global last; last = node.name"), "last"),
+        ("kept = []" + SCORE.format("", "kept.append(node)"), "kept"),
+        ("table = numpy.zeros(2)" + SCORE.format("", "table[0] += 1"), "table"),
+        ("dice = random.Random(1)" + SCORE.format("", "return dice.random()"), "dice"),
+        ("turns = itertools.cycle([0, 1, 2])" + SCORE.format("", "return next(turns)"), "turns"),
+        ("seen = []\ndef note(): seen.append(1)" + SCORE.format("", "note()"), "seen"),
+        (SCORE.format(", seen=[]", "seen.append(1)"), "a default argument of swarmlab_score"),
+        (SCORE.format("", "swarmlab_score.ran = True"), "an attribute of swarmlab_score"),
+        ("import helper" + SCORE.format("", "helper.seen.append(1)"), "helper.seen"),
+        ("import helper" + SCORE.format("", "next(helper.rows)"), "helper.rows"),
+        (SCORE.format("", "from helper import seen; seen.append(1)"), "helper.seen"),
+        (SCORE.format("", "def note():\n        import helper; helper.seen.append(1)\n    note()"), "helper.seen"),
+        ("class Mine:\n    seen = []" + METHOD.format("self.seen.append(1)") + "it = Mine", "Mine.seen"),
+        ("class Mine:\n    seen = []" + METHOD.format("self.seen.append(1)") + "it = Mine()", "Mine.seen"),
+        (
+            "def create(seen):\n    @hookimpl\n    def swarmlab_score(node): seen.append(1)\n"
+            "    return swarmlab_score\nit = create([])",
+            "the variable seen of swarmlab_score",
+        ),
+    ],
+)
+def test_a_plugin_that_leaves_state_behind_is_refused(cell, name):
+    with pytest.raises(api.InvalidSpec, match=f"a run has changed {name}, which later runs would inherit"):
+        read_last_run(candidate_plugins=run_cell(cell))
+
+
+@pytest.mark.parametrize(
+    ("argument", "cell", "name"),
+    [
+        ("candidate", "def it(node): seen.append(1)", "seen"),
+        ("candidate", "class it(Strategy):\n    name = 'mine'\n    def score(self, node): seen.append(1)", "seen"),
+        ("candidate", "class Mine:\n    def rate(self, node): self.ran = 1\nit = Mine().rate", "an object that was"),
+        ("candidate_queue", "def it(turn):\n    seen.extend(map(turn.start, turn.waiting))", "seen"),
+    ],
+)
+def test_so_is_a_strategy_or_a_queue(argument, cell, name):
+    with pytest.raises(api.InvalidSpec, match=f"a run has changed {name}"):
+        read_last_run(**{argument: run_cell("seen = []\n" + cell)})
+
+
+def test_so_is_a_file_with_state_in_a_module_that_the_program_can_import():
+    Path("plugins").mkdir()
+    code = HEAD + "import helper" + SCORE.format("", "helper.seen.append(1)")
+    Path("plugins/mine.py").write_text(code.removesuffix("it = swarmlab_score"))
+    with pytest.raises(api.InvalidSpec, match=r"a run has changed helper\.seen"):
+        read_last_run(candidate_plugins="plugins/mine.py")
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [
+        "class it:\n    def __init__(self): self.turns = itertools.count()"
+        + METHOD.format("return next(self.turns) % 7"),
+        "class Mine:\n    calls = 0" + METHOD.format("self.calls += 1; return self.calls % 7") + "it = Mine()",
+        "@functools.cache\ndef rate(name): return name[-1] == '2'" + SCORE.format("", "return rate(node.name)"),
+        "import ctypes\nhandle = ctypes.pointer(ctypes.c_int(1))" + SCORE.format("", "return handle[0]"),
+        SCORE.format("", "from helper import PRICE; import colorsys; return PRICE"),
+        SCORE.format("", "return random.random()"),
+        SCORE.format("", "return numpy.random.random()"),
+        "from random import random as draw" + SCORE.format("", "return draw()"),
+        SCORE.format(", cluster", "return cluster.rng.random()"),
+    ],
+)
+def test_other_code_gives_a_seed_the_same_result_after_other_seeds(cell, caplog):
+    plugin, state = run_cell(cell), random.getstate()
+    assert read_last_run(1, candidate_plugins=plugin) == read_last_run(2, candidate_plugins=plugin)
+    assert random.getstate() == state
+    assert "resumed" not in caplog.text
+
+
+def test_the_global_generator_gives_each_seed_other_numbers():
+    plugin = run_cell("@hookimpl\ndef swarmlab_metrics(): return {'drawn': random.random()}\nit = swarmlab_metrics")
+    runs = compare(*SETTING, candidate="binpack", plugins=plugin, seeds=2, skip_estimates=True).runs
+    assert len({run["drawn"] for run in runs}) == 2
