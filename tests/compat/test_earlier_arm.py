@@ -1,10 +1,10 @@
-"""An arm that brings the last release gets a verdict only on the workload that the other arm has simulated."""
+"""An arm that brings the oldest allowed release gets a verdict only on the workload that the other arm has simulated."""
 
 import sys
 from pathlib import Path
 
 import pytest
-from fleet.earlier_release import LAST_RELEASE, unpack_release
+from fleet.earlier_release import unpack_release
 from support.command_line import run_command
 
 from swarmlab import api
@@ -15,6 +15,8 @@ from swarmlab.laboratory.experiment.runs import Run
 
 pytestmark = pytest.mark.slow
 
+#: The commit of 0.12.0.
+OLDEST_ARM = "e95f9ecf"
 STACK = "services:\n  web: {image: a}\n"
 FILES = {
     "plain.yml": STACK,
@@ -31,7 +33,7 @@ class SerialBackend:
 def earlier_python(tmp_path_factory):
     folder = tmp_path_factory.mktemp("release")
     python = folder / "python"
-    python.write_text(f'#!/bin/sh\nPYTHONPATH={unpack_release(LAST_RELEASE, folder)} exec {sys.executable} "$@"\n')
+    python.write_text(f'#!/bin/sh\nPYTHONPATH={unpack_release(OLDEST_ARM, folder)} exec {sys.executable} "$@"\n')
     python.chmod(0o700)
     return str(python)
 

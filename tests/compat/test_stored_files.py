@@ -205,6 +205,15 @@ def test_the_runs_of_a_finished_and_a_killed_test_are_read(release, unpacked, mo
     assert capsys.readouterr().out == release.read_text("experiment/expected.txt")
 
 
+def test_each_run_of_a_stored_test_is_read(tmp_path):
+    (release,) = (each for each in RELEASES if (each.folder / "experiment.tar.gz").exists())
+    release.unpack(tmp_path, "experiment")
+    folders = [manifest.parent for manifest in tmp_path.glob("experiment/*/seed-*/manifest.json")]
+    assert len(folders) == 4
+    for folder in folders:
+        assert read_output("sim", "show", str(folder), "--plots=false")["metrics"] == read_metrics(folder)
+
+
 @for_each_release("outcomes/read.py")
 def test_results_keep_their_ends_bounds_and_availability(release, unpacked, monkeypatch, capsys):
     monkeypatch.chdir("outcomes")
