@@ -292,8 +292,6 @@ class PluginInfo(Value, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     #: Who has run `plugin disable`; empty if it is enabled.
     disabled_by: str = ""
-    #: If it is disabled: the managers or `attach` processes whose earlier release would call it all the same.
-    ignored_by: tuple[str, ...] = ()
 
 
 class ChosenStrategy(Value, frozen=True, kw_only=True):

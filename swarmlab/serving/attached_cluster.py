@@ -136,11 +136,7 @@ class AttachedLab(LabService):
         return super().disable_plugin(view, name, by)
 
     def _list_other_plugins(self) -> list[str]:
-        return [name for report in self.shared.list_running() for name in report.plugins or ()]
-
-    def _list_ignoring(self) -> list[str]:
-        hosts = [report.host for report in self.shared.list_running() if report.plugins is None]
-        return [f"the attach process on {host}" for host in hosts]
+        return [name for report in self.shared.list_running() for name in report.plugins]
 
 
 class AttachedCluster(StackedContext):

@@ -15,7 +15,7 @@ from swarmlab.api.wire import decode
 from swarmlab.control_plane.forecast import compute_forecasts
 from swarmlab.control_plane.manager.controlapi import choose_strategy, service_warnings
 from swarmlab.control_plane.manager.controlapi.nodes import Managers
-from swarmlab.control_plane.manager.disabled_plugins import list_ignoring_managers, list_policy_plugins, mark_disabled
+from swarmlab.control_plane.manager.disabled_plugins import list_policy_plugins, mark_disabled
 from swarmlab.control_plane.node import DecisionCore
 from swarmlab.control_plane.virtual.virtual_cluster import DecisionState
 from swarmlab.edges.grpc.control_plane import ControlPlane
@@ -89,7 +89,7 @@ class LabService:
     def plugins(self) -> tuple[api.PluginInfo, ...]:
         """Return all strategies and plugins, with the faults of those in use, and who has disabled them."""
         disabled = load_plugin_state(self._core.view).disabled
-        return mark_disabled(self._host.list_plugins(), disabled, self._list_ignoring())
+        return mark_disabled(self._host.list_plugins(), disabled)
 
     def disable_plugin(self, view: Snapshot, name: str, by: str) -> tuple[api.Changes, None]:
         return self._core.plugin_admin.disable(view, name, by, self._list_other_plugins()), None
@@ -100,10 +100,6 @@ class LabService:
     def _list_other_plugins(self) -> list[str]:
         """Return the plugins of the other processes that may decide."""
         return list_policy_plugins(self._core.view.cluster(), self._core.view.nodes())
-
-    def _list_ignoring(self) -> list[str]:
-        """Return the processes that would call a disabled plugin."""
-        return list_ignoring_managers(self._core.view.nodes())
 
     def reload(self, name: str, by: str) -> tuple[str, ...]:
         return self._core.plugin_admin.reload(self._core.view, name, by)

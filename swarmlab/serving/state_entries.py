@@ -38,8 +38,8 @@ class ProcessReport(api.Value, frozen=True):
     #: It has applied a pause, and no move is under way.
     is_at_rest: bool
     status: api.RebalanceStatus
-    #: Names of its plugins. None: it runs a release before 0.13.0, which ignores that a plugin is disabled.
-    plugins: tuple[str, ...] | None = None
+    #: Names of its plugins.
+    plugins: tuple[str, ...] = ()
 
 
 def to_entries(state: RebalancerState, old: Entries, process: str) -> Entries:

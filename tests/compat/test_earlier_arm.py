@@ -1,4 +1,4 @@
-"""An arm that brings the oldest allowed release gets a verdict only on the workload that the other arm has simulated."""
+"""An arm that brings an earlier release gets a verdict only on the workload that the other arm has simulated."""
 
 import sys
 from pathlib import Path

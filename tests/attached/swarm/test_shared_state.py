@@ -260,7 +260,7 @@ async def test_a_command_disables_a_plugin_of_attach_on_all_managers(start):
         with pytest.raises(api.PluginError, match="Its plugins: affinity, zone"):
             await client.disable_plugin("zones")
         await client.disable_plugin("zone", by="ann@m2")
-        assert [(row.name, row.ignored_by) for row in await client.plugins() if row.disabled_by] == [("zone", ())]
+        assert [row.name for row in await client.plugins() if row.disabled_by] == ["zone"]
         await service.shared.synchronize()
         assert service.registry.hooks.limits == ()
     for manager in ("m1", "m2"):
@@ -270,16 +270,6 @@ async def test_a_command_disables_a_plugin_of_attach_on_all_managers(start):
         await client.enable_plugin("zone")
     async with start("m1", plugins=("zone",)) as (process, _):
         assert len(process.registry.hooks.limits) == 1
-
-
-async def test_an_attach_process_of_an_earlier_release_is_named_beside_a_disabled_plugin(start, swarm):
-    async with start("m1", plugins=("zone",)) as (_, client):
-        entries = json.loads(labels_of(swarm)[LABEL])
-        [report] = (json.loads(text) for key, text in entries.items() if key.startswith("process."))
-        del report["plugins"]
-        labels_of(swarm)[LABEL] = json.dumps(entries | {"process.old": json.dumps(report | {"host": "m3"})})
-        await client.disable_plugin("zone")
-        assert [row.ignored_by for row in await client.plugins() if row.disabled_by] == [("the attach process on m3",)]
 
 
 @pytest.mark.parametrize("is_trial", [False, True])

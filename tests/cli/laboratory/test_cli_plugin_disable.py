@@ -1,21 +1,12 @@
 """What `plugin disable`, `enable` and `ls` say if the change does not hold everywhere, or cannot be made."""
 
-import json
-
 import pytest
-from attached.swarm.fake_engine import engine, model_engine
-from attached.swarm.swarmkit_model import SwarmKitModel
-from cli_harness import serve_cluster
-from control_plane.node.test_policy_keeper import a_manager
+from attached.swarm.fake_engine import engine
 from support.command_line import run_command
 
 from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
-from swarmlab.attached.swarm.state_config import LABEL, NAME
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import build_call
-from swarmlab.edges.grpc.handlers import service_handler
-
-REMEDY = "upgrade swarmlab there to 0.13.0 or later"
 
 
 def attach(folder, address):
@@ -34,38 +25,6 @@ def run(capsys):
         return out, " ".join(err.split())
 
     return run
-
-
-def handle_earlier_calls(service, methods):
-    known = {name: method for name, method in methods.items() if name not in ("DisablePlugin", "EnablePlugin")}
-    return service_handler(service, known, whole=False)
-
-
-@pytest.mark.parametrize("command", ["disable", "enable"])
-@pytest.mark.parametrize(("version", "named"), [("0.12.0", "host-m1"), ("0.13.0", "the process at this socket")])
-def test_a_process_that_does_not_know_the_call_is_named(run_dir, monkeypatch, command, version, named):
-    monkeypatch.setattr("swarmlab.serving.lab_service.service_handler", handle_earlier_calls)
-    with serve_cluster(run_dir / "s.sock") as cluster:
-        cluster.put(a_manager("m1", version=version))
-        result = cluster.cli("plugin", command, "zone")
-    assert (result.code != Exit.OK, result.out) == (True, "")
-    assert f"nothing was changed: 'plugin disable' has no effect on {named}; {REMEDY}" in " ".join(result.err.split())
-
-
-async def test_a_process_that_ignores_the_change_gets_a_warning(tmp_path, run):
-    swarm = SwarmKitModel("w1")
-    async with model_engine(tmp_path, swarm) as address, attach(tmp_path, address) as process:
-        assert await run(process, "plugin disable affinity") == ("affinity\n", "")
-        labels = swarm.configs[NAME]["Spec"]["Labels"]
-        entries = json.loads(labels[LABEL])
-        [report] = (json.loads(text) for key, text in entries.items() if key.startswith("process."))
-        del report["plugins"]  # 0.12.0 does not report them.
-        labels[LABEL] = json.dumps(entries | {"process.old": json.dumps(report | {"host": "m3"})})
-        warning = f"Warning: zone: 'plugin disable' has no effect on the attach process on m3; {REMEDY}"
-        assert await run(process, "plugin disable zone") == ("zone\n", warning)
-        assert await run(process, "plugin enable affinity") == ("affinity\n", "")
-        assert (await run(process, "plugin ls"))[1] == warning
-        assert (await run(process, "plugin ls -o json"))[1] == ""
 
 
 @pytest.mark.parametrize("command", ["disable", "enable"])

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, run_checks
-from swarmlab.control_plane.manager.disabled_plugins import list_policy_plugins
+from swarmlab.control_plane.manager.disabled_plugins import list_policy_plugins, mark_disabled
 from swarmlab.control_plane.manager.policy import SchedulingPolicy, StoredPolicy
 from swarmlab.control_plane.node.hard_terms_keeper import HardTermsKeeper
 from swarmlab.control_plane.node.own_policy import OwnPolicy
@@ -96,18 +96,15 @@ def test_the_plugins_of_the_policy_and_of_each_manager_can_be_named():
     assert list_policy_plugins(a_cluster(StoredPolicy(NIGHT)), managers) == ["night", "easy"]
 
 
-def test_doctor_shows_a_disabled_plugin_and_the_managers_that_ignore_that_even_if_one_of_them_leads():
-    versions = {"m1": "0.12.0", "m2": "0.13.0", "m3": "0.100.0", "m4": "0.9.0", "m5": ""}
-    nodes = tuple(a_manager(name, version=version) for name, version in versions.items())
-    resources = (a_store(disabled=["night"]).view.get(api.Resource, PLUGIN_STATE),)
-    strategy = api.PluginInfo(name="night", kind="strategy")
-    facts = ClusterFacts(now=START, nodes=nodes, resources=resources, plugins=(strategy,))
+def test_doctor_shows_a_disabled_plugin():
+    disabled = load_plugin_state(a_store(disabled=["night"]).view).disabled
+    plugins = mark_disabled([api.PluginInfo(name="night", kind="strategy")], disabled)
+    facts = ClusterFacts(now=START, nodes=(a_manager("m1"),), plugins=plugins)
     assert [(each.text, each.remedy) for each in run_checks(facts) if "night" in each.text] == [
         (
             "night was disabled by ann@m1, so tasks are placed without it",
             "once it works, run 'swarmlab plugin enable night'",
         ),
-        ("night: 'plugin disable' has no effect on host-m1, host-m4", "upgrade swarmlab there to 0.13.0 or later"),
     ]
 
 

@@ -5,7 +5,7 @@ import importlib.util
 import os
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -67,7 +67,6 @@ async def ls(options: argparse.Namespace) -> None:
         for row in rows if options.output in ("table", "wide") else ():
             for note in row.notes:
                 print_line(f"Note: {row.name}: {note}", error=True)
-            _warn_of_ignoring(row)
 
 
 async def reload(options: argparse.Namespace) -> None:
@@ -79,37 +78,22 @@ async def reload(options: argparse.Namespace) -> None:
 async def disable(options: argparse.Namespace) -> None:
     """Stop calling a plugin, in the whole cluster."""
     async with connect(options) as client:
-        await _change_plugin(client, options.name, client.disable_plugin(options.name, by=user_at_host()))
-        for row in await client.plugins():
-            if row.name == options.name:
-                _warn_of_ignoring(row)
+        await client.disable_plugin(options.name, by=user_at_host())
+        await _show_change(client, options.name)
 
 
 async def enable(options: argparse.Namespace) -> None:
     """Call a disabled plugin again."""
     async with connect(options) as client:
-        await _change_plugin(client, options.name, client.enable_plugin(options.name))
+        await client.enable_plugin(options.name)
+        await _show_change(client, options.name)
 
 
-async def _change_plugin(client: Client, name: str, request: Awaitable[None]) -> None:
-    """Make the request, and print the name of its plugin. Raises Unsupported if the cluster runs an earlier release."""
-    from swarmlab.control_plane.manager.disabled_plugins import describe_ignoring, list_ignoring_managers
-
-    try:
-        await request
-    except api.Unsupported as error:
-        ignoring = list_ignoring_managers(await client.list_nodes()) or ["the process at this socket"]
-        raise api.Unsupported(f"nothing was changed: {'; '.join(describe_ignoring(ignoring))}") from error
+async def _show_change(client: Client, name: str) -> None:
+    """Print the name of a changed plugin, and a warning if the change could not be stored."""
     show_names([name])
     if error_text := (await client.rebalance_status()).storage_error:
         print_line(f"Warning: this holds only for this 'swarmlab attach', until it ends: {error_text}", error=True)
-
-
-def _warn_of_ignoring(row: api.PluginInfo) -> None:
-    if row.ignored_by:
-        from swarmlab.control_plane.manager.disabled_plugins import describe_ignoring
-
-        print_line(f"Warning: {row.name}: {'; '.join(describe_ignoring(row.ignored_by))}", error=True)
 
 
 def new(options: argparse.Namespace) -> None:

@@ -35,9 +35,6 @@ _SHARED = frozenset(
 class ManagerConnection(PluginConnection):
     """The end of the connection in the plugin process, through which the remote objects read."""
 
-    #: `Call.api` of the running call.
-    manager_api: tuple[int, int]
-
     @abstractmethod
     def rng_of(self, view: int) -> random.Random:
         """Return the random generator of a view. The manager gets its state after the running call."""
@@ -160,20 +157,6 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
     @cached_property
     def move_rules(self) -> MoveRules:
         return RemoteMoveRules(self)
-
-    @property
-    def _has_earlier_manager(self) -> bool:
-        """Whether the manager has run since before an upgrade from 0.12.0, and lacks the next two members."""
-        return bool(self._server.manager_api < (1, 7))
-
-    def _foresee_targets(self, tasks: tuple[api.TaskId, ...]) -> tuple[EqualTargets, ...]:
-        return () if self._has_earlier_manager else super()._foresee_targets(tasks)
-
-    def _list_movable(self, service: api.ServiceId | None, trigger: Trigger | None) -> tuple[api.TaskId, ...]:
-        if self._has_earlier_manager:
-            return tuple(task.id for task in self.movable_tasks(service, trigger))
-        ids: tuple[api.TaskId, ...] = super()._list_movable(service, trigger)
-        return ids
 
     move_targets = ClusterView.move_targets
 
