@@ -35,8 +35,8 @@ def to_limits(resources: api.ResourceRequirements | None) -> Reservation:
 class Group(api.Value, frozen=True, kw_only=True):
     """A task group: equal tasks of one service and one version of its spec, placed together.
 
-    Tasks without a service form groups of equal specs, one for each job. The other fields contain everything that
-    filters need from `spec`.
+    Tasks without a service form groups of equal specs, one for each kind and job. The other fields contain everything
+    that filters need from `spec`.
     """
 
     #: Unique within a view: `SERVICE_ID@SPEC_VERSION`, or `one-off:FIRST_TASK_ID`.

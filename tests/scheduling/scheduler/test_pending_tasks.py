@@ -63,6 +63,7 @@ def test_the_tuned_grouping_equals_the_plain_one(seed: int) -> None:
         replace(alone, spec=a_task("t", cpus=2).spec),
         replace(alone, annotations=Annotations(labels={JOB_LABEL: "job"})),
         replace(alone, endpoint=endpoint),
+        replace(alone, service_annotations=Annotations(name="other")),
     ]
     ages = 1 + seed % 3
     tasks = [

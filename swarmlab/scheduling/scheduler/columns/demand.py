@@ -282,7 +282,7 @@ def group_prefix(service: str) -> str:
     return f"{service}@"
 
 
-#: Key of equal tasks: service and spec version. Without a version, all that the filters read and the job.
+#: Key of equal tasks: service and spec version. Without a version, all that the filters read, the job and the kind.
 Key = tuple[api.ServiceId, int, bytes]
 #: The version in the key of tasks that have none.
 NO_VERSION = -1
@@ -292,5 +292,6 @@ def group_key(task: api.Task) -> Key:
     """Return the key of the task's group."""
     if task.service_id and task.spec_version is not None:
         return task.service_id, task.spec_version.index, b""
-    content = (task.spec, task.endpoint, required_drivers(task.spec, task.networks), job_of(task))
+    kind = None if task.service_id else task.service_annotations
+    content = (task.spec, task.endpoint, required_drivers(task.spec, task.networks), job_of(task), kind)
     return task.service_id, NO_VERSION, msgspec.msgpack.encode(content)

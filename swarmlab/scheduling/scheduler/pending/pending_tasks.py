@@ -207,8 +207,8 @@ def group_tasks(tasks: Sequence[api.Task]) -> dict[Key, list[api.Task]]:
     groups: defaultdict[Key, list[api.Task]] = defaultdict(list)
     #: {service: (spec version, group) of its last task}
     last_of_service: dict[api.ServiceId, tuple[api.Version, list[api.Task]]] = {}
-    #: Of the last task without a service, an endpoint and networks. Its key follows from the first two.
-    last_spec = last_annotations = None
+    #: Of the last task without a service, an endpoint and networks. Its key follows from the first three.
+    last_spec = last_annotations = last_kind = None
     last_group: list[api.Task] = []
     first_meta, has_one_age = tasks[0].meta, True
     for task in tasks:
@@ -224,8 +224,10 @@ def group_tasks(tasks: Sequence[api.Task]) -> dict[Key, list[api.Task]]:
         elif task.service_id or task.endpoint is not None or task.networks:
             groups[group_key(task)].append(task)
         else:
-            if task.spec is not last_spec or task.annotations is not last_annotations:
-                last_spec, last_annotations, last_group = task.spec, task.annotations, groups[group_key(task)]
+            kind = task.service_annotations
+            if task.spec is not last_spec or task.annotations is not last_annotations or kind != last_kind:
+                last_spec, last_annotations, last_kind = task.spec, task.annotations, kind
+                last_group = groups[group_key(task)]
             last_group.append(task)
     if not has_one_age:
         for group in groups.values():
