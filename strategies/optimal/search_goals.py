@@ -113,12 +113,15 @@ class SearchGoals:
         for among in self._members.values():
             totals[among[0]] += sum(problem.groups[at].count for at in among)
         size = max(1, MOST_COUNTS // held.shape[1])
+        alone = [at for at, group in enumerate(problem.groups) if not group.service]
+        standalone = now.add_standalone_groups([problem.groups[at] for at in alone])
 
         def node_cost(nodes: Ints, load: Floats, count_tasks: Callable[[slice], Counts]) -> Floats:
             costs = []
             for part in (slice(first, first + size) for first in range(0, len(nodes), size)):
                 counts, (tasks, cpu, memory) = held[nodes[part]], base[:, nodes[part]] + load[:, part]
-                counts[:, : len(problem.groups)] += count_tasks(part)
+                added = count_tasks(part)
+                counts[:, : len(problem.groups)] += added
                 for first, at in further:
                     counts[:, first] += counts[:, at]
                 contents = NodeContents(
@@ -130,6 +133,7 @@ class SearchGoals:
                     counts=counts.T,
                     totals=totals,
                     full_names=now.full_names,
+                    standalone=standalone and standalone.select(nodes[part], added[:, alone]),
                 )
                 costs.append(view.node_costs(contents))
             return np.concatenate(costs)

@@ -7,8 +7,10 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Counts, Floats, Ints, read_only
+from swarmlab.plugin.groups import Group
 from swarmlab.plugin.names import record_name, to_only_service
 from swarmlab.plugin.nodes import NodeTable
+from swarmlab.plugin.standalone_tasks import StandaloneTasks
 
 
 class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
@@ -30,6 +32,8 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
     totals: Ints
     #: {name within a stack: the keys of `rows` for it}
     full_names: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    #: The tasks without a service; None if there are none.
+    standalone: StandaloneTasks | None = None
 
     def __post_init__(self) -> None:
         for column in (self.node, self.tasks, self.cpu, self.memory, self.counts, self.totals):
@@ -49,21 +53,35 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
             totals=counts.sum(axis=1),
         )
 
+    def add_standalone_groups(self, groups: Sequence[Group]) -> StandaloneTasks | None:
+        """Return `standalone` with the templates of these pending groups, for the candidates of a search."""
+        if not groups:
+            return self.standalone
+        return (self.standalone or StandaloneTasks.of(())).with_groups(groups)
+
     def tasks_of(self, service: str | Sequence[str]) -> Counts:
-        """Return the tasks of the service with this name, or a row for each of several names; 0 if there is none."""
-        return self.counts[self._find_rows(service)]
+        """Return the tasks of the service or task kind with this name, or a row for each of several names.
+
+        An unknown name has 0 tasks.
+        """
+        return self._count(service)[0]
 
     def share_of(self, service: str | Sequence[str]) -> Floats:
-        """Return `tasks_of`, divided by all tasks of the service."""
-        rows = self._find_rows(service)
-        shares: Floats = self.counts[rows].astype(np.float64)
-        shares *= 1.0 / np.maximum(self.totals[rows, None], 1)
+        """Return `tasks_of`, divided by all tasks of the service or task kind."""
+        counts, totals = self._count(service)
+        shares: Floats = counts.astype(np.float64)
+        shares *= 1.0 / np.maximum(totals[..., None], 1)
         return shares
 
-    def _find_rows(self, service: str | Sequence[str]) -> Ints:
-        return np.array(
-            self._find_row(service) if isinstance(service, str) else [*map(self._find_row, service)], np.int64
-        )
+    def _count(self, service: str | Sequence[str]) -> tuple[Counts, Ints]:
+        """Return `tasks_of`, and the tasks of each name in the whole cluster."""
+        names = [service] if isinstance(service, str) else service
+        rows = np.array([*map(self._find_row, names)], np.int64)
+        counts, totals = self.counts[rows], self.totals[rows]
+        if self.standalone is not None:
+            for at in (rows < 0).nonzero()[0].tolist():
+                counts[at], totals[at] = self.standalone.count_kind(names[at], len(self.node))
+        return (counts[0], totals[0]) if isinstance(service, str) else (counts, totals)
 
     def _find_row(self, service: str) -> int:
         if service not in self.rows:

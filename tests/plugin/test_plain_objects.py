@@ -10,7 +10,9 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Strategy, Trigger
+from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin.standalone_tasks import StandaloneTasks
 from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_spec, a_task
 from tests.plugin.hook_builders import a_host
@@ -330,7 +332,7 @@ def test_a_cached_cost_is_that_of_the_candidate_in_the_present_cluster(size_limi
 
     def cost(node):
         calls.append(node.id)
-        known = [task for task in node.tasks if "without a service" not in repr(task)]
+        known = [task for task in node.tasks if not task.kind]
         tasks = [(task.service.id, task.cpus, task.image, task.node.id) for task in known]
         tasks += [task.node.id for task in node.tasks[len(known) :]]
         policies = [task.service.labels.get("swarmlab.rebalance") for task in known]
@@ -349,6 +351,7 @@ def test_a_cached_cost_is_that_of_the_candidate_in_the_present_cluster(size_limi
 
     def check(view, order):
         columns = np.array(candidates).T
+        alone = StandaloneTasks.of(()).with_groups([Group(id="alone", service_name="alone")])
         contents = replace(
             view.node_contents(),
             node=columns[0],
@@ -357,6 +360,7 @@ def test_a_cached_cost_is_that_of_the_candidate_in_the_present_cluster(size_limi
             memory=1.0 * GIB * columns[3],
             rows={model.services[at].full_name: row for row, at in enumerate(order)},
             counts=np.vstack([columns[4:][order], 0 * columns[0]]).astype(np.int32),
+            standalone=alone.select(columns[0], columns[1, :, None]),
         )
         calls.clear()
         assert view.node_costs(contents).tolist() == [compute_cost(*each) for each in candidates]

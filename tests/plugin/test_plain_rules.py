@@ -277,7 +277,7 @@ def test_a_member_without_one_meaning_is_refused(read, words):
     ("cost", "words"),
     [
         (lambda node: node.measured_cpus, "has only labels, tasks, CPUs and memory"),
-        (lambda node: node.free("gpu"), "has only labels, tasks, CPUs and memory"),
+        (lambda node: node.free("gpu"), r"wanted: node.total\('gpu'\), and task.needs"),
         (lambda node: [task.measured_cpus for task in node.tasks], "has only labels, tasks, CPUs and memory"),
         (lambda node: math.nan, "gave nan for the node host-n0"),
     ],

@@ -94,7 +94,7 @@ def test_an_id_or_a_name_that_is_not_final_gets_a_note(member, value):
     assert [f"task.{member} of a" in note for _, note in host.list_notes()] == [True]
 
 
-@pytest.mark.parametrize("member", ["cpus", "memory_gib", "labels", "service", "image", "age_seconds"])
+@pytest.mark.parametrize("member", ["age_seconds", "uptime_seconds", "run_time", "local_volumes"])
 def test_a_goal_gets_no_made_up_member_of_a_task_without_a_service(member):
     host = a_host(cost=lambda node: len([getattr(task, member) for task in node.tasks]))
     view = SchedulerHarness(NODES, a_task("single", node="n0", state=api.TaskState.RUNNING, cpus=1), host=host).seen()

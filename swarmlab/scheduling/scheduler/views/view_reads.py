@@ -30,6 +30,7 @@ from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
 from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import to_only_service
 from swarmlab.plugin.nodes import UsageSource
+from swarmlab.plugin.standalone_tasks import TemplateCache
 from swarmlab.plugin.views import ServiceChanges
 from swarmlab.scheduling.allocator import future_networks
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service, occupies_node
@@ -150,6 +151,10 @@ class StoreReads(StepwiseView):
 
     def _list_node_tasks(self, since: int = 0) -> tuple[int, Mapping[int, tuple[TaskView, ...]]]:
         return self._root.task_lists.read(self._root, self.table.last_change, since)
+
+    @property
+    def _template_cache(self) -> TemplateCache:
+        return self._root.base.cached(TemplateCache, TemplateCache)
 
     def count_active(self) -> Ints:
         root = self._root
