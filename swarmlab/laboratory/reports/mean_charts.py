@@ -21,11 +21,11 @@ from swarmlab.laboratory.reports.overview import choose_table_metrics
 from swarmlab.laboratory.reports.sweep_charts import SweepSlice
 
 #: They tell lines apart without colors.
-_SYMBOLS = "os^Dv<>pPX*h"
+SYMBOLS = "os^Dv<>pPX*h"
 #: Distance between the lines at one value, as a share of the axis.
-_DODGE = 0.008
+DODGE = 0.008
 #: Characters in a line of an arm's name.
-_NAME_WIDTH = 28
+NAME_WIDTH = 28
 #: {metric of the built-in plugin `calls`: (label, factor)}
 _CALL_LABELS = {
     "response_ms": ("response time (ms)", 1),
@@ -116,14 +116,14 @@ def bar_chart(report: TrialReport, metric: str, label: MetricLabel | None = None
         y, x = names.index(arm), label.factor * one.mean
         marks.append(ChartMark((0, x, x, 0), (y - 0.35, y - 0.35, y + 0.35, y + 0.35), arm_colour(y), "bar"))
         if one.margin:
-            marks.append(ChartMark(*_trace_error_bar(one.to_range(label.factor), axis, y, 0.12), INK, width=0.8))
-    ticks: dict[float, str] = {y: wrap_label(name, _NAME_WIDTH) for y, name in enumerate(names)}
+            marks.append(ChartMark(*trace_error_bar(one.to_range(label.factor), axis, y, 0.12), INK, width=0.8))
+    ticks: dict[float, str] = {y: wrap_label(name, NAME_WIDTH) for y, name in enumerate(names)}
     return Chart("", axis, ChartAxis(len(names) - 0.5, -0.5, ticks), marks)
 
 
 def measure_bars(report: TrialReport) -> float:
     """Return the height in inches that the bars of all arms need, with their names."""
-    breaks = max(wrap_label(arm.name, _NAME_WIDTH).count("\n") for arm in report.plan.arms)
+    breaks = max(wrap_label(arm.name, NAME_WIDTH).count("\n") for arm in report.plan.arms)
     return (0.25 + 0.16 * breaks) * len(report.plan.arms)
 
 
@@ -138,7 +138,7 @@ def line_chart(sweep: SweepSlice, metric: str, label: MetricLabel) -> Chart:
                     mean
                 )
     axis = _fit_axis([mean for line in lines.values() for mean in line.values()], label)
-    step, marks = _DODGE * (sweep.axis.last - sweep.axis.first), list[ChartMark]()
+    step, marks = DODGE * (sweep.axis.last - sweep.axis.first), list[ChartMark]()
     baselines = [(True, arm.name) for arm in sweep.points[0].report.plan.baselines]
     order = [*baselines, *dict.fromkeys((False, point.line) for point in sweep.points)]
     for number, ((is_baseline, name), line) in enumerate(sorted(lines.items(), key=lambda item: item[0][0])):
@@ -146,11 +146,11 @@ def line_chart(sweep: SweepSlice, metric: str, label: MetricLabel) -> Chart:
         places = [x + (number - (len(lines) - 1) / 2) * step for x in line]
         for x, one in zip(places, line.values(), strict=True):
             if one.margin:
-                along, across = _trace_error_bar(one.to_range(label.factor), axis, x, step)
+                along, across = trace_error_bar(one.to_range(label.factor), axis, x, step)
                 marks.insert(0, ChartMark(across, along, colour, width=0.6))
         style, width = (LINE_STYLES[1 + number % 3], 1.0) if is_baseline else (LINE_STYLES[0], 1.6)
         means = [label.factor * one.mean for one in line.values()]
-        marks.append(ChartMark(places, means, colour, style, name, width, _SYMBOLS[number % len(_SYMBOLS)]))
+        marks.append(ChartMark(places, means, colour, style, name, width, SYMBOLS[number % len(SYMBOLS)]))
     return Chart(sweep.where, sweep.axis, axis, marks)
 
 
@@ -171,7 +171,7 @@ def _value_axis(means: Iterable[ArmMean], label: MetricLabel) -> ChartAxis:
     return number_axis(1.05 * low, 1.05 * max(high for _, high in ranges), label.text)
 
 
-def _trace_error_bar(
+def trace_error_bar(
     ends: tuple[float, float], axis: ChartAxis, place: float, cap: float
 ) -> tuple[list[float], list[float]]:
     """Return the coordinates along and across the axis. An end beyond the axis has no cap."""

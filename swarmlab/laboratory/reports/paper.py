@@ -17,7 +17,8 @@ from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.experiment.meters.measures import DECISION_TIMES
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports import plots
-from swarmlab.laboratory.reports.chart import ChartGrid, wrap_label
+from swarmlab.laboratory.reports.chart import Chart, ChartGrid, wrap_label
+from swarmlab.laboratory.reports.difference_charts import difference_lines, difference_rows
 from swarmlab.laboratory.reports.mean_charts import (
     ArmMean,
     MetricLabel,
@@ -143,12 +144,26 @@ def _list_figures(sweep: SweepReport, labels: Mapping[str, MetricLabel]) -> Iter
         if not slices:
             chart = bar_chart(sweep.reports[0], metric, label)
             yield metric, ChartGrid([chart], 0.6 + measure_bars(sweep.reports[0]), width=_WIDTH, is_narrow=True)
+            if rows := difference_rows(sweep.reports[0], metric, label):
+                yield f"{metric} difference", _fit_rows(rows)
         for one in slices if len(sweep.reports) > 1 else (one._replace(where="") for one in slices):
-            chart = line_chart(one, metric, label)
-            marks = [mark._replace(label=wrap_label(mark.label, _LEGEND_WIDTH)) for mark in chart.marks]
-            chart = chart._replace(marks=marks)
-            height = 2.3 + 0.1 * sum(len(mark.label.splitlines()) for mark in chart.marks)
-            yield f"{metric} by {one.key} {one.where}", ChartGrid([chart], height, width=_WIDTH, is_narrow=True)
+            yield f"{metric} by {one.key} {one.where}", _fit_legend(line_chart(one, metric, label))
+            if lines := difference_lines(one, metric, label):
+                yield f"{metric} difference by {one.key} {one.where}", _fit_legend(lines)
+
+
+def _fit_rows(chart: Chart) -> ChartGrid:
+    """Return a figure that is high enough for the names of the rows, and for the label of the axis."""
+    breaks = max(name.count("\n") for name in chart.y.ticks.values())
+    height = 0.6 + 0.13 * chart.x.label.count("\n") + (0.25 + 0.16 * breaks) * len(chart.y.ticks)
+    return ChartGrid([chart], height, width=_WIDTH, is_narrow=True)
+
+
+def _fit_legend(chart: Chart) -> ChartGrid:
+    """Return a figure that is high enough for the legend."""
+    marks = [mark._replace(label=wrap_label(mark.label, _LEGEND_WIDTH)) for mark in chart.marks]
+    height = 2.3 + 0.1 * sum(len(mark.label.splitlines()) for mark in marks)
+    return ChartGrid([chart._replace(marks=marks)], height, width=_WIDTH, is_narrow=True)
 
 
 def _list_rows(

@@ -18,6 +18,7 @@ from swarmlab.laboratory.ab.trial_report import SeedMetrics, TrialPlan, TrialRep
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.reports.chart import ARMS
+from swarmlab.laboratory.reports.difference_charts import difference_lines, difference_rows
 from swarmlab.laboratory.reports.mean_charts import MetricLabel, bar_chart, compute_means, label_metric, line_chart
 from swarmlab.laboratory.reports.paper import _changes_to_latex, _escape, _format_changes, write_paper
 from swarmlab.laboratory.reports.report_text import describe_method
@@ -72,6 +73,56 @@ def test_one_instance_has_no_error_bars_and_negative_means_are_shown():
     assert (len(chart.marks), chart.x.first, chart.x.last) == pytest.approx((2, -63, 0))
 
 
+def with_effect(report, **fields):
+    [one] = report.comparisons
+    return replace(report, comparisons=(replace(one, effects=(replace(one.effects[0], **fields),)),))
+
+
+def draw_differences(report, metric="packing"):
+    """Return the chart of one workload, and that of a sweep."""
+    [sweep], label = list_slices([report, report], ["n=1", "n=2"]), MetricLabel("density (%)", 100, "higher")
+    return difference_rows(report, metric, label), difference_lines(sweep, metric, label)
+
+
+def test_paired_differences_have_their_own_intervals():
+    rows, lines = draw_differences(with_effect(a_report(), difference=0.01, t_low=-0.02, t_high=0.04))
+    zero, interval, mean = rows.marks
+    assert (*zero.x, min(interval.x), *mean.x, max(interval.x)) == pytest.approx((0, 0, -2, 1, 4))
+    *intervals, zero, line = lines.marks
+    assert [(min(one.y), max(one.y)) for one in intervals] == [pytest.approx((-2, 4))] * 2
+    assert (*zero.y, *line.y) == pytest.approx((0, 0, 1, 1))
+    assert (mean.colour, line.colour, line.label, rows.y.ticks) == (ARMS[1], ARMS[1], ODD, {0: ODD})
+    for axis in rows.x, lines.y:
+        assert axis.first < -2 < 4 < axis.last
+        assert axis.label == "paired difference from old:\ndensity\n(percentage points)"
+
+
+def test_a_difference_without_an_interval_is_a_point_beside_zero():
+    rows, lines = draw_differences(a_report())
+    assert (len(rows.marks), len(lines.marks)) == (2, 2)
+    assert rows.x.first < 0 < 40 < rows.x.last
+
+
+def test_each_baseline_has_its_own_difference():
+    report = a_report()
+    [one], (old, new) = report.comparisons, report.plan.arms
+    other = replace(one, baseline="rival", effects=(replace(one.effects[0], difference=-0.1),))
+    plan = replace(report.plan, arms=(old, replace(old, name="rival"), new), baseline_count=2)
+    rows, lines = draw_differences(replace(report, plan=plan, comparisons=(replace(other, other_baselines=(one,)),)))
+    assert [name.split()[-2:] for name in rows.y.ticks.values()] == [["vs", "old"], ["vs", "rival"]]
+    assert [(*mark.x, *mark.y) for mark in rows.marks[1:]] == [(40, 0), (-10, 1)]
+    found = {mark.label: (mark.y[0], mark.style, mark.colour) for mark in lines.marks[1:]}
+    assert found == {f"{ODD} vs old": (40, "-", ARMS[2]), f"{ODD} vs rival": (-10, "--", ARMS[2])}
+    assert rows.x.label.startswith("paired difference:")
+
+
+@pytest.mark.parametrize(
+    "fields", [{"difference": 0.0}, {"difference": np.inf}, {"lower_bounds": ("baseline",)}, {"metric": "other"}]
+)
+def test_only_a_known_difference_is_plotted(fields):
+    assert draw_differences(with_effect(a_report(), **fields)) == (None, None)
+
+
 def test_without_results_there_is_no_figure(tmp_path):
     sweep = SweepReport(verdict="inconclusive", workloads=("w",), reports=(replace(a_report(), runs=()),))
     assert write_paper(tmp_path, sweep, [{"old": {}}]) == TABLES
@@ -80,7 +131,7 @@ def test_without_results_there_is_no_figure(tmp_path):
 
 @pytest.mark.slow
 def test_the_tables_have_the_seeds_that_all_arms_share(tmp_path):
-    assert write(tmp_path, "n=1", "n=2") == [*TABLES, "packing-by-n.{pdf,svg}"]
+    assert write(tmp_path, "n=1", "n=2") == [*TABLES, "packing-by-n.{pdf,svg}", "packing-difference-by-n.{pdf,svg}"]
     old, new, *_ = csv.DictReader((tmp_path / "table.csv").read_text().splitlines(keepends=True))
     assert (float(old["packing"]), float(old["packing_margin"])) == pytest.approx((0.2, MARGIN), rel=1e-4)
     assert (old["role"], new["verdict"], new["seeds"], new["version"]) == ("baseline", "better", "1-2 4", "9")
@@ -117,6 +168,7 @@ def test_the_flag_overwrites_only_its_own_tables(tmp_path, monkeypatch):
     words += ["--gate=packing >= -5%", "--report-only", "--paper=out"]
     figures = {(run_command(words).code, Path("out/packing.pdf").read_bytes()) for _ in range(2)}
     assert [code for code, _ in figures] == [0]
+    assert [Path(f"out/{name}-difference.svg").exists() for name in ("packing", "decision_ms_p50")] == [True, False]
     assert "median decision time (ms)" in Path("out/decision_ms_p50.svg").read_text()
     rows = list(csv.DictReader(Path("out/table.csv").read_text().splitlines()))
     assert [float(row["decision_ms_p50"]) > 0 and "--paper=out" in row["command"] for row in rows] == [True, True]
