@@ -29,6 +29,8 @@ BETTER, WORSE, SAME, INCONCLUSIVE = "better", "worse", "same", "inconclusive"
 _PROBABLE_GAIN_FACTOR = 1.5
 #: Fewer seeds too often miss the rare loss behind such a gain.
 _PROBABLE_GAIN_SEEDS = 30
+#: A relative interval that reaches this many times as far as the absolute one shows mostly the noise of the baseline.
+_VAGUE_RATIO = 2.0
 
 
 class MetricChange(api.Value, frozen=True, kw_only=True):
@@ -111,6 +113,25 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
         half = math.inf if self.low is None or self.high is None else (self.high - self.low) / 2
         needs_proof = for_gain or -self.gain >= self.floor
         return estimate_seeds(count, half, abs(self.gain) if needs_proof else self.gain + self.floor)
+
+    def without_ratio(self) -> MetricChange:
+        """Return a copy that reports show in the metric's unit, and not in per cent."""
+        return replace(self, change=None, change_low=None, change_high=None)
+
+    def without_vague_ratio(self) -> MetricChange:
+        """Return `without_ratio` if no change is proven, and its relative interval suggests a far larger one.
+
+        If the baseline's mean may be near 0, Fieller's interval is vast, even around tiny differences.
+        """
+        if self.verdict in (BETTER, WORSE) or self.low is None or self.high is None:
+            return self
+        reach = max(-self.low, self.high)
+        if reach >= abs(self.baseline):
+            return self  # The absolute interval is vast too.
+        if self.change_low is None or self.change_high is None:
+            return self.without_ratio()
+        relative_reach = max(-self.change_low, self.change_high) * abs(self.baseline)
+        return self.without_ratio() if relative_reach > _VAGUE_RATIO * reach else self
 
     def without_interval(self) -> MetricChange:
         """Return a copy without the simultaneous intervals."""

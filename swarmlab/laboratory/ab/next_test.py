@@ -26,10 +26,15 @@ _REBOOTS = 3 * api.HOUR
 _NO_INPUTS = dict.fromkeys(
     ("workload", "cluster", "baseline-cluster", "candidate-cluster", "warmup", "horizon", "windows", "platform"), ""
 )
-_GUIDE = (
-    "'swarmlab plugin new --filter --file example' writes an example, "
-    "and 'swarmlab help scenario-files' lists the keys."
-)
+#: {hook: the flag of `plugin new` whose example has a scenario for it}
+_TEMPLATES = {
+    "swarmlab_filter": "--filter",
+    "swarmlab_score": "--score",
+    "swarmlab_affinity": "--affinity",
+    "swarmlab_rebalance": "--rebalance",
+    "swarmlab_scale_down": "--scale-down",
+}
+_KEYS = "'swarmlab help scenario-files' lists the keys."
 
 
 class RebootInputs(NamedTuple):
@@ -63,7 +68,7 @@ def _with_next_test(comparison: Comparison, plan: TrialPlan, write: CommandWrite
     elif first.code == NO_SERVICES:
         step, inputs = f"{start}, run the default workload, which has services on nodes that fail:", _NO_INPUTS
     else:
-        return replace(comparison, next_step=f"{start}, {_ask_for_scenario(scenario, setting.workload)}")
+        return replace(comparison, next_step=f"{start}, {_ask_for_scenario(first, scenario, setting.workload)}")
     return replace(comparison, next_step=step, next_command=write(inputs))
 
 
@@ -74,11 +79,15 @@ def suggest_reboots(setting: Run) -> RebootInputs:
     return RebootInputs(failures, api.Duration(max(setting.horizon, span + api.HOUR)))
 
 
-def _ask_for_scenario(scenario: Path | None, workload: str) -> str:
+def _ask_for_scenario(untested: UntestedCode, scenario: Path | None, workload: str) -> str:
     if is_scenario(workload):
         return f"add the nodes, services or events on which it acts to {workload}; see 'swarmlab help scenario-files'."
     name = shlex.quote(str(scenario)) if scenario and not scenario.exists() else "FILE.yml"
-    return f"write a scenario in which it acts, and pass it as --workload {name}. {_GUIDE}"
+    step = f"write a scenario in which it acts, and pass it as --workload {name}."
+    flags = [_TEMPLATES[hook] for hook in untested.hooks or ["swarmlab_rebalance"] if hook in _TEMPLATES]
+    if scenario and flags:  # Without a file, the code is built in or installed.
+        return f"{step} 'swarmlab plugin new {flags[0]} --file example' writes an example, and {_KEYS}"
+    return f"{step} {_KEYS}"
 
 
 def _locate_scenario(untested: UntestedCode, candidate: Arm, baseline: Arm) -> Path | None:

@@ -260,6 +260,7 @@ def _undecided_sentences(comparison: Comparison, baseline: str, more: str) -> li
 
 def _describe_possible_gain(effect: MetricChange) -> str:
     """Return the best end of a metric's interval, such as `nodes_used by up to 7.8 %`."""
+    effect = effect.without_vague_ratio()
     share, amount = (effect.change_low, effect.low) if effect.better == "lower" else (effect.change_high, effect.high)
     if share is not None:
         return f"{effect.metric} by up to {100 * abs(share):.1f} %"
@@ -273,13 +274,11 @@ def describe_possible_loss(comparison: Comparison) -> str:
     effects = [one for one in comparison.judged if one.metric in comparison.open_losses or one.verdict == WORSE]
     if comparison.gates:
         effects = [one.effect for one in comparison.gate_figures if one.verdict == INCONCLUSIVE]
-    effects = [one for one in effects if _includes_loss(one)]
+    effects = [one.without_vague_ratio() for one in effects if _includes_loss(one)]
     if comparison.verdict != INCONCLUSIVE or not effects:
         return ""
-    ends = [
-        (one, *((one.change_high, one.high) if one.better == "lower" else (one.change_low, one.low))) for one in effects
-    ]
-    effect, share, amount = max(ends, key=lambda end: (end[2] is not None, math.inf if end[1] is None else abs(end[1])))
+    effect = max(effects, key=_measure_worst_end)
+    share, amount = _find_worst_end(effect)
     name, info = effect.info.text, effect.info
     if amount is None:
         return f"Too few seeds differ to bound the loss: {name} is worse at {effect.worse_seeds} of {comparison.seeds}."
@@ -289,11 +288,26 @@ def describe_possible_loss(comparison: Comparison) -> str:
     size = f"{format_amount(info.factor * abs(amount))}{unit}"
     if share is not None:
         size = f"{format_amount(100 * abs(share))} %"
-    unbounded = [one.info.text for one, _, end in ends if end is None]
+    unbounded = [one.info.text for one in effects if _find_worst_end(one)[1] is None]
     rest = f" Too few seeds differ to bound {_list_some(unbounded)}." if unbounded else ""
     if effect.verdict == WORSE:
         return f"The loss in {name} is significant, and may reach {size}.{rest}"
     return f"Largest loss that is not ruled out: {name} may be worse by {size}.{rest}"
+
+
+def _find_worst_end(effect: MetricChange) -> tuple[float | None, float | None]:
+    """Return that end of the relative interval, and of the absolute one."""
+    return (effect.change_high, effect.high) if effect.better == "lower" else (effect.change_low, effect.low)
+
+
+def _measure_worst_end(effect: MetricChange) -> float:
+    """Return its size as a share of the baseline. An end without a bound comes last."""
+    share, amount = _find_worst_end(effect)
+    if amount is None:
+        return -1.0
+    if share is not None:
+        return abs(share)
+    return abs(amount / effect.baseline) if effect.baseline else math.inf
 
 
 def _includes_loss(effect: MetricChange) -> bool:

@@ -174,6 +174,8 @@ def _write_headline(report: TrialReport) -> list[str]:
     lines = [*untested, *(describe(name, rivals, baseline) for name, rivals in by_objective.items()), *trades]
     if report.plan.baseline_count > 1:
         return lines + baseline_lines(report) + _suggest_seeds(report)
+    if others := _list_other_winners(comparisons):
+        lines.append(f"Better than {baseline} in other metrics: {join_texts(others)}.")
     if losers := [one.candidate for one in comparisons if one.aim is not None and one.verdict == WORSE]:
         lines.append(f"Worse than {report.plan.arms[0].name}: {join_texts(losers)}.")
     gated = (SAME, "Passed the thresholds"), (WORSE, "Failed"), (INCONCLUSIVE, "Inconclusive")
@@ -181,6 +183,15 @@ def _write_headline(report: TrialReport) -> list[str]:
         if names := [one.candidate for one in comparisons if one.aim is None and one.verdict == verdict]:
             lines.append(f"{words}: {join_texts(names)}.")
     return lines + _suggest_seeds(report)
+
+
+def _list_other_winners(comparisons: Sequence[Comparison]) -> list[str]:
+    """Return the candidates that are better without a gain in an objective."""
+    return [
+        one.candidate
+        for one in comparisons
+        if one.verdict == BETTER and one.aim and not any(_list_gains(name, [one]) for name in one.aim.names)
+    ]
 
 
 def _group_by_objective(comparisons: Sequence[Comparison]) -> dict[str, list[Comparison]]:
@@ -364,11 +375,12 @@ def _to_cell(effect: MetricChange | None, *, decides: bool) -> ResultCell:
     if effect is None:
         return ResultCell("")
     if effect.metric in AVAILABILITY and abs(effect.baseline) < effect.floor:
-        effect = replace(effect, change=None, change_low=None, change_high=None)  # A ratio to nearly 0 says nothing.
+        effect = effect.without_ratio()  # A ratio to nearly 0 says nothing.
     factor = effect.info.factor
     scaled = {name: factor * value for name in _AMOUNTS if (value := getattr(effect, name)) is not None}
     verdict = effect.verdict if effect.counts and decides else ""
-    change = format_change(shown := replace(effect, **scaled))
+    shown = replace(effect, **scaled).without_vague_ratio()
+    change = format_change(shown)
     is_side_loss = effect.verdict == WORSE and not verdict
     return ResultCell(_format_value(effect, "candidate"), change, verdict, _format_range(shown), is_side_loss)
 
@@ -376,7 +388,7 @@ def _to_cell(effect: MetricChange | None, *, decides: bool) -> ResultCell:
 def _format_range(effect: MetricChange) -> str:
     """Return the confidence interval of the change, such as `-86..-63%`; empty if it has none."""
     if effect.rare_seeds:
-        return format_change(replace(effect, rare_seeds=0))
+        return format_change(replace(effect, rare_seeds=0, verdict=""))  # A "(?)" would read as inconclusive.
     if effect.low is None or effect.high is None or effect.low == effect.high:
         return ""
     if effect.change is None:

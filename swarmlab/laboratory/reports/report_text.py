@@ -19,6 +19,9 @@ from swarmlab.laboratory.ab.untested import lacks_occasion_to_move
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
 from swarmlab.laboratory.traces.notes import Note, NoteRank
 from swarmlab.laboratory.traces.sources import is_scenario
+from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.discovery.registry import MOVER
+from swarmlab.plugin.hosting.hooks.validation import constructor_parameters
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 
 #: Maximum number of notes in a report.
@@ -81,7 +84,8 @@ def format_change(effect: MetricChange) -> str:
 
 
 def format_interval(effect: MetricChange) -> str:
-    """Format a change as `+12.8% (+0.1..+25.4)`, or as an absolute difference if the baseline is 0."""
+    """Format a change as `+12.8% (+0.1..+25.4)`, or as an absolute difference if the baseline may be 0."""
+    effect = effect.without_vague_ratio()
     if effect.change is None:
         middle = format_difference(effect.difference)
         ends = _format_ends(effect.low, effect.high, format_difference)
@@ -246,12 +250,32 @@ def _explain_no_moves(arm: Arm, report: TrialReport) -> str:
     reasons = {code for run in report.runs if run.arm == arm.name for code in run.held_back.refused}
     if reasons:
         text = "Its moves were refused. 'swarmlab help rebalancing-rules' explains the reasons."
+    elif settings := _list_move_parameters(arm):
+        flag = "--baseline-set" if report.plan.is_baseline(arm.name) else "--candidate-set"
+        text = (
+            f"Its moves are limited by {join_texts(settings)}, which {flag} changes; "
+            "see 'swarmlab help built-in-strategies'."
+        )
     else:
         text = "It may have proposed none. Only replicas of services can move, for example to a node that returns."
     may_be_single = not reasons or ONLY_REPLICA.code in reasons
     if may_be_single and ONE_REPLICA not in arm.parameters.get("rebalancer.allow", ""):
         text += " If a service has one replica, it needs --set rebalancer.allow=one-replica, which can cause downtime."
     return f"{arm.name} moved no task. {text}"
+
+
+def _list_move_parameters(arm: Arm) -> list[str]:
+    """Return KEY=VALUE for each parameter that a built-in rebalancing strategy adds to its placing parent class."""
+    spec, built_in = arm.rebalance or arm.strategy, load_installed(shipped=True).strategies
+    # `MOVER` has notes of its own, and another commit may have other parameters.
+    if spec not in built_in or spec == MOVER or arm.ref:
+        return []
+    strategy, origin = built_in[spec]
+    if "rebalance" not in vars(strategy):
+        return []
+    placing = constructor_parameters(strategy.__mro__[1], origin)
+    defaults = constructor_parameters(strategy, origin)
+    return [f"{key}={arm.parameters.get(key, defaults[key])}" for key in defaults if key not in placing]
 
 
 def describe_reuse(count: int) -> str:

@@ -211,6 +211,7 @@ def _baseline_marks(means: Mapping[float, float], axis: ChartAxis, name: str, nu
 
 def _to_interval(effect: MetricChange, factor: float) -> tuple[float, ...]:
     """Return the interval of the table, applied to the baseline; nothing if there is none."""
+    effect = effect.without_vague_ratio()
     if effect.change_low is not None and effect.change_high is not None:
         return tuple(
             factor * (effect.baseline + abs(effect.baseline) * end) for end in (effect.change_low, effect.change_high)

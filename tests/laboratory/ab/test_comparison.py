@@ -289,8 +289,11 @@ def test_printed_intervals_are_possible_and_agree_with_their_verdicts() -> None:
         comparison = _compare(base.tolist(), other.tolist(), floor=0.0, gates=(parse_gate("moves <= -30%"),))
         [effect], [gate] = comparison.effects, comparison.gate_figures
         if ends := re.search(r"\((.+)\.\.(.+)\)", format_change(effect)):
-            low, high = map(float, ends.groups())
-            assert -100 <= low <= 100 * effect.change + 0.5 <= high + 1
+            low, high = (float(end.replace(",", "")) for end in ends.groups())
+            if "%" in format_change(effect):
+                assert -100 <= low <= 100 * effect.change + 0.5 <= high + 1
+            else:
+                assert -effect.baseline <= low <= effect.difference <= high
             assert effect.verdict == ("better" if high < 0 else "worse" if low > 0 else "inconclusive")
         if gate.low is not None:
             is_kept = gate.high is not None and gate.high <= -0.3
@@ -300,7 +303,7 @@ def test_printed_intervals_are_possible_and_agree_with_their_verdicts() -> None:
 
 def test_an_end_near_zero_is_not_rounded_to_it() -> None:
     effect = replace(_compare(BASE, BASE).effects[0], change=-0.3, change_low=-0.617, change_high=-0.0003)
-    assert format_change(effect) == "-30.0% (-61.7..-0.03)"
+    assert format_change(replace(effect, verdict="better")) == "-30.0% (-61.7..-0.03)"
 
 
 @pytest.mark.parametrize(
