@@ -233,6 +233,12 @@ class HookImplementations:
         #: Whether a group without affinity labels is known to have no terms of its own.
         self.terms_need_labels = all(_needs_labels(plugins[each.plugin]) for each in self.affinities)
 
+    def add_shared(self, shared: HookImplementations) -> None:
+        """Let a simulation prepare for the models and metrics that all its arms share. `by_hook` keeps the own ones."""
+        self.speeds += shared.speeds
+        self.start_delays += shared.start_delays
+        self.metrics += shared.metrics
+
     def without(self, hook: str) -> HookImplementations:
         """Return a copy without the implementations of one hook."""
         return HookImplementations(self.plugins, self.options, self.given, {**self.by_hook, hook: ()})
