@@ -9,7 +9,7 @@ from swarmlab.plugin import API
 from swarmlab.plugin.hosting.discovery.loading import PACKAGE_PREFIX, QUEUE_PREFIX
 from swarmlab.testing.skeleton_scenarios import JOB_NODES, write_scenario
 
-KINDS = ("strategy", "filter", "score", "rebalance", "scale-down", "affinity", "observe", "queue")
+KINDS = ("strategy", "filter", "score", "rebalance", "scale-down", "affinity", "cost", "observe", "queue")
 _NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")
 
 _BODIES = {
@@ -113,6 +113,19 @@ def swarmlab_measure(cluster: PlainCluster) -> dict[str, tuple[int, str]]:
         clashes += len(values) - len(set(values))
     return {{"clashes": (clashes, "lower")}}
 ''',
+    "cost": '''"""Plugin {name}: each reserved core costs the number in the label `price` of its node."""
+
+from swarmlab.plugin import NodeView, hookimpl
+
+aim = "goal_cost:lower"  # The objective: A/B tests judge the plugin by its total cost.
+
+
+@hookimpl
+def swarmlab_cost(node: NodeView) -> float:
+    """Return the cost of a node with its proposed tasks. The strategy `optimal` minimizes the sum over all nodes."""
+    price = float(node.labels.get("price", 1))
+    return price * sum(task.cpus for task in node.tasks)
+''',
     "observe": '''"""Plugin {name}: prints decisions to standard error."""
 
 import sys
@@ -172,6 +185,7 @@ from swarmlab.testing import SchedulerHarness, a_node, a_service, assert_conform
 #: The last test of the kinds that are no plugins beside `spread`.
 _SUITES = {
     "strategy": "assert_conforms(class_spec({module}.{title}), cases=10)",
+    "cost": 'assert_conforms("optimal", [FILE], cases=10)',
     "queue": "assert_queue_conforms(FILE, cases=10)",
 }
 _TESTS = {
@@ -254,6 +268,17 @@ def test_a_service_waits_for_a_node_without_the_other_one():
     assert list(harness.pending()) == ["logs.01"]
     harness.create(a_node("n2"))
     assert harness.on("logs") == {{"n1": 0, "n2": 1}}
+""",
+    "cost": _HEAD
+    + """SMALL, LARGE = a_service("small", cpus=1), a_service("large", cpus=2)
+FILE = str(Path({module}.__file__))
+
+
+def test_the_larger_task_gets_the_cheaper_node():
+    nodes = [a_node("n1", cpus=2, labels={{"price": "3"}}), a_node("n2", cpus=2, labels={{"price": "1"}})]
+    harness = SchedulerHarness(nodes, [SMALL, LARGE], host=Host.load("optimal", [FILE], strict=True))
+    harness.create(*tasks_of(SMALL, 1), *tasks_of(LARGE, 1))
+    assert harness.on("large") == {{"n1": 0, "n2": 1}}
 """,
     "observe": _HEAD
     + """WEB = a_service("web", 2)

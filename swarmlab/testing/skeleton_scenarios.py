@@ -38,6 +38,17 @@ events:
   - {at: 20s, deploy: {logs: {replicas: 2, cpus: 0.5, labels: {apart: disk}}}}
 until: 2m
 """,
+    "cost": """description: Services of unequal size arrive on cheap and expensive nodes.
+nodes:
+  - {name: cheap, count: 2, cpus: 4, labels: {price: "1"}}
+  - {name: expensive, count: 2, cpus: 4, labels: {price: "3"}}
+services:
+  web: {replicas: 4, cpus: 0.5}
+  db: {replicas: 2, cpus: 2}
+events:
+  - {at: 10s, deploy: {batch: {replicas: 4, cpus: 1}}}
+until: 2m
+""",
     "rebalance": """description: One of four nodes fails and returns.
 nodes:
   - {name: w, count: 4}

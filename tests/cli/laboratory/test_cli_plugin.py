@@ -41,7 +41,7 @@ def _passed(folder: Path) -> str:
 
 def test_the_tests_of_new_files_pass_as_they_are(here: Path) -> None:
     """One of each kind in the same folder."""
-    kinds = ("strategy", "filter", "score", "rebalance", "scale-down", "affinity", "observe", "queue")
+    kinds = ("strategy", "filter", "score", "rebalance", "scale-down", "affinity", "cost", "observe", "queue")
     for kind in kinds:
         assert main(["plugin", "new", f"demo-{kind}", f"--{kind}", "--file"]) == Exit.OK
     assert _passed(here).startswith(f"{2 * len(kinds) + 1} passed")

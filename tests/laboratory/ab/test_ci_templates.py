@@ -23,6 +23,7 @@ EDITS = {
     "rebalance": (("= None, 1", "= None, 9"), ("widest", "largest")),
     "scale-down": (("return task.age", "return -task.age"), ("task.age_seconds for task", "one.age_seconds for one")),
     "affinity": (('get("apart")', 'get("appart")'), ("values", "texts")),
+    "cost": (("return price", "return -price"), ("task.cpus for task", "one.cpus for one")),
     "observe": (("decision.pending", "decision.pendign"), ("placed, pending =", "counts = placed, pending =")),
     "queue": (("lambda job: job.estimate", "lambda job: -job.estimate"), ("lambda job: job.", "lambda one: one.")),
 }
@@ -75,6 +76,17 @@ def test_each_skeleton_passes_until_it_gets_a_bug(forge, kind, host):
     job = run_job(forge, host, forge.push({"mine.py": bug}), kind)
     assert job.status == "failed"
     assert job.verdict in ("worse", "inconclusive")
+
+
+@pytest.mark.long(anywhere=True)
+@pytest.mark.parametrize("host", ["github", "gitlab"])
+def test_a_corrected_price_passes_with_the_label(forge, host):
+    files = skeleton("mine", "cost", package=False)
+    forge.commit("main", files)
+    pipeline = forge.push({"mine.py": files["mine.py"].replace("return price", "return (4 - price)")})
+    assert run_job(forge, host, pipeline, "cost").status == "failed"
+    job = run_job(forge, host, pipeline._replace(labels=("swarmlab-accept-metrics",)), "cost")
+    assert (job.status, job.verdict) == ("passed", "better")
 
 
 @pytest.mark.parametrize("host", ["github", "gitlab"])

@@ -18,6 +18,7 @@ def new_arguments(parser: Parser) -> None:
         ("rebalance", "create a plugin that moves running tasks"),
         ("scale-down", "create a plugin that chooses the replicas that a scale-down removes"),
         ("affinity", "create an affinity or anti-affinity plugin"),
+        ("cost", "create a cost function, which the strategy optimal minimizes"),
         ("observe", "create a plugin that observes decisions"),
         ("queue", "create a queue, which decides when jobs start"),
     ):
