@@ -15,6 +15,7 @@ from swarmlab.plugin import (
     NodeContents,
     SearchProblem,
     ServiceId,
+    StandaloneTasks,
 )
 
 from .objectives import COST, UNEVENNESS, BatchObjective
@@ -114,7 +115,9 @@ class SearchGoals:
             totals[among[0]] += sum(problem.groups[at].count for at in among)
         size = max(1, MOST_COUNTS // held.shape[1])
         alone = [at for at, group in enumerate(problem.groups) if not group.service]
-        standalone = now.add_standalone_groups([problem.groups[at] for at in alone])
+        standalone = now.standalone
+        if alone:
+            standalone = (standalone or StandaloneTasks.of(())).with_groups([problem.groups[at] for at in alone])
 
         def node_cost(nodes: Ints, load: Floats, count_tasks: Callable[[slice], Counts]) -> Floats:
             costs = []

@@ -7,7 +7,6 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Counts, Floats, Ints, read_only
-from swarmlab.plugin.groups import Group
 from swarmlab.plugin.names import record_name, to_only_service
 from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.standalone_tasks import StandaloneTasks
@@ -52,12 +51,6 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
             counts=counts,
             totals=counts.sum(axis=1),
         )
-
-    def add_standalone_groups(self, groups: Sequence[Group]) -> StandaloneTasks | None:
-        """Return `standalone` with the templates of these pending groups, for the candidates of a search."""
-        if not groups:
-            return self.standalone
-        return (self.standalone or StandaloneTasks.of(())).with_groups(groups)
 
     def tasks_of(self, service: str | Sequence[str]) -> Counts:
         """Return the tasks of the service or task kind with this name, or a row for each of several names.

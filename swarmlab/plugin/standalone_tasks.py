@@ -46,7 +46,7 @@ def decode_template(template: str) -> TaskView:
 
 
 class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
-    """The standalone tasks of some candidates."""
+    """The tasks without a service in `NodeContents`, for a strategy that builds candidates. Provisional."""
 
     #: For each template: its JSON, the name of its kind, and the tasks of that kind in the whole cluster.
     templates: Texts
