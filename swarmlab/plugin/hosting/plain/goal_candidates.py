@@ -1,13 +1,13 @@
 """Shows a plain goal each node with what it would hold as one candidate of a search."""
 
-from functools import cached_property
+from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Ints
+from swarmlab.plugin.decisions import Counts
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.plain.bound_objects import AssumedTask
 from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
@@ -18,21 +18,50 @@ from swarmlab.plugin.standalone_tasks import MOST_TEMPLATES, decode_template
 from swarmlab.plugin.views import ClusterView
 
 
-class CandidateReader(ViewReader):
-    """Reads the candidate that was selected last."""
+class ServiceRows:
+    """The services of `NodeContents.counts`. A search makes many calls with the same `rows`, which share this."""
 
-    def __init__(self, objects: PlainObjects[ViewReader], view: ClusterView, contents: NodeContents) -> None:
+    def __init__(self, objects: PlainObjects[ViewReader], rows: Mapping[str, int]) -> None:
+        self._objects = objects
+        # Reading the image of a bound service would count as a read of the plugin.
+        services = [vars(each)["_stored"] for each in objects.services.read_all().values()]
+        self.by_id: dict[api.ServiceId, int] = {each.id: rows.get(each.name, -1) for each in services}
+        self._guests: list[ServiceView] = [each for each in services if not each.is_node_bound]
+        self._guest_rows = np.array([self.by_id[each.id] for each in self._guests], np.int64)
+        self._replicas: dict[api.ServiceId, TaskView] = {}
+
+    def list_tasks(self, counts: Counts, candidate: int) -> list[TaskView]:
+        """Return the replicas of a candidate, without those that are bound to their nodes."""
+        tasks: list[TaskView] = []
+        if self._guests:
+            own = counts[self._guest_rows, candidate]
+            for place in own.nonzero()[0].tolist():
+                tasks += [self._bind_replica(self._guests[place])] * own.item(place)
+        return tasks
+
+    def _bind_replica(self, service: ServiceView) -> TaskView:
+        if service.id not in self._replicas:
+            task = TaskView.of_group(Group(id="", service=service.id, reservation=service.reservation))
+            task = replace(task, image=service.image, limits=service.limits)
+            self._replicas[service.id] = self._objects.bind_task(task, cls=AssumedTask)
+        return self._replicas[service.id]
+
+
+class CandidateReader(ViewReader):
+    """Reads the candidate that was selected last. `rows` are those of an earlier call with the same services."""
+
+    def __init__(
+        self, objects: PlainObjects[ViewReader], view: ClusterView, contents: NodeContents, rows: ServiceRows | None
+    ) -> None:
         super().__init__(objects, view)
         self._contents, self._number = contents, 0
-        services = objects.services.read_all().values()
-        self._rows = {each.id: contents.rows.get(vars(each)["_stored"].name, -1) for each in services}
+        self.rows = rows or ServiceRows(objects, contents.rows)
         count = len(contents.node)
         #: The templates of the standalone tasks of each candidate.
         self.templates = contents.standalone.list_templates(count) if contents.standalone else [()] * count
         #: The node of the selected candidate.
         self.node_id = api.NodeId("")
-        #: Caches of task objects, by service and by template. The second one outlasts the call.
-        self._replica_tasks: dict[api.ServiceId, TaskView] = {}
+        #: {template: its object}. It outlasts the call.
         self._standalone_tasks: dict[str, TaskView] = objects.nodes.cache.setdefault(AssumedTask, {})
 
     def select(self, number: int) -> NodeView:
@@ -49,34 +78,16 @@ class CandidateReader(ViewReader):
         if (name := self.find_kind(service)) is not None:
             kinds = (decode_template(template).kind for template in self.templates[self._number])
             return sum(kind is not None and kind.name == name for kind in kinds)
-        rows = (self._rows.get(each, -1) for each in self.find_ids(service))
+        rows = (self.rows.by_id.get(each, -1) for each in self.find_ids(service))
         return sum(self._contents.counts.item(row, self._number) for row in rows)
 
     def list_tasks(self, at: int | None = None) -> list[TaskView]:  # noqa: ARG002
-        contents, tasks = self._contents, list[TaskView]()
-        services, rows = self._guest_services
-        if services:
-            counts = contents.counts[rows, self._number]
-            for place in counts.nonzero()[0].tolist():
-                tasks += [self._bind_replica(services[place])] * counts.item(place)
+        contents = self._contents
+        tasks = self.rows.list_tasks(contents.counts, self._number)
         tasks += map(self._bind_standalone, self.templates[self._number])
         if contents.standalone is None and len(tasks) < contents.tasks.item(self._number):
             raise api.InvalidSpec("the candidates lack their tasks without a service, wanted: view.node_contents()")
         return tasks
-
-    @cached_property
-    def _guest_services(self) -> tuple[list[ServiceView], Ints]:
-        """The services that are not bound to their nodes, as they are stored, and their rows."""
-        services = [vars(each)["_stored"] for each in self.objects.services.read_all().values()]
-        guests = [service for service in services if not service.is_node_bound]
-        return guests, np.array([self._rows[service.id] for service in guests], np.int64)
-
-    def _bind_replica(self, service: ServiceView) -> TaskView:
-        if service.id not in self._replica_tasks:
-            task = TaskView.of_group(Group(id="", service=service.id, reservation=service.reservation))
-            task = replace(task, image=service.image, limits=service.limits)
-            self._replica_tasks[service.id] = self.objects.bind_task(task, cls=AssumedTask)
-        return self._replica_tasks[service.id]
 
     def _bind_standalone(self, template: str) -> TaskView:
         cache = self._standalone_tasks
