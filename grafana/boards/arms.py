@@ -76,7 +76,8 @@ def empty_nodes(scope: str) -> stat.Panel:
     own = f"{scope},{THIS}"
     count = "max(" + final(_MEASURE, f'{own},measure="nodes_empty"') + ")"
     # Each leader of a live cluster has a series of its own, for its part of the time.
-    samples = f'{_MEASURE}{{{own},measure="nodes_empty"}}[$__range]'
+    # A run's first sample precedes its first task. The offset leaves it out on Prometheus 2, as Prometheus 3 does.
+    samples = f'{_MEASURE}{{{own},measure="nodes_empty"}}[$__range] offset -1ms'
     mean = f"sum(sum_over_time({samples})) / sum(count_over_time({samples}))"
     empty = f"({final_node_tasks(own)} == 0)"
     ready = f"sum(max by (measure) ({final(_MEASURE, f'{own},{_READY}')}))"

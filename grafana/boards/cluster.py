@@ -24,7 +24,7 @@ _OWN_MANAGERS = " unless on () swarmlab_attach_connected{@}"
 _COLOURS = {
     **dict.fromkeys(("failed", "dropped"), "red"),
     **dict.fromkeys(("rejected", "orphaned"), "dark-red"),
-    **dict.fromkeys(("running", "half", "committed", "all", "connect"), "blue"),
+    **dict.fromkeys(("running", "median", "committed", "all", "connect"), "blue"),
     **dict.fromkeys(("pending", "unknown"), "orange"),
     **dict.fromkeys(("95 %", "99 %", "change"), "purple"),
     **dict.fromkeys(("shutdown", "complete", "remove"), "#8e8e8e"),
@@ -183,7 +183,7 @@ def create_board() -> Dashboard:
                 (
                     "histogram_quantile(0.5, sum by (le) "
                     "(rate(swarmlab_task_start_duration_seconds_bucket{@}[$window])))",
-                    "half",
+                    "median",
                 ),
                 (
                     "histogram_quantile(0.95, sum by (le) "
@@ -211,7 +211,7 @@ def create_board() -> Dashboard:
                 (
                     "histogram_quantile(0.5, sum by (le) "
                     "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$window])))" + _OWN_MANAGERS,
-                    "half",
+                    "median",
                 ),
                 (
                     "histogram_quantile(0.99, sum by (le) "

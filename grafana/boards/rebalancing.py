@@ -130,7 +130,7 @@ def create_board() -> Dashboard:
                 "short",
                 ('max by (service) (swarmlab_service_skew_tasks{@,service=~"$service"})', "{{service}}"),
                 empty="No service in this time range.",
-            )
+            ).height(9)
         )
         .with_panel(task_picture())
     )

@@ -101,7 +101,7 @@ def create_board() -> Dashboard:
                 (
                     "histogram_quantile(0.5, sum by (le) "
                     "(rate(swarmlab_scheduler_round_duration_seconds_bucket{@}[$window])))",
-                    "half",
+                    "median",
                 ),
                 (
                     "histogram_quantile(0.99, sum by (le) "
@@ -119,7 +119,7 @@ def create_board() -> Dashboard:
                 (
                     "histogram_quantile(0.5, sum by (le) "
                     "(rate(swarmlab_scheduler_wait_duration_seconds_bucket{@}[$window])))",
-                    "half",
+                    "median",
                 ),
                 (
                     "histogram_quantile(0.95, sum by (le) "
@@ -142,7 +142,7 @@ def create_board() -> Dashboard:
             lines(
                 "Imbalance",
                 "Coefficient of variation of the nodes' loads: 0 where all carry the same.",
-                "short",
+                "percentunit",
                 ("max by (resource) (swarmlab_placement_imbalance_ratio{@})", "{{resource}}"),
             )
         )

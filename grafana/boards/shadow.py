@@ -16,6 +16,8 @@ from boards.status import cluster_board
 
 _LIVE = '@,run="live"'
 _IMBALANCE = f'swarmlab_arm_measure{{{_LIVE},measure="imbalance_tasks"}}'
+#: A sum has the order of its left side, so this puts the arms in the order of their heat maps.
+_ZERO_OF_EACH_ARM = f"0 * sort(max by (title) (swarmlab_arm_position{{{_LIVE}}}))"
 #: A former leader keeps its counters.
 _OF_LEADER = "and on (instance) (swarmlab_raft_leader{@} == 1 or swarmlab_attach_connected{@})"
 _NO_PLACEMENT = "No shadow repeated a placement in this time range."
@@ -43,7 +45,7 @@ def create_board() -> Dashboard:
                 "Imbalance now",
                 "Variation of the number of tasks on nodes; 0 is even. Each shadow has a simulated cluster of its own.",
                 "percentunit",
-                f"max by (title) ({_IMBALANCE})",
+                f"{_ZERO_OF_EACH_ARM} + max by (title) ({_IMBALANCE})",
                 legend="{{title}}",
                 width=12,
             )

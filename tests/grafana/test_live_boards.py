@@ -341,5 +341,6 @@ def test_the_first_screen_has_the_placements_of_a_cluster_and_its_shadows(tmp_pa
             first, _, last = (cells[rank] for rank in sorted(cells))
             assert (first, last) == ((arms[0], "19.2 %"), (arms[2], "173.2 %"))
             assert "imbalance_tasks" in board.options["measure"]
+            assert list(OpenBoard(server, "shadow", time.time() - 1800).last("Imbalance now")) == arms
 
         eventually(all_arms_are_shown)

@@ -328,6 +328,7 @@ def test_jobs_have_a_board_with_their_waits(tmp_path: Path) -> None:
         assert board.last("Mean wait so far") == {"fcfs (baseline)": 600, "easy": 300}
         graphs = [title for title, (panel, _) in board.panels.items() if panel["type"] == "timeseries"]
         assert "Allocation of cpu" in graphs
+        assert board.last("Allocation of cpu") == board.last("Running jobs") == {"fcfs (baseline)": 0, "easy": 0}
         assert all(any(line.values.values()) for title in graphs for line in board.series(title))
         assert all(cells["Baseline"] for _, cells in ordered_rows(board, "Scorecard")[:6])
 

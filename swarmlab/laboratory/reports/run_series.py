@@ -20,7 +20,7 @@ _DAY = 86_400
 #: Most characters of a name before its digest, and those of the digest.
 _NAME, _DIGEST = 48, 8
 #: Part of the digest. A name is imported only once, so other series for the same run need another number.
-_FORMAT = 3
+_FORMAT = 4
 #: The time range continues after the run, for this share of it and at least these seconds. Grafana rounds the end of
 #: a range down to its step, and draws a value from its time onwards, so the final state needs two steps.
 _MARGIN_SHARE, _LEAST_MARGIN = 0.05, 30
@@ -60,6 +60,8 @@ def with_series(
         measures = {name: values[place] for name, values in series.items()}
         if nodes_used and not nodes_used[place]:  # The first tasks may have come since that sample of the result.
             measures.pop("packing", None)
+        if sample.measures.get("nodes_used") == 0:  # The last tasks may have ended since then.
+            measures |= {name: 0.0 for name in measures if result.describe(name).kind == "allocation"}
         measures |= {name: value for name, value in sample.measures.items() if name != "packing"}
         found[seconds] = replace(sample, measures={**sample.measures, **measures})
     return found
