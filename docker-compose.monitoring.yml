@@ -8,7 +8,7 @@ name: swarmlab-monitoring
 services:
   # Runs once at each start. It lets the other two read their files, whatever your umask is.
   setup:
-    image: prom/prometheus:v2.55.1
+    image: prom/prometheus:v3.16.0
     user: "0"
     network_mode: none
     entrypoint: [sh, /project/prometheus/setup.sh, /project, /store, /copies]
@@ -20,12 +20,13 @@ services:
       - provisioning:/copies/provisioning
 
   prometheus:
-    image: prom/prometheus:v2.55.1
+    image: prom/prometheus:v3.16.0
     # The script imports the stored runs, also those that come later, and starts Prometheus with the flags.
     entrypoint: [sh, /etc/prometheus/start.sh, /runs, /prometheus]
     command:
       - --config.file=/etc/prometheus/prometheus.yml
       # Simulated runs have the time of their trace, which may be long ago.
+      # Prometheus 3 prefers these limits in prometheus.yml, but an upgrade of swarmlab keeps your edited copy of that file.
       - --storage.tsdb.retention.time=10y
       - --storage.tsdb.retention.size=5GB
     extra_hosts:
@@ -44,15 +45,24 @@ services:
     restart: unless-stopped
 
   grafana:
-    image: grafana/grafana:11.6.0
+    image: grafana/grafana:13.3.2
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
       # Viewers may use Explore, and change panels without saving them.
       GF_USERS_VIEWERS_CAN_EDIT: "true"
+      # Grafana creates no account admin:admin, and accepts no password for an account that an older database has.
+      GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true"
       GF_AUTH_DISABLE_LOGIN_FORM: "true"
-      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_AUTH_BASIC_ENABLED: "false"
+      # No requests to the internet. A failed update of the Prometheus plugin would leave Grafana without a data source.
+      GF_PLUGINS_PREINSTALL_DISABLED: "true"
+      GF_PLUGINS_PUBLIC_KEY_RETRIEVAL_DISABLED: "true"
+      GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+      GF_NEWS_NEWS_FEED_ENABLED: "false"
+      GF_SECURITY_DISABLE_GRAVATAR: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/cluster.json
     volumes:
       - provisioning:/etc/grafana/provisioning:ro

@@ -35,6 +35,17 @@ needs_prometheus = pytest.mark.skipif(
     reason="needs Prometheus (Debian: apt-get install prometheus)",
 )
 COMPOSE_FILE = "docker-compose.monitoring.yml"
+_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "y": 365 * 86400}
+#: The start of a range or subquery, as in `[5m]` and `[5m:10s]`.
+_RANGE = re.compile(r"\[(\d+)([smhdy])(?=[\]:])")
+
+
+def to_left_open(expr: str) -> str:
+    """Return the query with each range 1 ms shorter, so that Prometheus 2 answers it as Prometheus 3 would.
+
+    Prometheus 3 leaves out a sample at the very start of a range.
+    """
+    return _RANGE.sub(lambda found: f"[{int(found[1]) * _UNIT_SECONDS[found[2]] * 1000 - 1}ms", expr)
 
 
 class Prometheus(NamedTuple):
@@ -43,6 +54,8 @@ class Prometheus(NamedTuple):
     url: str
     #: Its scrape interval in seconds, which is the smallest step of Grafana.
     interval: int
+    #: Whether it only has imported runs, so that a repeated query has the same answer.
+    is_static: bool = False
 
     def ask(self, path: str, **fields: Any) -> Any:
         """Return the data of an answer. Raises OSError for a wrong query, and while the server starts or stops."""
@@ -87,10 +100,11 @@ def compose_prometheus(folder: Path, *ports: int) -> Iterator[Prometheus]:
         mounted.sub(lambda path: str(mounts[path[0]]), word) for word in service["entrypoint"] + service["command"]
     ]
     address = f"127.0.0.1:{free_port()}"
+    words.append("--query.lookback-delta=299999ms")  # The default of five minutes, left-open as in Prometheus 3.
     with (folder / "prometheus.log").open("ab") as log:
         process = subprocess.Popen([*words, f"--web.listen-address={address}"], stdout=log, stderr=log)
     try:
-        server = Prometheus(f"http://{address}", 1 if ports else 5)
+        server = Prometheus(f"http://{address}", 1 if ports else 5, is_static=not ports)
         server.wait_for("vector(1)")
         yield server
     finally:
@@ -172,7 +186,8 @@ class OpenBoard:
             series = self._server.ask("series", start=self._start, end=self._end, **{"match[]": found[1]})
             options = sorted({labels[found[2]] for labels in series if found[2] in labels})
         else:
-            result = self._server.ask("query", query=text.removeprefix("query_result"), time=self._end)["result"]
+            expr = to_left_open(text.removeprefix("query_result"))
+            result = self._server.ask("query", query=expr, time=self._end)["result"]
             lines = (",".join(f'{key}="{value}"' for key, value in one["metric"].items()) for one in result)
             pattern = variable["regex"].strip("/").replace("(?<", "(?P<")
             matches = [found for line in lines if (found := re.search(pattern, line))]
@@ -206,7 +221,14 @@ class OpenBoard:
         return max(rounded, int(panel.get("interval", "0").removesuffix("s")) or self._server.interval)
 
     def _query(self, target: Mapping[str, Any], local: Mapping[str, str], step: int) -> list[ShownSeries]:
+        """Return the series with left-open ranges. Those of imported runs must be the same with closed ranges."""
         expr = self._filled(target["expr"], local, step)
+        found = self._read_series(target, to_left_open(expr), step)
+        if self._server.is_static and _RANGE.search(expr):
+            assert found == self._read_series(target, expr, step), f"Prometheus 2 and 3 differ on {expr}"
+        return found
+
+    def _read_series(self, target: Mapping[str, Any], expr: str, step: int) -> list[ShownSeries]:
         if target.get("instant"):
             result = self._server.ask("query", query=expr, time=self._end)["result"]
         else:

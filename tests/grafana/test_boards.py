@@ -7,6 +7,7 @@ import sys
 
 import pytest
 from board_files import BOARDS, GRAFANA, panels
+from board_reader import to_left_open
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
@@ -114,6 +115,13 @@ def test_a_board_of_a_cluster_adds_no_other_cluster(name: str) -> None:
         for target in panel["targets"]:
             for selector in re.findall(r"\b(?:swarmlab_\w+|process_\w+|up(?=\{))(?:\{[^}]*\})?", target["expr"]):
                 assert 'cluster="$cluster"' in selector, f"{panel['title']}: {selector}"
+
+
+def test_a_left_open_range_is_one_millisecond_shorter() -> None:
+    closed = 'rate(a{b=~"[5]"}[2m]) + max_over_time(c[1h:10s]) + last_over_time(d[10y] offset -5y)'
+    assert to_left_open(closed) == (
+        'rate(a{b=~"[5]"}[119999ms]) + max_over_time(c[3599999ms:10s]) + last_over_time(d[315359999999ms] offset -5y)'
+    )
 
 
 @each_board

@@ -6,6 +6,7 @@ import shutil
 import stat
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -26,6 +27,32 @@ def private_user(tmp_path, monkeypatch):
     before = os.umask(0o077)
     yield
     os.umask(before)
+
+
+def read_services() -> dict[str, Any]:
+    return yaml.safe_load((GRAFANA.parent / COMPOSE_FILE).read_text())["services"]
+
+
+def test_grafana_accepts_no_password_and_sends_no_request_to_the_internet() -> None:
+    """Each of these settings has the opposite default."""
+    wanted = {
+        "GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION": "true",
+        "GF_AUTH_DISABLE_LOGIN_FORM": "true",
+        "GF_AUTH_BASIC_ENABLED": "false",
+        "GF_PLUGINS_PREINSTALL_DISABLED": "true",
+        "GF_PLUGINS_PUBLIC_KEY_RETRIEVAL_DISABLED": "true",
+        "GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES": "false",
+        "GF_ANALYTICS_CHECK_FOR_UPDATES": "false",
+        "GF_ANALYTICS_REPORTING_ENABLED": "false",
+        "GF_NEWS_NEWS_FEED_ENABLED": "false",
+        "GF_SECURITY_DISABLE_GRAVATAR": "true",
+    }
+    assert wanted.items() <= read_services()["grafana"]["environment"].items()
+
+
+def test_the_setup_needs_no_image_of_its_own() -> None:
+    services = read_services()
+    assert services["setup"]["image"] == services["prometheus"]["image"]
 
 
 def store_in(folder: Path, name: str) -> None:
