@@ -15,6 +15,9 @@ import msgspec
 
 from swarmlab.plugin import Decision, Option, hookimpl
 
+#: Suffixes of compressed files. Lines are appended one by one, which would not compress them.
+_COMPRESSED = (".gz", ".zst", ".bz2", ".xz")
+
 
 class Decisions:
     """The plugin. All clusters of a process share one instance, because they may write to the same file."""
@@ -36,6 +39,10 @@ class Decisions:
     def swarmlab_observe(self, decision: Decision, options: Mapping[str, Any]) -> None:
         """Append a line to the file."""
         path = options["decisions.path"]
+        if path.lower().endswith(_COMPRESSED):
+            raise ValueError(
+                f"decisions.path={path}: the lines are not compressed, wanted: a name such as decisions.jsonl"
+            )
         waiting = self._waiting.setdefault(path, deque())
         while waiting and waiting[0].done():
             waiting.popleft().result()

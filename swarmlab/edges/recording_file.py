@@ -1,14 +1,18 @@
-"""Recordings as files: frames in a gzip stream that can be read while it is written."""
+"""Recordings as files: frames in a gzip or Zstandard stream that can be read while it is written."""
 
 import os
+import re
 import zlib
 from collections.abc import Iterator
-from io import FileIO
+from compression import zstd
+from contextlib import suppress
+from io import BufferedReader, FileIO
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import AnyFrame, SnapshotStart, decode_frames
+from swarmlab.framework.compressed_files import COMPRESSIONS, ZSTD_OPTIONS, split_compression
 from swarmlab.framework.process.message_socket import LENGTH
 from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
 
@@ -24,6 +28,8 @@ _READ = 1 << 12
 class RecordingFile:
     """Writes frames, for the owner of the file alone. Flushed frames stay readable if the writer or the disk fails.
 
+    The stream is Zstandard if the name ends in .zst, else gzip.
+
     Raises on entering:
         AlreadyExists: The file exists.
         StateError: The file cannot be created.
@@ -32,7 +38,14 @@ class RecordingFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._file: FileIO
-        self._stream = zlib.compressobj(_LEVEL, zlib.DEFLATED, _GZIP)
+        self._stream: zstd.ZstdCompressor | zlib._Compress
+        self._flush_mode: Any
+        if split_compression(path)[1] == ".zst":
+            self._stream = zstd.ZstdCompressor(options=ZSTD_OPTIONS)
+            self._flush_mode = zstd.ZstdCompressor.FLUSH_BLOCK
+        else:
+            self._stream = zlib.compressobj(_LEVEL, zlib.DEFLATED, _GZIP)
+            self._flush_mode = zlib.Z_SYNC_FLUSH
         #: Whether frames were written. A failed writer deletes a file without any.
         self._has_frames = False
         #: Size of the file in bytes.
@@ -50,7 +63,7 @@ class RecordingFile:
 
     def __exit__(self, *failure: object) -> None:
         try:
-            self._put(self._stream.flush(zlib.Z_FINISH))
+            self._put(self._stream.flush())
         except api.StateError:
             if failure[0] is None:
                 raise
@@ -69,7 +82,7 @@ class RecordingFile:
 
     def flush(self) -> None:
         """Make all written frames readable. Raises StateError if the write fails."""
-        self._put(self._stream.flush(zlib.Z_SYNC_FLUSH))
+        self._put(self._stream.flush(self._flush_mode))
 
     def _put(self, data: bytes) -> None:
         rest = memoryview(data)
@@ -118,14 +131,26 @@ def frames_of(path: PathArgument) -> Iterator[AnyFrame]:
 def _decompress(path: Path) -> Iterator[bytes]:
     try:
         with path.open("rb") as file:
-            stream = zlib.decompressobj(_GZIP)
-            while data := file.read(_READ):
-                while data:
-                    yield stream.decompress(data)
-                    data = stream.unused_data
-                    if stream.eof:
-                        stream = zlib.decompressobj(_GZIP)
+            # A recording is compressed under any name.
+            is_zstd = re.match(COMPRESSIONS[".zst"].signature, file.peek())
+            yield from _decompress_zstd(file) if is_zstd else _decompress_gzip(file)
     except OSError as error:
         raise api.StateError(f"{error.strerror}") from error
-    except zlib.error as error:
+    except (zlib.error, zstd.ZstdError) as error:
         raise api.StateError(f"{error}") from error
+
+
+def _decompress_gzip(file: BufferedReader) -> Iterator[bytes]:
+    stream = zlib.decompressobj(_GZIP)
+    while data := file.read(_READ):
+        while data:
+            yield stream.decompress(data)
+            data = stream.unused_data
+            if stream.eof:
+                stream = zlib.decompressobj(_GZIP)
+
+
+def _decompress_zstd(file: BufferedReader) -> Iterator[bytes]:
+    with zstd.ZstdFile(file) as stream, suppress(EOFError):  # Its writer has not finished it.
+        while data := stream.read1(_READ):
+            yield data

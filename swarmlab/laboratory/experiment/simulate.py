@@ -41,7 +41,7 @@ def simulate(
 
     Args:
         run: Settings of the run.
-        log: File for the decision log, one JSON object per line; compressed if its name ends in ".gz".
+        log: File for the decision log, one JSON object per line; a suffix such as ".gz" or ".zst" compresses it.
         progress: Called with the completed share of the virtual time, or with that of the started jobs.
         watch: Called with the cluster and the duration of the run before it begins. It must not change the cluster.
         strategy: A class that replaces the strategy which `run` names.

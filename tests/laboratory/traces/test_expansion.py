@@ -6,6 +6,7 @@ import lzma
 import shutil
 import subprocess
 from collections.abc import Callable
+from compression import zstd
 from pathlib import Path
 
 import pytest
@@ -16,10 +17,15 @@ from swarmlab.laboratory.traces.files import text_files
 from swarmlab.laboratory.traces.sources import open_trace
 
 TABLE = b"arrival,lifetime,cpus\n" + b"0,30,1\n" * 1000
-COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {"gz": gzip.compress, "bz2": bz2.compress, "xz": lzma.compress}
+COMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
+    "gz": gzip.compress,
+    "bz2": bz2.compress,
+    "xz": lzma.compress,
+    "zst": zstd.compress,
+}
 
 
-@pytest.fixture(params=[*COMPRESSORS, "zip", "gztar", "bztar", "xztar"])
+@pytest.fixture(params=[*COMPRESSORS, "zip", "gztar", "bztar", "xztar", "zstdtar"])
 def packed(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(text_files, "MAX_UNPACKED_BYTES", len(TABLE) - 1)
     monkeypatch.setattr(text_files, "MAX_EXPANSION", 1)
@@ -42,7 +48,7 @@ def test_the_advice_works_in_a_shell(packed: Path) -> None:
     with pytest.raises(api.InvalidSpec) as error:
         text_files.read_text(packed)
     command = str(error.value).partition("million rows: ")[2]
-    program = {".bz2": "bzip2", ".xz": "xz"}.get(packed.suffix, command.split()[0])
+    program = {".bz2": "bzip2", ".xz": "xz", ".zst": "zstd"}.get(packed.suffix, command.split()[0])
     if not shutil.which(program):
         pytest.skip(f"{program} is not installed")
     subprocess.run(["sh", "-c", command], cwd=packed.parent, check=True)
@@ -64,7 +70,8 @@ def test_detection_checks_the_size_of_archives_only(packed: Path) -> None:
         assert text_files.read_text(packed, 8) == "arrival,"
 
 
-def test_text_is_refused_as_a_recording_before_its_end(tmp_path: Path) -> None:
-    (tmp_path / "t").write_bytes(gzip.compress(TABLE) + b"damaged")
+@pytest.mark.parametrize("suffix", ["gz", "zst"])
+def test_text_is_refused_as_a_recording_before_its_end(suffix: str, tmp_path: Path) -> None:
+    (tmp_path / "t").write_bytes(COMPRESSORS[suffix](TABLE) + b"damaged")
     with pytest.raises(api.StateError, match="is not a recording: it has no complete frame"):
         next(frames_of(tmp_path / "t"))

@@ -7,6 +7,7 @@ import lzma
 import re
 import tarfile
 import zipfile
+from compression import zstd
 from pathlib import Path
 
 import pytest
@@ -45,6 +46,12 @@ FILES = {
     "T.CSV.GZ": gzip.compress(TABLE),
     "t.csv.bz2": bz2.compress(TABLE),
     "t.csv.xz": lzma.compress(TABLE),
+    "t.csv.zst": zstd.compress(TABLE),
+    "frames.csv.zst": zstd.compress(TABLE[:9]) + zstd.compress(TABLE[9:]),
+    # As from pzstd: a skippable frame comes first.
+    "parallel.csv.zst": b"\x50\x2a\x4d\x18\4\0\0\0size" + zstd.compress(TABLE),
+    "t.tar.zst": zstd.compress(TAR),
+    "t.tzst": zstd.compress(TAR),
     "t.zip": to_zip("jobs/table.csv"),
     "t.tar": TAR,
     "gnu.tar": to_tar(tarfile.GNU_FORMAT),
@@ -77,6 +84,10 @@ def test_each_suffix_is_unpacked(name, settings):
         ("jobs.csv", "t.zip", "a zip archive", "jobs.csv.zip"),
         ("jobs.csv.gz", "t.csv", "not compressed with gzip", "jobs.csv"),
         ("jobs.csv.gz", "t.csv.bz2", "compressed with bzip2", "jobs.csv.bz2"),
+        ("jobs.csv.gz", "t.csv.zst", "compressed with zstd", "jobs.csv.zst"),
+        ("jobs.csv.zst", "t.csv.gz", "compressed with gzip", "jobs.csv.gz"),
+        ("jobs.csv.zst", "t.csv", "not compressed with zstd", "jobs.csv"),
+        ("jobs.zst", "t.tzst", "a tar archive", "jobs.tar.zst"),
         ("jobs.zip", "t.csv", "not a zip archive", "jobs"),
         ("jobs.gz", "t.tgz", "a tar archive", "jobs.tar.gz"),
         ("jobs.tar", "t.tgz", "compressed with gzip", "jobs.tar.gz"),
@@ -101,7 +112,7 @@ def test_a_workbook_is_named_as_such(name, member):
         open_trace(name)
 
 
-@pytest.mark.parametrize("name", ["t.csv.gz", "t.csv.bz2", "t.csv.xz", "t.zip", "t.tgz"])
+@pytest.mark.parametrize("name", ["t.csv.gz", "t.csv.zst", "t.tzst", "t.csv.bz2", "t.csv.xz", "t.zip", "t.tgz"])
 def test_a_truncated_file_is_refused(name):
     for size, message in (
         (len(FILES[name]) // 2, "the compressed file is truncated or damaged"),
@@ -137,7 +148,9 @@ def test_misnamed_usage_beside_a_trace_is_a_doubt():
     assert "cpu.csv: the file is misnamed" in str(open_trace("trace").about["doubts"])
 
 
-@pytest.mark.parametrize("name", ["new.json.GZ", "new.CSV.Gz"])
+@pytest.mark.parametrize(
+    "name", ["new.json.GZ", "new.CSV.Gz", "new.json.zst", "new.csv.ZST", "new.csv.xz", "new.json.bz2"]
+)
 def test_a_written_trace_opens_in_any_case_of_its_suffix(name):
     run_command(["trace", "generate", "poisson:tasks=5", name])
     assert len(open_trace(name)) == 5

@@ -98,7 +98,9 @@ def queues_arguments(parser: Parser) -> None:
     parser.value("--log", "FILE", "run this log")
     parser.value("--nodes", "N", "number of nodes with 8 GPUs each, for a table of GPU jobs", positive)
     parser.value("--rules", "NAME,NAME", "queue policies to run (default: all)")
-    parser.value("--expected", "FILE", "results of each job to compare with (default: NAME.expected.csv.gz, if any)")
+    parser.value(
+        "--expected", "FILE", "results of each job to compare with (default: NAME.expected.csv[.gz|.zst], if any)"
+    )
     parser.add_argument(
         "--output",
         dest="results",

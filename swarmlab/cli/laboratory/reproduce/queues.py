@@ -10,6 +10,7 @@ from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.compressed_files import COMPRESSIONS, split_compression
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.experiment.execution.results import make_results_directory
@@ -28,8 +29,8 @@ from swarmlab.studies.reproduce.queue_experiment import (
     run_gpu_log,
 )
 
-#: {file in the public data: its nodes, if it has GPU jobs}
-_LOGS = {"kth-sp2.swf.gz": 0, "kth-sp2-no-ties.swf.gz": 0, "itp06.csv.gz": 16}
+#: {file in the public data, without its compression: its nodes, if it has GPU jobs}
+_LOGS = {"kth-sp2.swf": 0, "kth-sp2-no-ties.swf": 0, "itp06.csv": 16}
 _JOBS = "jobs.csv"
 _DAY_SECONDS = 86_400
 _OWN_RULE = "learned is swarmlab's own rule. Its published figure is the best of over 5,000 settings of other rules"
@@ -115,7 +116,7 @@ def _own_cases(options: argparse.Namespace) -> list[RuleCase]:
         raise UsageError(f"--nodes is missing: {log} is no log in the Standard Workload Format, so it has no machines")
     rules = dict.fromkeys(choose_parts("--rules", options.rules, BATCH_RULES if is_batch else GPU_RULES))
     # Results of GPU jobs hold for one number of nodes.
-    beside = _find_expected(log) if is_batch or _LOGS.get(log.name) == options.nodes else None
+    beside = _find_expected(log) if is_batch or _LOGS.get(split_compression(log)[0]) == options.nodes else None
     expected = Path(options.expected) if options.expected else beside
     if expected is not None and not expected.is_file():
         raise api.NotFound(f"{expected}: {describe_missing(expected)}")
@@ -129,7 +130,8 @@ def _public_cases(options: argparse.Namespace) -> list[RuleCase]:
     rules = dict.fromkeys(choose_parts("--rules", options.rules, {**BATCH_RULES, **GPU_RULES}))
     folder, cases, missing = find_data() / "queues", [], []
     for name, nodes in _LOGS.items():
-        log, own = folder / name, [rule for rule in rules if rule in (GPU_RULES if nodes else BATCH_RULES)]
+        log = _find_compressed(folder / name) or folder / f"{name}.gz"
+        own = [rule for rule in rules if rule in (GPU_RULES if nodes else BATCH_RULES)]
         if own and not log.is_file():
             missing.append(log)
             continue
@@ -138,7 +140,7 @@ def _public_cases(options: argparse.Namespace) -> list[RuleCase]:
     # A rule that --rules names must run on some log.
     unserved = rules.keys() - {case.rule for case in cases} if options.rules or not cases else set()
     for log in missing:
-        if unserved & (GPU_RULES if _LOGS[log.name] else BATCH_RULES).keys():
+        if unserved & (GPU_RULES if _LOGS[log.stem] else BATCH_RULES).keys():
             reason = describe_missing(log)
             raise api.NotFound(f"{log}: {reason}; set SWARMLAB_DATA to the directory with queues/, or add --log")
     if missing:
@@ -147,11 +149,16 @@ def _public_cases(options: argparse.Namespace) -> list[RuleCase]:
 
 
 def _name(log: Path) -> str:
-    return Path(log.name.removesuffix(".gz")).stem
+    return Path(split_compression(log)[0]).stem
 
 
 def _find_expected(log: Path) -> Path | None:
-    paths = [log.with_name(f"{_name(log)}.expected.csv{end}") for end in ("", ".gz")]
+    return _find_compressed(log.with_name(f"{_name(log)}.expected.csv"))
+
+
+def _find_compressed(plain: Path) -> Path | None:
+    """Return the file if it exists, else a compressed one of its name."""
+    paths = [plain.with_name(plain.name + suffix) for suffix in ("", *COMPRESSIONS)]
     return next((path for path in paths if path.is_file()), None)
 
 

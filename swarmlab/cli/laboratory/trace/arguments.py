@@ -14,7 +14,8 @@ _WORKLOAD = (
 def import_arguments(parser: Parser) -> None:
     parser.explain(_WORKLOAD)
     parser.explain(
-        "FILE is written as JSON (.json, .json.gz), as one table (.csv), or otherwise as a directory of tables."
+        "FILE is written as JSON (.json), as one table (.csv), or otherwise as a directory of tables. A further "
+        "suffix such as .gz or .zst compresses the file."
     )
     _seed(parser)
     parser.switch("--strict", "write nothing if a row cannot be read; exit code 7")
@@ -25,7 +26,8 @@ def import_arguments(parser: Parser) -> None:
 
 def generate_arguments(parser: Parser) -> None:
     """GENERATOR is NAME:KEY=VALUE,..., with transforms after '|'. The output is reproducible for a given seed. FILE is
-    written as JSON (.json, .json.gz), as one table (.csv), or otherwise as a directory of tables.
+    written as JSON (.json), as one table (.csv), or otherwise as a directory of tables. A further suffix such as .gz
+    or .zst compresses the file.
     """
     _seed(parser)
     parser.argument("workload", "GENERATOR", "generator to use; without it, list generators and transforms", "?")

@@ -27,7 +27,7 @@ WIDTH = 60
 
 #: Endings of files that are not written. A folder of such a name would surprise.
 _FILES = (
-    *(".gz", ".bz2", ".xz", ".zip", ".zst", ".tar", ".tgz", ".txt", ".tsv", ".xlsx", ".xls", ".ods", ".parquet"),
+    *(".zip", ".tar", ".tgz", ".tzst", ".txt", ".tsv", ".xlsx", ".xls", ".ods", ".parquet"),
     *(".yaml", ".yml", ".jsonl", ".ndjson"),
 )
 
@@ -199,19 +199,23 @@ def _report(trace: Trace, notes: Sequence[str] = ()) -> None:
 
 
 def _write(options: argparse.Namespace, strict: bool) -> int:
+    from swarmlab.framework.compressed_files import COMPRESSIONS, split_compression
     from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
     from swarmlab.laboratory.traces.formats.csv_format import TABLE_FILES, write_csv, write_table
     from swarmlab.laboratory.traces.formats.json_format import write_json
 
     path = Path(options.file)
-    name = path.name.lower()
+    name = split_compression(path)[0].lower()
     write: Callable[[Trace, Path], None]
-    if name.endswith((".json", ".json.gz")):
+    if name.endswith(".json"):
         write = write_json
-    elif name.endswith((".csv", ".csv.gz")) and not path.is_dir():
+    elif name.endswith(".csv") and not path.is_dir():
         write = write_table
-    elif name.endswith(_FILES) and not path.is_dir():
-        raise InvalidInput(f"{path}, wanted: a name that ends in .json, .json.gz, .csv or .csv.gz, or a directory")
+    elif path.name.lower().endswith((*_FILES, *COMPRESSIONS)) and not path.is_dir():
+        raise InvalidInput(
+            f"{path}, wanted: a name that ends in .json or .csv, with an optional compression "
+            f"({', '.join(COMPRESSIONS)}), or a directory"
+        )
     else:
         write = write_csv
     inputs: list[Path] = []

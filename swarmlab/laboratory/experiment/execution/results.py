@@ -13,7 +13,6 @@ decisions.jsonl[.gz] decision log, one JSON object per line
 """
 
 import csv
-import gzip
 import hashlib
 import os
 import platform
@@ -34,6 +33,7 @@ from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.formats.notation.json_text import decode_names
 from swarmlab.formats.notation.terminal import map_texts
+from swarmlab.framework.compressed_files import COMPRESSIONS, open_output, split_compression
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
@@ -59,7 +59,8 @@ _TABLES: tuple[tuple[str, str, Any], ...] = (
 #: {file: the columns that it has in the results of each version}
 RUN_COLUMNS = {file: [name for name in row._fields if name not in row._field_defaults] for _, file, row in _TABLES}
 #: All files that `save` writes or removes.
-RUN_FILES = (MANIFEST, METRICS, SERIES, HEAT, DECISIONS, f"{DECISIONS}.gz", *RUN_COLUMNS)
+_DECISION_FILES = tuple(DECISIONS + suffix for suffix in ("", *COMPRESSIONS))
+RUN_FILES = (MANIFEST, METRICS, SERIES, HEAT, *_DECISION_FILES, *RUN_COLUMNS)
 #: Version of the directory's format. Later versions are rejected.
 FORMAT = 1
 #: Size in bytes above which the log is compressed.
@@ -291,18 +292,15 @@ def _list_files(text: str) -> list[Path]:
 
 def _move_log(log: Path, directory: Path) -> None:
     """Move the log to the directory, and compress it if it is large."""
-    packed = log.suffix.lower() == ".gz"
-    target = directory / (f"{DECISIONS}.gz" if packed else DECISIONS)
+    _, suffix = split_compression(log)
+    target = directory / (DECISIONS + suffix)
     if log.absolute() != target.absolute():
         shutil.move(log, target)
-    (directory / (DECISIONS if packed else f"{DECISIONS}.gz")).unlink(missing_ok=True)
-    if not packed and target.stat().st_size > LARGE:
-        # No name and time in the header, so that equal logs give equal files.
-        with (
-            target.open("rb") as plain,
-            (directory / f"{DECISIONS}.gz").open("wb") as raw,
-            gzip.GzipFile("", "wb", 6, raw, 0) as packed_file,
-        ):
+    for name in _DECISION_FILES:
+        if name != target.name:
+            (directory / name).unlink(missing_ok=True)
+    if not suffix and target.stat().st_size > LARGE:
+        with target.open("rb") as plain, open_output(directory / f"{DECISIONS}.gz") as packed_file:
             shutil.copyfileobj(plain, packed_file)
         target.unlink()
 

@@ -1,29 +1,27 @@
 """The decision log of a run: its hash, its file, and what it shows about moves and proofs."""
 
-import gzip
 import hashlib
 from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import ObstacleCounter
 from swarmlab.control_plane.virtual.proof_counts import ProofCounter
 from swarmlab.framework.component.virtual_time import encode_log_line
+from swarmlab.framework.compressed_files import open_output
 
 
 class DecisionLog:
-    """Collects decisions, and writes them to `path` if given. The file is compressed if its name ends in ".gz"."""
+    """Collects decisions, and writes them to `path` if given, compressed as its suffix says."""
 
     def __init__(self, path: Path | None = None, warmup: int = 0) -> None:
         self.obstacles = ObstacleCounter(warmup)
         self.proofs = ProofCounter()
         self._hash = hashlib.sha256()
-        self._raw: IO[bytes] | None = None if path is None else path.open("wb")
-        self._file = self._raw
-        if self._raw is not None and path is not None and path.suffix.lower() == ".gz":
-            # No name and time in the header, so that equal logs give equal files.
-            self._file = gzip.GzipFile("", "wb", 6, self._raw, 0)  # type: ignore[assignment]
+        self._stack = ExitStack()
+        self._file = None if path is None else self._stack.enter_context(open_output(path))
         #: The lines since `mark_end`; None before its first call.
         self._later: list[tuple[api.Duration, str, str, Mapping[str, Any]]] | None = None
 
@@ -58,6 +56,4 @@ class DecisionLog:
 
     def close(self) -> None:
         """Close the file."""
-        if self._file is not None and self._raw is not None:
-            self._file.close()
-            self._raw.close()
+        self._stack.close()

@@ -1,24 +1,21 @@
 """Reads text files as people save and publish them: plain, compressed or alone in an archive."""
 
-import bz2
 import glob
-import gzip
 import io
-import lzma
 import os
 import re
 import shlex
 import tarfile
 import zipfile
-import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple
 
 from swarmlab import api
 from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.file_reads import report_read
+from swarmlab.framework.compressed_files import COMPRESSIONS, DECOMPRESSION_ERRORS
 from swarmlab.framework.file_presence import describe_missing, may_be_file
 
 
@@ -37,14 +34,14 @@ class _Packing(NamedTuple):
 
 
 _PACKINGS = {
-    ".gz": _Packing("compressed with gzip", rb"\x1f\x8b", "gzip -dc"),
-    ".bz2": _Packing("compressed with bzip2", rb"BZh[1-9]", "bzip2 -dc"),
-    ".xz": _Packing("compressed with xz", rb"\xfd7zXZ\0", "xz -dc"),
+    **{
+        suffix: _Packing(f"compressed with {each.program}", each.signature, f"{each.program} -dc")
+        for suffix, each in COMPRESSIONS.items()
+    },
     ".zip": _Packing("a zip archive", rb"PK\x03\x04", "unzip -p"),
     ".tar": _Packing("a tar archive", rb"(?s).{257}ustar *\0", "tar -xOf"),
 }
-_DECOMPRESSORS: dict[str, Callable[[Any], Any]] = {".gz": gzip.open, ".bz2": bz2.open, ".xz": lzma.open}
-_SHORT_SUFFIXES = {".tgz": ".tar.gz", ".tbz": ".tar.bz2", ".tbz2": ".tar.bz2", ".txz": ".tar.xz"}
+_SHORT_SUFFIXES = {".tgz": ".tar.gz", ".tzst": ".tar.zst", ".tbz": ".tar.bz2", ".tbz2": ".tar.bz2", ".txz": ".tar.xz"}
 #: A file may expand to this many bytes, or by this factor if that is more.
 MAX_UNPACKED_BYTES, MAX_EXPANSION = 500_000_000, 100
 #: {first bytes: what the file is, and what to do with it}
@@ -53,8 +50,7 @@ _OTHER = {
     b"SQLite format 3\0": "an SQLite database, wanted: one of its tables as CSV",
     b"version https://git-lfs": "a pointer of Git LFS, wanted: the file itself; `git lfs pull` downloads it",
     b"\xd0\xcf\x11\xe0": "a workbook of Excel, wanted: the table saved as CSV",
-    b"\x28\xb5\x2f\xfd": "compressed with zstd, wanted: gzip, bzip2, xz or zip",
-    b"7z\xbc\xaf": "a 7z archive, wanted: gzip, bzip2, xz, zip or tar",
+    b"7z\xbc\xaf": "a 7z archive, wanted: gzip, zstd, bzip2, xz, zip or tar",
     b"%PDF": "a PDF document, wanted: the table as CSV",
 }
 #: Bytes that decide the encoding of a file that is read line by line.
@@ -82,7 +78,7 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
     try:
         with open_content(path, is_whole=most < 0) as file:
             data = file.read() if most < 0 else _read_start(file, most)
-    except (EOFError, OSError, zlib.error, lzma.LZMAError, tarfile.TarError, zipfile.BadZipFile) as error:
+    except (*DECOMPRESSION_ERRORS, tarfile.TarError, zipfile.BadZipFile) as error:
         raise api.InvalidSpec(f"{path}: {_describe_failure(error)}") from error
     if not data.strip():
         raise api.InvalidSpec(f"{path}: the file is empty")
@@ -109,7 +105,7 @@ def open_lines(path: Path) -> Iterator[str]:
             yield from lines
     except UnicodeDecodeError as error:
         raise api.InvalidSpec(f"{path}: invalid {error.encoding}, wanted: a file saved as UTF-8") from error
-    except (EOFError, OSError, zlib.error, lzma.LZMAError) as error:
+    except DECOMPRESSION_ERRORS as error:
         raise api.InvalidSpec(f"{path}: {_describe_failure(error)}") from error
 
 
@@ -185,7 +181,7 @@ def open_content(path: Path, *, is_whole: bool = True) -> Iterator[IO[bytes]]:
                 assert member is not None, "it is a file"
                 stream = member
             else:
-                stream = stack.enter_context(_DECOMPRESSORS[suffix](stream))
+                stream = stack.enter_context(COMPRESSIONS[suffix].open_reader(stream))
                 if is_whole:
                     # Seeking takes no memory, and stops at the end of the content.
                     check_size(stream.seek(limit + 1))
@@ -205,7 +201,9 @@ def _check_suffix(path: Path, stream: IO[bytes], suffix: str, outer: Sequence[st
         with zipfile.ZipFile(stream) as archive:
             _refuse_workbook(path, archive.namelist())
     # This also raises the error of a damaged file, which no name would help.
-    inner = _find_packing(_DECOMPRESSORS[found](stream).read(_ENCODING_BYTES)) if found in _DECOMPRESSORS else ""
+    inner = (
+        _find_packing(COMPRESSIONS[found].open_reader(stream).read(_ENCODING_BYTES)) if found in COMPRESSIONS else ""
+    )
     content = _PACKINGS[found].description if found else f"not {_PACKINGS[suffix].description}"
     name = "".join([_split_name(path)[0], inner, found, *reversed(outer)])
     raise MisnamedFile(f"{path}: the file is misnamed, since its content is {content}; rename it to {name}")

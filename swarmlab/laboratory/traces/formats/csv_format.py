@@ -196,7 +196,7 @@ def write_csv(trace: Trace, folder: Path) -> None:
 
 
 def write_table(trace: Trace, path: Path) -> None:
-    """Write a trace that has only tasks or only machines as one CSV file, with gzip if the name ends in .gz.
+    """Write a trace that has only tasks or only machines as one CSV file, compressed as its suffix says.
 
     Raises:
         InvalidSpec: The trace needs several files.

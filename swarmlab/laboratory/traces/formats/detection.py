@@ -86,7 +86,7 @@ class TraceReader(NamedTuple):
 
     what: str
     read: Callable[[Path, TableSettings, PortableRandom], Trace]
-    #: Detection: by the file names in a folder, in lower case and without `.gz`, and by the beginning of a file.
+    #: Detection: by the file names in a folder, in lower case and without compression, and by a file's beginning.
     folder: Callable[[set[str]], bool] = lambda _: False
     file: Callable[[str], bool] = lambda _: False
     #: Columns that a user may name in `FORMAT:PATH?COLUMN=HEADER`; None: the format has no settings of tables.

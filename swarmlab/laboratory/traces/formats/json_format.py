@@ -306,7 +306,7 @@ def _with_whole_numbers(value: Any) -> Any:
 
 
 def write_json(trace: Trace, path: Path) -> None:
-    """Write a trace as JSON, with gzip if the name ends in .gz. Equal traces give equal bytes."""
+    """Write a trace as JSON, compressed as its suffix says. Equal traces give equal bytes."""
     later = [one for one in msgspec.structs.fields(_JobJson) if one.name not in _FIRST_FIELDS]
     is_later = any(getattr(job, one.name) != one.default for one in later for job in trace.jobs)
     version = _USAGE_VERSION if trace.usage else _LATER_VERSION if is_later else VERSION

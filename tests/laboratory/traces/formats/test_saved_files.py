@@ -232,7 +232,7 @@ def test_one_table_is_written_to_one_file(tmp_path: Path, capsys: pytest.Capture
     out = tmp_path / "out.csv"
     assert main(["trace", "import", "poisson:tasks=3", "--seed", "1", str(out)]) == Exit.OK
     assert len(open_trace(str(out))) == 3
-    for workload, name in (("poisson:tasks=3 | machines:1x1cpu/1GiB", "both.csv"), ("poisson:tasks=3", "x.json.bz2")):
+    for workload, name in (("poisson:tasks=3 | machines:1x1cpu/1GiB", "both.csv"), ("poisson:tasks=3", "x.txt.bz2")):
         assert main(["trace", "import", workload, str(tmp_path / name)]) == Exit.INVALID
         assert not (tmp_path / name).exists()
     assert "wanted: a directory" in capsys.readouterr().err

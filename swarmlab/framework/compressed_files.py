@@ -1,0 +1,69 @@
+"""Compression by the suffix of a file name, for reading and for writing."""
+
+import bz2
+import gzip
+import lzma
+import zlib
+from collections.abc import Callable, Iterator
+from compression import zstd
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import IO, Any, NamedTuple
+
+#: Without a checksum, a damaged file could be read as other data.
+ZSTD_OPTIONS = {int(zstd.CompressionParameter.checksum_flag): 1}
+#: What reading a truncated or damaged file raises.
+DECOMPRESSION_ERRORS = (EOFError, OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
+
+
+class Compression(NamedTuple):
+    """A compression format. Its functions wrap an open file, and do not close it."""
+
+    #: The command that makes such files.
+    program: str
+    #: Regular expression for the first bytes.
+    signature: bytes
+    open_reader: Callable[[Any], Any]
+    #: Equal data gives equal bytes.
+    open_writer: Callable[[Any], Any]
+
+
+#: {suffix: its compression}
+COMPRESSIONS = {
+    # No name and time in the header.
+    ".gz": Compression("gzip", rb"\x1f\x8b", gzip.open, partial(gzip.GzipFile, "", "wb", 6, mtime=0)),
+    # pzstd begins with a skippable frame.
+    ".zst": Compression(
+        "zstd",
+        rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18",
+        zstd.open,
+        partial(zstd.open, mode="wb", options=ZSTD_OPTIONS),
+    ),
+    ".bz2": Compression("bzip2", rb"BZh[1-9]", bz2.open, partial(bz2.open, mode="wb")),
+    ".xz": Compression("xz", rb"\xfd7zXZ\0", lzma.open, partial(lzma.open, mode="wb")),
+}
+
+
+def split_compression(path: Path) -> tuple[str, str]:
+    """Return the name of a file without the suffix of its compression, and that suffix in lower case, or ""."""
+    suffix = path.suffix.lower()
+    return (path.stem, suffix) if suffix in COMPRESSIONS else (path.name, "")
+
+
+@contextmanager
+def open_output(path: Path, draft: Path | None = None) -> Iterator[IO[bytes]]:
+    """Open a file for writing, compressed as its suffix says. With `draft`, that file gets the bytes instead."""
+    _, suffix = split_compression(path)
+    with (draft or path).open("wb") as file:
+        if not suffix:
+            yield file
+            return
+        with COMPRESSIONS[suffix].open_writer(file) as writer:
+            yield writer
+
+
+def write_output(path: Path, data: bytes) -> None:
+    """Write a whole file, compressed as its suffix says."""
+    with open_output(path) as file:
+        file.write(data)
