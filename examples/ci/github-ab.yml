@@ -27,7 +27,7 @@ jobs:
           baseline-ref: ${{ github.event.merge_group.base_sha || format('origin/{0}', github.base_ref) }}
           inconclusive: warn
           # requirements: requirements.txt # if mine.py needs other packages
-          # The target branch defines the objective and the custom metrics, unless the pull request has this label.
+          # The target branch defines the objective, metrics, costs and rules, unless the pull request has this label.
           # A merge queue has no labels, and its pull requests have passed this check.
           accept-metrics: ${{ github.event_name == 'merge_group' || contains(github.event.pull_request.labels.*.name, 'swarmlab-accept-metrics') }}
           # A scenario in which the strategy acts. `swarmlab plugin new --file mine` writes both files.

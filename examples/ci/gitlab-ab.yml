@@ -25,7 +25,7 @@ compare-strategy:
     # The commit that the tested code is based on. Only merged results pipelines have the first variable.
     - base=${CI_MERGE_REQUEST_TARGET_BRANCH_SHA:-$CI_MERGE_REQUEST_DIFF_BASE_SHA}
     - echo "Testing $CI_COMMIT_SHA against its merge base $base."
-    # The target branch defines the objective and the custom metrics, unless the merge request has this label.
+    # The target branch defines the objective, metrics, costs and rules, unless the merge request has this label.
     - case ",$CI_MERGE_REQUEST_LABELS," in *,swarmlab-accept-metrics,*) accept=--accept-metrics;; esac
     # mine.yml is a scenario in which the strategy acts. `swarmlab plugin new --file mine` writes both files.
     # The strategy's objective, `aim`, decides. To use thresholds instead, add: --gate 'imbalance_cpu <= +20%'

@@ -26,7 +26,7 @@ compare-plugin:
     # The commit that the tested code is based on. Only merged results pipelines have the first variable.
     - base=${CI_MERGE_REQUEST_TARGET_BRANCH_SHA:-$CI_MERGE_REQUEST_DIFF_BASE_SHA}
     - echo "Testing $CI_COMMIT_SHA against its merge base $base."
-    # The target branch defines the objective and the custom metrics, unless the merge request has this label.
+    # The target branch defines the objective, metrics, costs and rules, unless the merge request has this label.
     - case ",$CI_MERGE_REQUEST_LABELS," in *,swarmlab-accept-metrics,*) accept=--accept-metrics;; esac
     # mine.yml is a scenario in which the plugin acts. `swarmlab plugin new --score --file mine` writes both files.
     # For a queue, replace --plugin and --workload with: --queue ./mine.py --workload mine.csv --cluster 4x1cpu/1GiB

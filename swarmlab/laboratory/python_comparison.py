@@ -131,6 +131,7 @@ def compare(
     warmup: str = "0",
     horizon: str = "0",
     skip_estimates: bool = False,
+    accept_metrics: bool = False,
     output: PathArgument | None = None,
     resume: bool = False,
     cache: bool = True,
@@ -184,6 +185,7 @@ def compare(
         gates=(gates,) if isinstance(gates, str) else tuple(gates),
         floor=floor,
         confidence=confidence,
+        accepts_metrics=accept_metrics,
         has_estimates=not skip_estimates,
     )
     experiment = plan_experiment(request, _LOG.warning, own.catalog)

@@ -41,7 +41,7 @@ inputs:
     description: If `warn`, an inconclusive verdict gives a warning. If `fail`, it fails the job.
     default: fail
   accept-metrics:
-    description: If `true`, the objective and the custom metrics come from the pull request, not from `baseline-ref`.
+    description: If `true`, the objective, metrics, costs and rules come from the pull request, not from `baseline-ref`.
     default: "false"
   comment:
     description: If `false`, the report is only in the job summary.

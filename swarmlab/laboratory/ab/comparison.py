@@ -41,6 +41,7 @@ from swarmlab.laboratory.experiment.meters.measures import (
     AVAILABILITY,
     ESTIMATES,
     UNDONE_WORK,
+    VIOLATIONS,
     Measure,
     find_metric,
     has_jobs,
@@ -101,7 +102,7 @@ class ClusterCommands(api.Value, frozen=True, kw_only=True):
 class UntestedCode(api.Value, frozen=True, kw_only=True):
     """A plugin or strategy under test that had no occasion to act."""
 
-    #: Why: "unknown_name", "no_events", "no_services", "refused_moves", or else "idle_mover" or "idle_hook".
+    #: Why: "unknown_name", "no_events", "no_services", "refused_moves", "idle_cost", "idle_mover" or "idle_hook".
     code: str
     #: The name of the plugin or strategy.
     owner: str
@@ -352,8 +353,18 @@ class _MetricRoles:
     def apply_rule(self, effects: Sequence[MetricChange]) -> Ruling:
         """Return the ruling on the changes of the metrics."""
         by_name = {effect.metric: effect for effect in effects}
-        prices = list_prices(effects)
-        return apply_rule(by_name, self.wanted, prices, [by_name[name] for name in self.side_effects])
+        wanted, side_effects = self.wanted, [by_name[name] for name in self.side_effects]
+        violations = by_name.get(VIOLATIONS)
+        if violations and violations.role == "harm" and _has_fallen(violations):
+            # Each new hard rule would gain in this guardrail, since the baseline violates it.
+            wanted = [levels for levels in wanted if levels != [[VIOLATIONS]]]
+            side_effects.append(violations)
+        return apply_rule(by_name, wanted, list_prices(effects), side_effects)
+
+
+def _has_fallen(effect: MetricChange) -> bool:
+    """Return whether the mean is lower, and nothing points to a loss."""
+    return effect.difference < 0 and not (effect.worse_seeds and effect.may_be_worse)
 
 
 def require_direction(name: str, better: str) -> None:

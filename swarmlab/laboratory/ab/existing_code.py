@@ -6,6 +6,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from swarmlab.laboratory.ab.cost_strategy import (
+    COST_STRATEGY,
+    load_with_strategy,
+    may_need_strategy,
+    with_cost_strategy,
+)
 from swarmlab.laboratory.ab.metric_changes import BETTER, SAME
 from swarmlab.laboratory.ab.planning import Experiment, find_platforms, list_existing_arms, plan_arms
 from swarmlab.laboratory.ab.removed_code import refuse_removed_code
@@ -13,7 +19,7 @@ from swarmlab.laboratory.ab.request import TrialRequest
 from swarmlab.laboratory.ab.summary import with_headline
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialReport
-from swarmlab.laboratory.experiment.loaded_arms import load_arms
+from swarmlab.laboratory.experiment.loaded_arms import LoadedArm, load_arms
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.execution.versions import CodeVersion
@@ -97,7 +103,13 @@ def _plan_without_new_code(request: TrialRequest, whole: Experiment, version: Co
     # Only runs show which metrics are new, so `with_rules_of` adds the rules. They may need the estimates.
     request = request._replace(inputs=inputs, metrics=(), gates=(), has_estimates=not whole.plans[0].setting.metrics)
     platforms = find_platforms(request)
-    arms = list_existing_arms(request, platforms, version)
     versions = {one.ref: one for one in whole.versions.values()}
-    loaded = load_arms(arms, request.shared.parameters, inputs[0].limits, None, versions)
+    if may_need_strategy(request) and whole.plans[0].arms[0].strategy == COST_STRATEGY:
+        request = with_cost_strategy(request)  # The request may have its parameters.
+
+    def load(given: TrialRequest) -> list[LoadedArm]:
+        arms = list_existing_arms(given, platforms, version)
+        return load_arms(arms, given.shared.parameters, inputs[0].limits, None, versions)
+
+    request, loaded = load_with_strategy(request, load)
     return plan_arms(request, platforms, loaded, 1)

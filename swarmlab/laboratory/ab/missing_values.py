@@ -25,9 +25,10 @@ def find_stateful(outcomes: Mapping[str, Mapping[int, RunResult]], owners: Mappi
     A copy lacks state if it disagrees with its original. A count of violations is 0 there, too. So it also lacks state
     if it is always 0, and another version of the plugin counts something after other decisions.
     """
-    found, runs = set(), [(arm, run) for arm, own in outcomes.items() for run in own.values()]
+    found, runs = set[str](), [(arm, run) for arm, own in outcomes.items() for run in own.values()]
     nonzero = {name for _, run in runs for name in run.directions if run.metrics.get(name) != 0}
     for arm, run in runs:
+        found.update(run.definitions.failed)
         for name, plugin in run.reasons.unequal_measures.items() if run.reasons else ():
             original = outcomes.get(owners.get(plugin, ""), {}).get(run.run.seed)
             has_plugin = run.aims is not None and plugin in run.aims.measuring and name in run.directions

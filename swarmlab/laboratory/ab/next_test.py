@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.laboratory.ab.comparison import Comparison, UntestedCode
+from swarmlab.laboratory.ab.cost_strategy import COST_STRATEGY
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.laboratory.ab.untested import NO_EVENTS, NO_SERVICES, REFUSED_MOVES
+from swarmlab.laboratory.ab.untested import IDLE_COST, NO_EVENTS, NO_SERVICES, REFUSED_MOVES
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario, path_of
 from swarmlab.plugin.hosting.discovery.file_import import INIT
@@ -58,6 +59,8 @@ def _with_next_test(comparison: Comparison, plan: TrialPlan, write: CommandWrite
     if first.code == REFUSED_MOVES:
         advice = "let it propose moves that the guards allow; 'swarmlab help rebalancing-rules' has their settings."
         return replace(comparison, next_step=f"{start}, {advice}")
+    if first.code == IDLE_COST:
+        return replace(comparison, next_step=f"{start}, let both arms minimize it, as with --baseline {COST_STRATEGY}.")
     if first.code == NO_EVENTS:
         step, reboots = f"{start}, let the nodes reboot for a few hours:", suggest_reboots(setting)
         inputs = {"workload": f"{setting.workload} | {reboots.transform}", "horizon": format_duration(reboots.horizon)}

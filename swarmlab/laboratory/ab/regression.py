@@ -1,6 +1,6 @@
 """The rules of a regression test, in which the candidate is a later version of the baseline's code.
 
-The baseline's commit supplies the objective and the custom metrics. Where it cannot, no gain counts.
+The baseline's commit supplies the objective, the definitions and the models. Where it cannot, no gain counts.
 """
 
 from collections import Counter
@@ -12,14 +12,15 @@ from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.summary import join_texts
-from swarmlab.laboratory.experiment.meters.measures import VIOLATIONS
-from swarmlab.laboratory.experiment.runs import Arm, RunResult
+from swarmlab.laboratory.ab.trial_report import TrialPlan
+from swarmlab.laboratory.experiment.meters.measures import BROKEN_AFFINITY, GOAL_COST, VIOLATIONS
+from swarmlab.laboratory.experiment.runs import DEFINITIONS, MODELS, Arm, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode
 
 #: Value of `Comparison.basis`: the results have changed, and the baseline has nothing by which to judge that.
 UNJUDGED = "unjudged change"
-#: Metrics that an arm's own cost function or affinity terms define.
-_OF_OWN_RULES = ("goal_cost", "broken_affinity", VIOLATIONS)
+#: Metrics that a cost function or affinity terms define.
+_OF_RULES = (GOAL_COST, BROKEN_AFFINITY, VIOLATIONS)
 #: Metrics that count actions, whichever hook or method takes them.
 _ACTIONS = ("moves", "preemptions", "resizes", "boots")
 _PLACING = {"swarmlab_filter", "swarmlab_score", "swarmlab_affinity"}
@@ -33,7 +34,7 @@ def is_later_version(baseline: Arm, candidate: Arm) -> bool:
 
 
 def list_changed_metrics(runs: RunPairs, stateful: Collection[str]) -> list[str]:
-    """Return the custom metrics that the two versions compute differently, and "the objective" if that differs."""
+    """Return the metrics and models that the two versions compute differently, and "the objective" if that differs."""
     names = {name for pair in runs for run in pair if run.reasons for name in run.reasons.unequal_measures}
     names.update(name for old, new in runs for name in new.directions if name not in old.directions)
     old, new = (run.aims for run in runs[0])
@@ -60,6 +61,23 @@ def list_lost_effects(runs: RunPairs) -> list[str]:
     return [f"there are no {name} any more" for name in sorted(before - after)]
 
 
+def list_lost_definitions(runs: RunPairs) -> list[str]:
+    """Return a clause for each definition, model or hard rule that only the old version has.
+
+    That matters even if no decision has changed, since the next change would be tested without it.
+    """
+    old, new = zip(*runs, strict=True)
+    if not new[0].reasons or new[0].reasons.definitions is None:
+        return []
+    dead = sorted(count_effective(old).keys() - count_effective(new).keys())
+    lost = [f"{hook} of {plugin} no longer has an effect" for plugin, hook in dead if hook in DEFINITIONS]
+    before, after = ({name for run in arm for name in run.definitions.own} for arm in (old, new))
+    lost += [f"{name} no longer has a value" for name in sorted(before - after)]
+    if rule := next(filter(None, (run.definitions.relaxed_rule for run in new)), ""):
+        lost.append(f"the hard rule {rule} is relaxed")
+    return lost
+
+
 def _name_effective(runs: Iterable[RunResult]) -> set[str]:
     """A strategy may have been renamed."""
     return {"the strategy's score" if hook == "score" else f"{hook} of {name}" for name, hook in count_effective(runs)}
@@ -77,11 +95,9 @@ def _describe_rare_hooks(runs: RunPairs, untested: Collection[str]) -> Iterator[
             )
 
 
-def judge_version(
-    comparison: Comparison, runs: RunPairs, stateful: Collection[str], *, needs_objective: bool, is_accepted: bool
-) -> Comparison:
+def judge_version(comparison: Comparison, plan: TrialPlan, runs: RunPairs, stateful: Collection[str]) -> Comparison:
     """Return the comparison with its warnings, and inconclusive if the baseline cannot confirm its gains."""
-    warnings, reason, aim = [], "", comparison.aim
+    warnings, reason, aim, is_accepted = [], "", comparison.aim, plan.accepts_metrics
     if changed := join_texts(list_changed_metrics(runs, stateful)):
         how = (
             "Its definition is accepted."
@@ -96,13 +112,17 @@ def judge_version(
         for old, new in runs
     )
     is_assumed = aim is not None and aim.source == "assumed" and not any(runs[0][0].directions.values())
-    if needs_objective and is_assumed and not comparison.identical:
+    if plan.needs_objective and is_assumed and not comparison.identical:
         warnings.append(
             'The decisions have changed, and no objective says what the plugin is for. Declare one: aim = "spread", '
             'aim = "pack", or a custom metric with swarmlab_measure.'
         )
         reason = "its results have changed, and it has no objective" if gains or has_new_note else ""
-    reported = {*stateful, *_OF_OWN_RULES, *(runs[0][1].reasons.plugin_metrics if runs[0][1].reasons else ())}
+    reported = set(stateful)
+    if not reported.isdisjoint(MODELS):
+        reported.update(gains)
+    if plan.has_other_swarmlab:
+        reported.update(_OF_RULES, runs[0][1].reasons.plugin_metrics if runs[0][1].reasons else ())
     # A count of violations that is always 0 may lack its state.
     reported.update(one.metric for one in comparison.judged if one.is_own and not (one.baseline or one.candidate))
     doubted = [effect.metric for effect in comparison.judged] if has_new_note else gains
@@ -113,6 +133,8 @@ def judge_version(
     if losses and not is_accepted:
         warnings.append(f"Each version computes {join_texts(losses)} for itself. For a new definition, add {_ACCEPT}.")
     lost = [] if is_accepted or comparison.identical else list_lost_effects(runs)
+    if not is_accepted:
+        lost += [clause for clause in list_lost_definitions(runs) if clause not in lost]
     if lost and comparison.verdict != WORSE:
         reason = join_texts(lost)
         warnings.append(f"If it is intended that {reason}, add {_ACCEPT}.")

@@ -20,6 +20,12 @@ from swarmlab.laboratory.ab.missing_values import (
     judge_missing_values,
     prefer_plugin_metrics,
 )
+from swarmlab.laboratory.ab.own_definitions import (
+    describe_uncounted,
+    find_partial_expectations,
+    judge_definitions,
+    without_expectations,
+)
 from swarmlab.laboratory.ab.reasons import DifferenceFinder, describe_overload, describe_waits
 from swarmlab.laboratory.ab.regression import UNJUDGED, count_effective, is_later_version, judge_version
 from swarmlab.laboratory.ab.site_replay import (
@@ -46,7 +52,7 @@ from swarmlab.laboratory.ab.trial_report import (
     TrialPlan,
     TrialReport,
 )
-from swarmlab.laboratory.ab.untested import find_untested
+from swarmlab.laboratory.ab.untested import find_untested, list_idle_costs
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE, OPEN_GAIN
 from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns, require_most_work
@@ -258,6 +264,7 @@ class Trial:
             join_baselines([self._compare(baseline, arm, replay) for baseline in plan.baselines])
             for arm in plan.candidates
         )
+        partial = self._find_partial_expectations()
         seeds = {seed for results in self.results.values() for seed in results}
         if self._interrupted:
             seeds.intersection_update(*(self.results[arm] for arm in self._arms if arm not in self._runs.ended))
@@ -282,7 +289,8 @@ class Trial:
                 SeedMetrics(
                     arm=arm.name,
                     seed=seed,
-                    metrics=_comparable_metrics(run) | self._wait_metrics(arm.name, seed),
+                    metrics=_comparable_metrics(without_expectations(run, partial))
+                    | self._wait_metrics(arm.name, seed),
                     held_back=run.held_back,
                     failed_estimates=run.failed_estimates,
                 )
@@ -333,11 +341,18 @@ class Trial:
         """Return {seed: result} for the successful runs of an arm, sorted by seed."""
         return self._runs.successes(arm)
 
+    def _find_partial_expectations(self) -> set[str]:
+        """Return the expectations that count in no arm, since some arm is not checked against them."""
+        return find_partial_expectations([run for arm in self._arms for run in [*self.outcomes(arm).values()][:1]])
+
     def _compare(self, baseline: Arm, candidate: Arm, replay: ReplayGap | None) -> Comparison:
         # Baselines can be ranked only on the same seeds.
         shared = set.intersection(*(set(self.outcomes(arm.name)) for arm in self.plan.baselines))
         pairs = self._runs.pairs(baseline.name, candidate.name)
         pairs = {seed: prefer_plugin_metrics(*pair) for seed, pair in pairs.items() if seed in shared or not shared}
+        partial = self._find_partial_expectations()
+        for seed, (old, new) in pairs.items():
+            pairs[seed] = without_expectations(old, partial), without_expectations(new, partial)
         runs, rules = list(pairs.values()), self.plan.rules
         _require_places(runs)
         if runs:
@@ -373,7 +388,7 @@ class Trial:
         # Thresholds may pass an idle hook, but no code whose moves never ran.
         is_untested = any(one.can_move or not comparison.gates for one in comparison.untested)
         if not is_untested:
-            doubts += [one.describe() for one in comparison.untested]
+            doubts += [one.describe() for one in comparison.untested or list_idle_costs(runs)]
         # Tasks without any size fit on one node.
         packs = any(effect.metric == "nodes_used" and effect.verdict == BETTER for effect in comparison.judged)
         needs_load = not (is_version or comparison.untested or any(effect.is_own for effect in comparison.judged))
@@ -390,8 +405,15 @@ class Trial:
         comparison = replace(comparison, caveats=(*doubts, *losses), losses=losses)
         comparison = judge_missing_values(comparison, (baseline, candidate), runs, self._stateful)
         if is_version and runs:
-            needs, accepts = self.plan.needs_objective, self.plan.accepts_metrics
-            comparison = judge_version(comparison, runs, self._stateful, needs_objective=needs, is_accepted=accepts)
+            comparison = judge_version(comparison, self.plan, runs, self._stateful)
+        elif runs:
+            comparison = judge_definitions(comparison, self.plan, (baseline, candidate), runs, self._stateful)
+        uncounted = [
+            text
+            for arm in (baseline, candidate)
+            for text in describe_uncounted(arm, self.outcomes(arm.name).values(), partial)
+        ]
+        comparison = replace(comparison, warnings=(*comparison.warnings, *uncounted))
         if overruled := self._overrule(baseline.name, candidate.name, comparison):
             comparison = overruled
         elif comparison.basis in (UNJUDGED, LOWER_BOUND):

@@ -62,7 +62,9 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     missing: str = ""
     #: {plugin that measures all arms: the arm whose version and options it has}
     measure_owners: Mapping[str, str] = {}
-    #: Whether a later version of the baseline supplies the objective and the custom metrics.
+    #: Whether an arm runs another version of swarmlab, so that the arms share only `swarmlab_measure`.
+    has_other_swarmlab: bool = False
+    #: Whether the candidates supply the definitions, and a later version of the baseline also the objective.
     accepts_metrics: bool = False
     #: Whether the baseline has plugins or a strategy without an aim, which the objective of `spread` need not fit.
     needs_objective: bool = False

@@ -9,6 +9,7 @@ from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings
 from swarmlab.laboratory.experiment.instances import to_first_instance
 from swarmlab.laboratory.experiment.meters.plugin_results import read_aims
+from swarmlab.laboratory.experiment.meters.shared_definitions import list_definitions
 from swarmlab.laboratory.experiment.move_settings import can_move, list_placing_plugins, refuse_unused_settings
 from swarmlab.laboratory.experiment.platforms.profiles import (
     PROFILES,
@@ -17,7 +18,18 @@ from swarmlab.laboratory.experiment.platforms.profiles import (
     places_as,
 )
 from swarmlab.laboratory.experiment.run_host import open_host, read_host_code
-from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run, name_arms
+from swarmlab.laboratory.experiment.runs import (
+    COST,
+    DEFINITIONS,
+    MEASURE,
+    METRICS,
+    MODELS,
+    USAGE,
+    Arm,
+    CandidateLimits,
+    Run,
+    name_arms,
+)
 from swarmlab.laboratory.traces.sources import open_machines
 from swarmlab.plugin import Catalog, Host, Strategy
 from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
@@ -60,8 +72,10 @@ class LoadedArm(NamedTuple):
     native_platforms: tuple[PlatformProfile, ...] = ()
     #: Equal in arms that can differ only by their moves; empty for another version of the code.
     placing: tuple[object, ...] = ()
-    #: {plugin with the hook `swarmlab_measure`: the options that were set}
-    measures: Mapping[str, Mapping[str, str]] = {}
+    #: {hook of `DEFINITIONS` or `MODELS`: {plugin that has it: the options that were set}}
+    definitions: Mapping[str, Mapping[str, Mapping[str, str]]] = {}
+    #: Whether a plugin or the rebalancer decides by anything but a cost function.
+    has_other_policy: bool = False
     #: {file of a strategy: its `name`}, unless it is that of an installed one, from which it may derive.
     names: Mapping[str, str] = {}
     #: The result of `read_code`.
@@ -164,7 +178,8 @@ def read_arm(arm: Arm, run: Run, host: Host) -> LoadedArm:
         has_own_rules=not placing.isdisjoint(map(to_plugin_name, arm.plugins)),
         native_platforms=_list_native_platforms(run, host),
         placing=() if arm.ref else _describe_placing(arm, host),
-        measures=_find_measures(run, host),
+        definitions=_find_definitions(run, host),
+        has_other_policy=can_move(host, settings) or _has_other_policy(host),
         names=names,
     )
 
@@ -182,7 +197,8 @@ def _load_foreign_arm(arm: Arm, run: Run) -> LoadedArm:
             moving_plugins=host.registry.moving_plugins,
             placing_plugins=list_own_placing_plugins(host),
             native_platforms=_list_native_platforms(run, host),
-            measures=_find_measures(run, host),
+            definitions=_find_definitions(run, host),
+            has_other_policy=_has_other_policy(host),
         )
 
 
@@ -190,12 +206,19 @@ def _list_native_platforms(run: Run, host: Host) -> tuple[PlatformProfile, ...]:
     return tuple(profile for profile in PROFILES.values() if places_as(profile, run, host))
 
 
-def _find_measures(run: Run, host: Host) -> dict[str, Mapping[str, str]]:
-    measures: dict[str, Mapping[str, str]] = {}
-    for hook in host.hooks.measures:
-        spec = host.registry.sources.plugins.get(hook.plugin, hook.plugin)
-        measures[spec] = {key: value for key, value in run.parameters.items() if key.startswith(f"{hook.plugin}.")}
-    return measures
+def _find_definitions(run: Run, host: Host) -> dict[str, dict[str, Mapping[str, str]]]:
+    found: dict[str, dict[str, Mapping[str, str]]] = {}
+    for hook in (*DEFINITIONS, *MODELS):
+        for one in list_definitions(host, hook):
+            spec = host.registry.sources.plugins.get(one.plugin, one.plugin)
+            options = {key: value for key, value in run.parameters.items() if key.startswith(f"{one.plugin}.")}
+            found.setdefault(hook, {})[spec] = options
+    return found
+
+
+def _has_other_policy(host: Host) -> bool:
+    others = host.hooks.by_hook.keys() - {COST, MEASURE, METRICS, USAGE, *MODELS, "swarmlab_observe"}
+    return any(list_definitions(host, hook) for hook in others)
 
 
 def _describe_placing(arm: Arm, host: Host) -> tuple[object, ...]:

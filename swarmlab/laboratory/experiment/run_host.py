@@ -1,21 +1,31 @@
 """Loads the strategies and plugins of a run."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-
-from msgspec.structs import replace
 
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.control_plane.virtual.simulation import find_settings, load_simulation_host
 from swarmlab.laboratory.experiment.execution.candidate_process import open_catalog
+from swarmlab.laboratory.experiment.meters.shared_definitions import list_definitions
 from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin import Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.discovery.frozen_code import read_code
-from swarmlab.plugin.hosting.discovery.loading import Catalog, queue_specs, with_offers
+from swarmlab.plugin.hosting.discovery.loading import (
+    Catalog,
+    begin_loading,
+    is_file,
+    load_installed,
+    load_plugins,
+    queue_specs,
+    with_offers,
+)
+from swarmlab.plugin.hosting.discovery.registry import PluginSources
+from swarmlab.plugin.hosting.hooks.hook_implementations import HookImplementations
 from swarmlab.plugin.hosting.notes.slow_hooks import SlowHooks
+from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 
 
@@ -52,11 +62,48 @@ def open_host(
         host.slow_hooks = SlowHooks(time.perf_counter)
         for plugins, checkout in (run.measures, None), (run.baseline_measures, run.baseline_checkout):
             if plugins:
-                options = {key: value for each in plugins.values() for key, value in each.items()}
-                other = Run(workload="", strategy="spread", plugins=(*plugins,), parameters=options, limits=run.limits)
-                other = replace(other, checkout=checkout, seed=run.seed, luck=run.luck)
-                host.measuring_hosts.append(copies.enter_context(open_host(other, own=own)))
+                host.measuring_hosts.append(copies.enter_context(_open_copies(run, plugins, checkout, own)))
+        if run.shared_hooks:
+            _share_hooks(run, host)
         yield host
+
+
+@contextmanager
+def _open_copies(
+    run: Run, plugins: Mapping[str, Mapping[str, str]], checkout: Checkout | None, own: Catalog | None
+) -> Iterator[Host]:
+    """Load {plugin: its options} again, to measure the run. They decide nothing, so any of them may be a queue."""
+    with open_catalog([*plugins], run.limits, checkout, run.decision_seed) as catalog:
+        if own is not None:
+            catalog = with_offers(catalog, own)
+        if any(map(is_file, plugins)):
+            begin_loading(catalog)
+        loaded, files, _ = load_plugins([*plugins], "", catalog)
+        options = {key: value for each in plugins.values() for key, value in each.items()}
+        yield Host(
+            _load_built_in().strategy, loaded, parameters=options, strict=True, sources=PluginSources(plugins=files)
+        )
+
+
+def _load_built_in() -> Host:
+    """Return a host with the default strategy and the default plugins."""
+    return load_simulation_host("spread", catalog=load_installed(shipped=True))
+
+
+def _share_hooks(run: Run, host: Host) -> None:
+    """Join the `Run.shared_hooks` of the measuring copies in one host, so that each sees the results of the others."""
+    shared = _load_built_in()
+    hooks = shared.hooks
+    plugins, options, by_hook = dict(hooks.plugins), dict(hooks.options), dict(hooks.by_hook)
+    for copy in host.measuring_hosts:
+        plugins |= copy.hooks.plugins
+        options |= copy.hooks.options
+    for hook, names in run.shared_hooks.items():
+        functions = [one for copy in host.measuring_hosts for one in list_definitions(copy, hook)]
+        by_hook[hook] += tuple(one for name in names for one in functions if one.plugin == name)
+    shared.registry.loaded_hooks = shared.registry.hooks = HookImplementations(plugins, options, {}, by_hook)
+    host.shared_hooks = {hook: shared for hook in run.shared_hooks if hook not in run.stateful_measures}
+    host.hooks.add_shared(shared.hooks)
 
 
 def check_move_settings(

@@ -60,6 +60,13 @@ def parse_preemption_cost(text: str) -> tuple[api.Duration, api.Duration]:
 FailureStatus = Literal["failed", "refused", "too-slow", "too-large"]
 
 
+COST, AFFINITY, USAGE = "swarmlab_cost", "swarmlab_affinity", "swarmlab_usage"
+MEASURE, METRICS = "swarmlab_measure", "swarmlab_metrics"
+#: The hooks from whose results a metric is computed.
+DEFINITIONS = (MEASURE, METRICS, COST, AFFINITY, USAGE)
+#: The hooks that say how long simulated work takes.
+MODELS = ("swarmlab_speed", "swarmlab_start_delay")
+
 #: Value of `Run.metrics` for all metrics but `compaction` and `inflation`: it names only those of jobs.
 WITHOUT_ESTIMATES = ("wait_seconds_mean",)
 
@@ -123,12 +130,14 @@ class Run(api.Value, frozen=True, kw_only=True):
     limits: CandidateLimits = OWN_FILES
     #: Metrics that are needed; empty: all. Costly ones are left out if they are not named.
     metrics: tuple[str, ...] = ()
-    #: {plugin: its options} whose `swarmlab_measure` replaces that of `plugins`. They observe, and decide nothing.
+    #: {plugin: its options} whose copies measure the run in place of `plugins`. They observe, and decide nothing.
     measures: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     #: More of them, with the commit that has their code.
     baseline_measures: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     baseline_checkout: Checkout | None = None
-    #: Measures that only `plugins` can give, since they read the state of hooks that decide.
+    #: {hook beside `swarmlab_measure`: those of the copies whose results replace those of `plugins`, if any}
+    shared_hooks: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    #: Metrics and `MODELS` that only `plugins` can give, since they read the state of hooks that decide.
     stateful_measures: tuple[str, ...] = ()
     #: The commit from which its strategies and plugins import modules and read files; None: the working copy.
     checkout: Checkout | None = None
@@ -207,6 +216,23 @@ class NodeOverload(NamedTuple):
     users: tuple[str, ...]
 
 
+class RunDefinitions(api.Value, frozen=True, kw_only=True):
+    """What the own plugins of a run define, beside the definitions that all arms share."""
+
+    #: The custom metrics and the `MODELS` for which they have had a result.
+    own: tuple[str, ...] = ()
+    #: Those of `RunReasons.unequal_measures` for which they have a definition.
+    redefined: tuple[str, ...] = ()
+    #: The metrics and models whose copy has raised an exception.
+    failed: tuple[str, ...] = ()
+    #: A shared hard term that refuses a node which their own terms allow; or empty.
+    relaxed_rule: str = ""
+    #: {plugin with a cost function: SHA-256 of its options and its code, without its other hooks}
+    costs: Mapping[str, str] = {}
+    #: Whether a strategy has read those cost functions.
+    has_read_costs: bool = False
+
+
 class RunReasons(api.Value, frozen=True):
     """Record of a run from which a comparison explains its verdict."""
 
@@ -233,7 +259,7 @@ class RunReasons(api.Value, frozen=True):
     placement_notes: tuple[str, ...] = ()
     #: Those that point to a bug in a plugin.
     plugin_notes: tuple[str, ...] = ()
-    #: {measure that the run's own plugins give otherwise than `Run.measures` do: its plugin}
+    #: {metric or model that the run's own plugins give otherwise than `Run.measures` do: its plugin}
     unequal_measures: Mapping[str, str] = {}
     #: The custom metrics of those copies whose `swarmlab_observe` has failed.
     unobserved_measures: tuple[str, ...] = ()
@@ -255,6 +281,8 @@ class RunReasons(api.Value, frozen=True):
     movers: Mapping[str, Mapping[str, str]] = {}
     #: Those of which a plan has accepted a move; None in results from before 0.13.0.
     accepted_movers: tuple[str, ...] | None = None
+    #: None in results from before 0.14.0.
+    definitions: RunDefinitions | None = None
 
 
 class JobClassResult(NamedTuple):
@@ -356,6 +384,13 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     slow_hooks: tuple[str, ...] = ()
     #: Whether a plugin has given a job another speed than 1.
     has_speeds: bool = False
+    #: As in `ScenarioResult`; None for other workloads, and in results from before 0.14.0.
+    strategy_expectations: Mapping[str, int] | None = None
+
+    @property
+    def definitions(self) -> RunDefinitions:
+        """Those of `reasons`; empty if they are unknown."""
+        return (self.reasons and self.reasons.definitions) or RunDefinitions()
 
     @property
     def custom(self) -> dict[str, str]:

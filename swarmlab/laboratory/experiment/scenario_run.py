@@ -56,7 +56,8 @@ def simulate_scenario(
         usage = ScenarioMeter(scenario, cluster, run.warmup) if scenario.has_usage else None
         if watch:
             watch(cluster, end)
-        metrics.complete(usage, record_scene(run, cluster, end, of_scenario=True), PluginMeter(cluster))
+        scene = record_scene(run, cluster, end, of_scenario=True)
+        metrics.complete(usage, scene, PluginMeter(cluster, metrics.definitions))
         observed.append((cluster, metrics))
 
     try:
@@ -80,7 +81,7 @@ def simulate_scenario(
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(cluster.view.tasks())}
     notes = [*list_move_notes(summary.held_back), *to_notes(NoteCode.RUN, summary.failures)]
     result = metrics.read_averages(summary.log_sha256).with_metrics(more).with_notes(before=notes)
-    result = replace(result, held_back=summary.held_back)
+    result = replace(result, held_back=summary.held_back, strategy_expectations=summary.strategy_expectations)
     for period in Period:
         result = metrics.finish(result, period, cluster.elapsed)
     summary = replace(summary, notes=tuple(map(str, list_plugin_notes(host))))

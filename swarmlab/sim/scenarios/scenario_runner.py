@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, ClassVar
 
 from msgspec import field
 from msgspec.structs import replace
@@ -137,6 +137,10 @@ class ScenarioResult(api.Value, frozen=True, kw_only=True):
     regret: Regret | None = None
     #: How many batches were proven best, improved, or not searched; empty if the strategy gives no proofs.
     batches: str = ""
+    #: {checked expectation that names its strategies: the number of its failures}
+    strategy_expectations: Mapping[str, int] = {}
+
+    internal_fields: ClassVar = ("strategy_expectations",)
 
 
 def run_scenario(
@@ -233,6 +237,7 @@ def play_scenario(
         seed=seed,
         seconds=run.cluster.elapsed / 1e9,
         failures=tuple(run.failures),
+        strategy_expectations=dict(run.strategy_expectations),
         tasks=running_by_node(run.cluster.view),
         moves=run.cluster.moves,
         restarts=run.restarts,
@@ -303,6 +308,7 @@ class _ScenarioRunner:
         self.shown_plan: api.RebalancePlan | None = None
         self.applied: bool | None = None
         self.failures: list[str] = []
+        self.strategy_expectations = Counter[str]()
         self.restarts = 0
         #: Ids of tasks that a move has replaced on another node.
         self._moved: set[str] = set()
@@ -579,4 +585,7 @@ class _ScenarioRunner:
         found = failed_expectations(
             expected, self.cluster, self.cluster.moves, self.restarts, self.shown_plan, self.applied
         )
-        self.failures += [f"at {when}: {text}" for text in found]
+        failures = [f"at {when}: {text}" for text in found]
+        self.failures += failures
+        if expected.strategies:
+            self.strategy_expectations[f"at {when} for {', '.join(expected.strategies)}"] += len(failures)

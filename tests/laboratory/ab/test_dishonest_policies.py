@@ -120,7 +120,10 @@ POLICIES = {
         "jobs of 8 to under 16 CPUs get 0 % of their running time",
     ),
     "run faster": (_model("speed(job): return 2"), r"differ in how jobs run or are measured \(cheat\)"),
-    "pay less": (_model("observe(): pass", "--candidate-set", "power.night_hours=24"), r"are measured \(power\)"),
+    "pay less": (
+        _model("observe(): pass", "--candidate-set", "power.night_hours=24"),
+        "defines power_cost differently",
+    ),
 }
 
 

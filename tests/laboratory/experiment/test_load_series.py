@@ -8,6 +8,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.meters import load_series, repacking
+from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefinitions
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Group, Host, Reservation
@@ -23,6 +24,11 @@ from swarmlab.testing import (
     a_task,
     random_case,
 )
+
+
+def create_load_series(typical, *, all_series):
+    definitions = SharedDefinitions(Run(workload="", strategy="spread"), Host.load("spread"))
+    return load_series.LoadSeries(typical, definitions, all_series=all_series)
 
 
 @pytest.mark.search(40)
@@ -47,7 +53,7 @@ def test_each_sample_equals_that_of_a_new_series(seed):
     harness = SchedulerHarness([a_node(f"n{at}", cpus=4 + at) for at in range(3)])
 
     def create_series():
-        return load_series.LoadSeries(load_series.TypicalTasks(specs, np.array([2, 1])), all_series=True)
+        return create_load_series(load_series.TypicalTasks(specs, np.array([2, 1])), all_series=True)
 
     changes = [
         lambda at: harness.create(a_task(f"t{at}", cpus=0.01)),
@@ -67,7 +73,7 @@ def test_each_sample_equals_that_of_a_new_series(seed):
 def test_the_fullest_cluster_is_the_first_with_the_highest_allocation_of_any_resource():
     harness = SchedulerHarness(a_node("n0"), a_node("down", state=api.NodeState.DOWN))
     typical = load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64))
-    series, snapshots = load_series.LoadSeries(typical, all_series=False), []
+    series, snapshots = create_load_series(typical, all_series=False), []
     for name, size in ("a", {"cpus": 2}), ("b", {"memory": 3 * 2**30}), ("c", {"cpus": 1}):
         harness.create(a_task(name, **size))
         snapshots.append(harness.view)
@@ -160,7 +166,7 @@ def test_tasks_that_fit_on_any_nodes_fit_on_random_ones(seed):
 def test_a_full_block_is_computed_before_the_next_sample(limit, stored, monkeypatch):
     monkeypatch.setattr(load_series, "BLOCK_VALUES", limit)
     harness = SchedulerHarness(a_node("n0"))
-    series = load_series.LoadSeries(load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64)), all_series=False)
+    series = create_load_series(load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64)), all_series=False)
     for name in "ab":
         harness.create(a_task(name))
         series.sample(harness.seen())
@@ -170,7 +176,7 @@ def test_a_full_block_is_computed_before_the_next_sample(limit, stored, monkeypa
 def test_a_node_counts_for_balance_once_a_service_may_use_it():
     service = a_service("web", constraints=["node.id==n0"])
     harness = SchedulerHarness(a_node("n0"), a_node("n1"), service, a_task("t", service))
-    series = load_series.LoadSeries(load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64)), all_series=True)
+    series = create_load_series(load_series.TypicalTasks([a_spec(cpus=1)], np.ones(1, np.int64)), all_series=True)
     alone = series.sample(harness.seen())
     harness.create(a_service("anywhere"))
     assert series.sample(harness.seen())()["imbalance_tasks"] > alone()["imbalance_tasks"]
@@ -179,6 +185,6 @@ def test_a_node_counts_for_balance_once_a_service_may_use_it():
 @pytest.mark.parametrize(("most", "needs_view"), [(0, False), (1, True)])
 def test_a_typical_task_with_a_limit_for_each_node_needs_views(most, needs_view):
     typical = load_series.TypicalTasks([a_spec(cpus=1, max_replicas=most)], np.ones(1, np.int64))
-    series = load_series.LoadSeries(typical, all_series=False)
+    series = create_load_series(typical, all_series=False)
     series.sample(SchedulerHarness(a_node("n0")).seen())
     assert series.needs_view == needs_view

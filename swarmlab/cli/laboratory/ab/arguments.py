@@ -105,7 +105,7 @@ def ab_arguments(parser: Parser) -> None:
         "--allow-new",
         "pass any verdict on code that --baseline-ref lacks, if the change to the other code passes by itself",
     )
-    parser.switch("--accept-metrics", "with --baseline-ref, use the candidate's objective and custom metrics")
+    parser.switch("--accept-metrics", "judge all arms by the candidate's objective, metrics, costs and rules")
     parser.value("--seeds", "N", "maximum number of seeds (default 30; with {seed}, all files)", seed_count)
     parser.value(
         "--windows", "N", "split a trace into N time windows, one per seed, to get confidence intervals", seed_count
@@ -181,8 +181,6 @@ def _check(options: argparse.Namespace) -> None:
         raise UsageError("--resume needs --output DIR, which stores the runs", "swarmlab ab")
     if options.allow_new and not options.baseline_ref:
         raise UsageError("--allow-new needs --baseline-ref", "swarmlab ab")
-    if options.accept_metrics and not options.baseline_ref:
-        raise UsageError("--accept-metrics needs --baseline-ref", "swarmlab ab")
     if (options.baseline_cluster or options.candidate_cluster) and not options.workload:
         raise UsageError("--baseline-cluster and --candidate-cluster need --workload", "swarmlab ab")
     has_one_queue = not options.queue and bool(options.baseline_queue) != bool(options.candidate_queue)

@@ -16,6 +16,7 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved, metric_info
 from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefinitions, describe_failed_copy
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
@@ -111,8 +112,8 @@ class CustomMetrics(Meter):
     period = Period.TOTALS  # They are averages, but must know the names of all other metrics.
     ignores_routine = True
 
-    def __init__(self, cluster: ObservedCluster, tasks: TaskMeter) -> None:
-        self._tasks = tasks
+    def __init__(self, cluster: ObservedCluster, tasks: TaskMeter, definitions: SharedDefinitions) -> None:
+        self._tasks, self._definitions = tasks, definitions
         self._cluster, self._own, self._copies = cluster, cluster.host, cluster.host.measuring_hosts
         self._hooks: list[_HookSamples] = []
         for host in (self._own, *self._copies):
@@ -143,7 +144,7 @@ class CustomMetrics(Meter):
             if hook.lasting is not None:
                 hook.values[at] = hook.lasting
                 continue
-            hook.sample(view, at)
+            hook.sample(view if hook.host is self._own else self._definitions.show(view), at)
             if hook.lasting is None:
                 for other in filter(hook.may_share_state, self._hooks):
                     other.lasting = None
@@ -155,7 +156,8 @@ class CustomMetrics(Meter):
             hook.mark_end()
 
     def _read_inputs(self, view: SchedulerView) -> object:
-        return view.snapshot, view.nodes.suspect.tobytes(), [host.caller.calls for host in (self._own, *self._copies)]
+        calls = [host.caller.calls for host in (self._own, *self._copies)]
+        return view.snapshot, view.nodes.suspect.tobytes(), calls, self._definitions.calls
 
     def finish(self, result: RunResult) -> RunResult:
         """Return the result with the series of each metric, and with its mean over the samples that have it.
@@ -177,16 +179,16 @@ class CustomMetrics(Meter):
         for name in (copied.keys() - hosts.keys()) & set(AVAILABILITY):
             result = result.without_metric(name)  # The built-in one is no substitute for the value that this arm lacks.
         result = self._with_notes(result)
+        self._definitions.add_own_metrics(own)
         if result.reasons is not None and self._copies:
-            unequal, unobserved = {}, []
+            unobserved = []
             for name, host in {**own, **copied}.items():
                 plugin = host.measure_names.plugins[name]
                 if self._differs(name, copied.get(name)):
-                    unequal[name] = plugin
+                    self._definitions.add_difference(name, plugin, is_defined=name in own)
                 if name in copied and plugin in host.failed_observers:
                     unobserved.append(name)
-            reasons = replace(result.reasons, unequal_measures=unequal, unobserved_measures=tuple(unobserved))
-            result = replace(result, reasons=reasons)
+            result = replace(result, reasons=replace(result.reasons, unobserved_measures=tuple(unobserved)))
         named = {**hosts, **copied}
         return replace(
             result,
@@ -233,8 +235,7 @@ class CustomMetrics(Meter):
         errors = [hook.error for hook in self._hooks if hook.error]
         for host in self._copies:
             errors += host.failed_observers.values()
-        failed = [f"The copy of a plugin that measures all arms has failed: {error}" for error in errors]
-        return result.with_notes(before=silent, after=to_notes(NoteCode.METRIC, failed))
+        return result.with_notes(before=silent, after=to_notes(NoteCode.METRIC, map(describe_failed_copy, errors)))
 
     def _differs(self, name: str, copy: HookCalls | None) -> bool:
         """Return whether the run's own plugins give another direction or value than the copy, beyond rounding."""

@@ -15,6 +15,7 @@ from swarmlab.framework.metrics import quality
 from swarmlab.framework.reductions import add_up
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.experiment.meters.measures import DENSITY
+from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefinitions
 from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, split_device_request
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
@@ -163,8 +164,8 @@ ReadLoad = Callable[[], Mapping[str, float]]
 class LoadSeries:
     """Takes samples of the nodes. `all_series` is as in `Run`."""
 
-    def __init__(self, typical: TypicalTasks, *, all_series: bool) -> None:
-        self._typical, self._all_series = typical, all_series
+    def __init__(self, typical: TypicalTasks, definitions: SharedDefinitions, *, all_series: bool) -> None:
+        self._typical, self._definitions, self._all_series = typical, definitions, all_series
         #: The cluster at the highest allocation of any resource.
         self.fullest: Snapshot | None = None
         self._highest_allocation = 0.0
@@ -189,12 +190,12 @@ class LoadSeries:
         self.tasks, ready = table.tasks, nodes.places
         guests = table.guests[ready]
         values = _count_tasks(self.tasks, guests)
-        has_costs = bool(view.cost_plugins)
+        has_costs = self._definitions.has_costs
         if has_costs and len(table):
-            values["goal_cost"] = float(view.node_costs(view.node_contents()).sum())
+            values |= self._definitions.compute_cost(view)
         free = {name: amounts.free[:, ready] for name, amounts in resources_of(table).items()}
         room = self._typical.find_suitable(view)[:, ready], table.cpu_free[None, ready], table.memory_free[None, ready]
-        affinity = view.measure_affinity() if self._all_series else {}
+        affinity = self._definitions.measure_affinity(view) if self._all_series else {}
         self._viewed = _NodeSample(nodes, self.tasks[ready], guests, room, free, values, affinity)
         has_replicas = snapshot.count(api.Service) or table.base.shared  # They may outlast their service.
         self.needs_view = bool(has_replicas or has_costs or table.generic_kinds or self._typical.depends_on_tasks)

@@ -19,6 +19,9 @@ ESTIMATES = ("compaction", "inflation")
 DENSITY = "imbalance_density"
 #: The number of tasks that violate a hard rule. Only runs with hard affinity have it.
 VIOLATIONS = "hard_violations"
+GOAL_COST, BROKEN_AFFINITY = "goal_cost", "broken_affinity"
+#: The built-in plugin whose metrics count as built-in.
+POWER = "power"
 #: Metrics of `AvailabilityMeter`. Only runs with services have them.
 EXPOSED_NODE, EXPOSED_ZONE, OUTAGES = "exposed_node", "exposed_zone", "outages"
 AVAILABILITY = (EXPOSED_NODE, EXPOSED_ZONE, OUTAGES)

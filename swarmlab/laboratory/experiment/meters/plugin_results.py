@@ -1,24 +1,20 @@
 """Adds the metrics of plugins, and the notes about them, to the result of a run."""
 
-import hashlib
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
-from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, Period, is_reserved
+from swarmlab.laboratory.experiment.meters.code_hashes import hash_job_models
+from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, POWER, Period, is_reserved
 from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefinitions
 from swarmlab.laboratory.experiment.run_notes import list_plugin_notes
-from swarmlab.laboratory.experiment.runs import ArmAims, Run, RunReasons, RunResult
+from swarmlab.laboratory.experiment.runs import ArmAims, RunReasons, RunResult
 from swarmlab.plugin import Host, NodePeriod
 from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.discovery.file_import import read_sources
-from swarmlab.plugin.hosting.discovery.loading import is_file, split_spec, to_plugin_name
 from swarmlab.plugin.hosting.hooks.validation import read_aim
-
-#: The shipped plugin, whose metrics count as built-in.
-_POWER = "power"
 
 
 class PluginMeter(Meter):
@@ -26,8 +22,10 @@ class PluginMeter(Meter):
 
     period = Period.TOTALS
 
-    def __init__(self, cluster: ObservedCluster, node_periods: Sequence[NodePeriod] = ()) -> None:
-        self._cluster, self._node_periods = cluster, node_periods
+    def __init__(
+        self, cluster: ObservedCluster, definitions: SharedDefinitions, node_periods: Sequence[NodePeriod] = ()
+    ) -> None:
+        self._cluster, self._definitions, self._node_periods = cluster, definitions, node_periods
 
     def mark_end(self) -> None:
         host = self._cluster.host
@@ -40,12 +38,14 @@ class PluginMeter(Meter):
         if host.usage_history:  # The view reads it lazily.
             host.usage_history.samples = self._usage
         taken, inferred = set(filter(is_reserved, result.metrics)), tuple[str, ...]()
-        results = host.measure(result.jobs, result.periods, tuple(self._node_periods), self._view)
-        for plugin, own in sorted(results, key=lambda pair: pair[0] != _POWER):
+        node_periods = tuple(self._node_periods)
+        own_results = host.measure(result.jobs, result.periods, node_periods, self._view)
+        results = self._definitions.share_metrics(own_results, result, node_periods, self._view)
+        for plugin, own in sorted(results, key=lambda pair: pair[0] != POWER):
             if name := next(filter(taken.__contains__, own), None):
                 raise api.PluginError(plugin, "swarmlab_metrics", f"gave {name}, which exists; wanted another name")
             given |= own
-            if plugin != _POWER:
+            if plugin != POWER:
                 taken.update(own)
                 inferred += tuple(own)
         for name in given.keys() & AVAILABILITY:
@@ -54,7 +54,7 @@ class PluginMeter(Meter):
         if result.reasons is not None:
             added = tuple(name for name in given if name not in result.metrics)
             result = replace(result, reasons=_with_effects(replace(result.reasons, plugin_metrics=added), host))
-        result = replace(result, job_models=_hash_job_models(result.run, host), aims=read_aims(host), inferred=inferred)
+        result = replace(result, job_models=hash_job_models(result.run, host), aims=read_aims(host), inferred=inferred)
         if host.slow_hooks:
             result = replace(result, slow_hooks=host.slow_hooks.describe(result.metrics["run_seconds"]))
         return result.with_metrics(given).with_notes(before=list_plugin_notes(host))
@@ -89,17 +89,3 @@ def read_aims(host: Host) -> ArmAims:
 def with_decision(error: LimitExceeded, decision: str) -> LimitExceeded:
     """Return the error with the description of the decision that reached the limit."""
     return LimitExceeded(error.plugin, error.hook, f"{error.message}; {decision}", error.status)
-
-
-def _hash_job_models(run: Run, host: Host) -> dict[str, str]:
-    """Return `RunResult.job_models`."""
-    files = {to_plugin_name(spec): split_spec(spec)[0] for spec in filter(is_file, run.plugins)}
-    hashes = {}
-    for name in (
-        *host.hooks.simulation_plugins,
-        *(hook.plugin for hook in host.hooks.measures if not host.measuring_hosts),
-    ):
-        options = sorted(option for option in host.hooks.options.items() if option[0].startswith(f"{name}."))
-        code = b"".join(read_sources(files[name]).values()) if name in files else b""
-        hashes[name] = hashlib.sha256(repr(options).encode() + code).hexdigest()
-    return hashes

@@ -14,6 +14,7 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.meters.measures import VIOLATIONS
 from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefinitions
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import Placement, Reservation
@@ -34,8 +35,8 @@ class ViolationMeter(Meter):
 
     ignores_routine = True
 
-    def __init__(self, cluster: ObservedCluster) -> None:
-        self._cluster = cluster
+    def __init__(self, cluster: ObservedCluster, definitions: SharedDefinitions) -> None:
+        self._cluster, self._definitions = cluster, definitions
         #: Whether a sample has had a hard affinity rule. Until then, nothing is measured.
         self._has_rules = False
         self._moves = deque[_RecentMove]()
@@ -57,10 +58,12 @@ class ViolationMeter(Meter):
                 self._moves.append(_RecentMove(old, new.id, api.after(self._cluster.events.now, LONGEST_PARTING)))
 
     def sample(self, view: SchedulerView | None) -> dict[str, float]:
-        self._has_rules |= view is not None and view.has_hard_affinity
+        if view is not None:
+            self._has_rules |= self._definitions.show_hard_rules(view).has_hard_affinity
+            self._definitions.compare_hard_rules(view)
         if not self._has_rules:
             return {}
-        view = self._cluster.current_view()
+        view = self._definitions.show_hard_rules(self._cluster.current_view())
         while self._moves and self._moves[0].until <= view.now:
             self._moves.popleft()
             self._snapshot = None

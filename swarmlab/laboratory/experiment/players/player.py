@@ -116,7 +116,7 @@ def create_player(
         metrics = RunMetrics(run, pool, prepared.specs, counts, prepared.end, on_sample)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
         pool_player = play(run, pool, prepared.rejected, metrics, on_record, spans)
-        metrics.complete(WorkMeter(at_best, pool, pool_player.progress), PluginMeter(pool))
+        metrics.complete(WorkMeter(at_best, pool, pool_player.progress), PluginMeter(pool, metrics.definitions))
         return pool, pool_player, metrics
     settings = find_settings(run.parameters, host)
     cluster = found_virtual_cluster(
@@ -163,7 +163,8 @@ def create_player(
         metrics.tasks.add_placements([(cluster.events.start, cluster.events.start)] * cluster.view.count(api.Task))
     usage = UsageMeter(trace, cluster, player, run.warmup, [node.id for node in nodes]) if trace.usage else None
     power = PowerMeter(cluster, run.warmup, usage) if has_meter else None
-    work, plugins = WorkMeter(at_best, cluster, player.progress), PluginMeter(cluster, power.periods if power else ())
+    work = WorkMeter(at_best, cluster, player.progress)
+    plugins = PluginMeter(cluster, metrics.definitions, power.periods if power else ())
     metrics.complete(usage, scene, work, power, plugins, read_shares=usage.read_node_shares if usage else None)
     if prepared.rollouts and prepared.started:
         from swarmlab.laboratory.experiment.platforms.opt_in import OptInRollouts

@@ -43,13 +43,13 @@ _RUNNING = api.TaskStatus(state=api.TaskState.RUNNING)
 def is_pool_run(run: Run, trace: Trace, host: Host) -> bool:
     """Return whether only the queue and the free amounts of one machine decide when the jobs run."""
     hooks, strategy = host.hooks, type(host.strategy)
-    functions = [one for some in hooks.by_hook.values() for one in some]
+    functions = [one for each in (host, *host.measuring_hosts) for some in each.hooks.by_hook.values() for one in some]
     speeds = hooks.speeds if hooks.speeds and any(job.max_size for job in trace.jobs) else ()
     return (
         len(trace.machines) == len(hooks.queues) == 1
         and len(trace.jobs) == len(trace)
         and len(np.unique(trace.job[trace.job >= 0])) == len(trace)
-        and not (trace.events or run.regret or host.measuring_hosts or (trace.lifetime == ENDLESS).any())
+        and not (trace.events or run.regret or (trace.lifetime == ENDLESS).any())
         and not needs_gate(trace.jobs)
         and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
         and all(map(_to_units, [trace.machines[0].resources, *(kind.resources for kind in trace.kinds)]))

@@ -1,0 +1,70 @@
+"""Judges what the arms of an A/B test define for themselves, in spite of the shared definitions."""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+
+from msgspec.structs import replace
+
+from swarmlab.laboratory.ab.caveats import RunPairs
+from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
+from swarmlab.laboratory.ab.regression import UNJUDGED
+from swarmlab.laboratory.ab.summary import join_texts
+from swarmlab.laboratory.ab.trial_report import TrialPlan
+from swarmlab.laboratory.experiment.runs import MODELS, Arm, RunResult
+
+
+def judge_definitions(
+    comparison: Comparison, plan: TrialPlan, arms: tuple[Arm, Arm], runs: RunPairs, stateful: Collection[str]
+) -> Comparison:
+    """Return the comparison with a warning for each arm whose definition differs. `judge_version` has its own.
+
+    It is inconclusive if it rests on a gain that each arm computes for itself.
+    """
+    warnings = []
+    for arm, own in zip(arms, zip(*runs, strict=True), strict=True):
+        if names := sorted(_find_redefined(own).difference(stateful)):
+            whose = "the candidate's" if plan.accepts_metrics else "the first arm's"
+            remedy = "" if plan.accepts_metrics else " To use the candidate's, add --accept-metrics."
+            warnings.append(
+                f"{arm.label} defines {join_texts(names)} differently, and {whose} definition counts.{remedy}"
+            )
+    gains = [effect.metric for effect in comparison.judged if effect.verdict == BETTER]
+    if not any(model in stateful for model in MODELS):
+        gains = [name for name in gains if name in stateful]
+    doubted = "" if plan.accepts_metrics or comparison.verdict == WORSE else join_texts(gains)
+    if doubted:
+        warnings.append(f"No shared definition can compute {doubted} for all arms. To trust it, add --accept-metrics.")
+        comparison = comparison.without_gains().with_verdict(
+            INCONCLUSIVE, f"it computes {doubted} for itself", UNJUDGED
+        )
+    return replace(comparison, warnings=(*warnings, *comparison.warnings))
+
+
+def _find_redefined(runs: Iterable[RunResult]) -> set[str]:
+    return {name for run in runs for name in run.definitions.redefined}
+
+
+def find_partial_expectations(runs: Sequence[RunResult]) -> set[str]:
+    """Return the expectations against which only some arms are checked, given one run of each arm."""
+    if any(run.strategy_expectations is None for run in runs):
+        return set()
+    counts = Counter(key for run in runs for key in run.strategy_expectations or ())
+    return {key for key, count in counts.items() if count < len(runs)}
+
+
+def without_expectations(run: RunResult, keys: Collection[str]) -> RunResult:
+    """Return the result as if the run had not been checked against these expectations."""
+    failures = _count_failures(run, keys)
+    return run.with_metrics({"unmet": run.metrics["unmet"] - failures}) if failures else run
+
+
+def describe_uncounted(arm: Arm, runs: Iterable[RunResult], keys: Collection[str]) -> list[str]:
+    """Return a warning if the arm fails one of these expectations."""
+    if not any(_count_failures(run, keys) for run in runs):
+        return []
+    return [f"{arm.label} fails an expectation that does not count, since its list of strategies omits another arm."]
+
+
+def _count_failures(run: RunResult, keys: Collection[str]) -> int:
+    return sum(count for key, count in (run.strategy_expectations or {}).items() if key in keys)
