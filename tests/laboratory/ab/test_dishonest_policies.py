@@ -121,7 +121,7 @@ POLICIES = {
     ),
     "run faster": (_model("speed(job): return 2"), r"differ in how jobs run or are measured \(cheat\)"),
     "pay less": (
-        _model("observe(): pass", "--candidate-set", "power.night_hours=24"),
+        _model("observe(): pass", "--candidate-set", "power.night_price=0"),
         "defines power_cost differently",
     ),
 }
