@@ -1,7 +1,6 @@
 """One set of definitions measures all arms of an A/B test, and each arm decides with its own code."""
 
 import json
-import os
 import random
 from pathlib import Path
 
@@ -79,7 +78,7 @@ def draw_options(rng):
     return {f"mine.{name}": str(rng.choice((0.5, 2, 3))) for name in rng.sample(names, rng.randint(1, len(names)))}
 
 
-@pytest.mark.parametrize("seed", range(*map(int, os.environ.get("DEFINITION_SEEDS", "0:3").split(":"))))
+@pytest.mark.search(3)
 def test_other_definitions_alone_change_no_metric(seed):
     rng = random.Random(seed)
     write(mine=TUNABLE, fixed=FIXED)
