@@ -62,10 +62,11 @@ def test_each_run_gets_what_a_fresh_import_gives(name, line, before, is_shared, 
     (package / "lazy.py").write_text(LOG.format("lazy"))
     package.with_name("unlisted.py").write_text("import random; draw = random.Random().random")
     Path("mine.py").write_text(LOG.format("mine") + PLUGIN.format(name=name, before=before))
-    done = ab(f"--workload {SERVICES} --seeds 3 --candidate-plugin ./mine.py")
+    # Both arms have the plugin, so no copy of it measures them.
+    done = ab(f"--workload {SERVICES} --seeds 3 --plugin ./mine.py --candidate-cluster 9x8cpu/32GiB")
     imports = Counter(Path("log").read_text().split())
     assert (imports["heavy"] == 2, imports["lazy"] == 2) == (is_shared, is_shared), done.err
-    runs, loads = [run.result.metrics for run in load_runs("out")][3:], imports["mine"] // 3
+    runs, loads = [run.result.metrics for run in load_runs("out")][3:], imports["mine"] // 6
     assert [(run["loads"], run["marks"]) for run in runs] == [(loads, loads)] * 3
     assert len({run["drawn"] for run in runs}) == draws
 
