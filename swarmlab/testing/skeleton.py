@@ -123,7 +123,7 @@ aim = "goal_cost:lower"  # The objective: A/B tests judge the plugin by its tota
 @hookimpl
 def swarmlab_cost(node: NodeView) -> float:
     """Return the cost of a node with its proposed tasks. The strategy `optimal` minimizes the sum over all nodes."""
-    price = float(node.labels.get("price", 1))
+    price = float(node.labels.get("price", 0))
     return price * sum(task.cpus for task in node.tasks)
 ''',
     "observe": '''"""Plugin {name}: prints decisions to standard error."""

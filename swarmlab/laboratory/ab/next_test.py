@@ -34,6 +34,7 @@ _TEMPLATES = {
     "swarmlab_affinity": "--affinity",
     "swarmlab_rebalance": "--rebalance",
     "swarmlab_scale_down": "--scale-down",
+    "swarmlab_cost": "--cost",
 }
 _KEYS = "'swarmlab help scenario-files' lists the keys."
 
