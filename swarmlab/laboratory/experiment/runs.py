@@ -219,7 +219,7 @@ class NodeOverload(NamedTuple):
 class RunDefinitions(api.Value, frozen=True, kw_only=True):
     """What the own plugins of a run define, beside the definitions that all arms share."""
 
-    #: The custom metrics and the `MODELS` for which they have had a result.
+    #: The custom metrics and the `MODELS` for which they have had a result. A renamed metric has both names.
     own: tuple[str, ...] = ()
     #: Those of `RunReasons.unequal_measures` for which they have a definition.
     redefined: tuple[str, ...] = ()

@@ -229,6 +229,15 @@ def test_only_a_changed_cost_beside_a_score_is_untested(judge_change, old, new, 
     assert judge_change(RENT + SSD_SCORE, old, new, "--workload=priced.yml").get("basis") == basis
 
 
+ONE = "@hookimpl\ndef swarmlab_%s(): return {'kept': 5, 'one': 1}"
+
+
+@pytest.mark.parametrize("hook", ["measure", "metrics"])
+@pytest.mark.parametrize(("new", "basis"), [("'unit': 1", None), ("'unit': 2", "unjudged change")])
+def test_a_renamed_metric_is_not_lost(judge_change, hook, new, basis):
+    assert judge_change(ONE % hook, "'one': 1", new, ONE_CPU).get("basis") == basis
+
+
 def test_a_change_does_not_select_the_strategy_of_its_test(judge_change):
     flipped = "else 9\n@hookimpl\ndef swarmlab_filter(node): return True"
     found = judge_change(RENT, "else 0", flipped, "--workload=priced.yml --set=effort=0.01")

@@ -179,7 +179,9 @@ class CustomMetrics(Meter):
         for name in (copied.keys() - hosts.keys()) & set(AVAILABILITY):
             result = result.without_metric(name)  # The built-in one is no substitute for the value that this arm lacks.
         result = self._with_notes(result)
-        self._definitions.add_own_metrics(own)
+        own_series = {name: self._read_series(name, self._own) for name in own}
+        copied_series = {name: self._read_series(name, host) for name, host in copied.items()}
+        self._definitions.add_own_metrics(own_series, copied_series)
         if result.reasons is not None and self._copies:
             unobserved = []
             for name, host in {**own, **copied}.items():

@@ -9,7 +9,7 @@ through these copies. The arm's own plugins are called too, so that the report c
 
 import math
 import random
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 import numpy as np
 from msgspec.structs import replace
@@ -129,16 +129,18 @@ class SharedDefinitions:
         if is_defined:
             self._defined.add(metric)
 
-    def add_own_metrics(self, names: Iterable[str]) -> None:
-        """Record custom metrics that the own plugins have given."""
-        self._own_metrics.update(names)
+    def add_own_metrics(self, own: Mapping[str, object], shared: Mapping[str, object]) -> None:
+        """Record the custom metrics of the own plugins, and the shared ones that they give under a new name."""
+        added = [values for name, values in own.items() if name not in shared]
+        renamed = [name for name, values in shared.items() if values in added]
+        self._own_metrics.update(own, renamed)
 
     def share_metrics(
         self, own: PluginMetrics, result: RunResult, node_periods: Sequence[NodePeriod], view: SchedulerView | None
     ) -> PluginMetrics:
         """Return the results of `swarmlab_metrics` that count, given those of the own plugins."""
         own_values = {name: value for _, values in own for name, value in values.items()}
-        self.add_own_metrics(own_values)
+        self._own_metrics.update(own_values)
         if self._shared is None or METRICS not in self._own.shared_hooks:
             return own
         if self._view_host:  # The view may be older than the last sample.
@@ -161,7 +163,9 @@ class SharedDefinitions:
         for plugin, given in sorted(shared, key=lambda pair: pair[0] == POWER):  # Others may replace its metrics.
             for name, value in given.items():
                 chosen.setdefault(name, (plugin, value))
-        for name in _list_unequal(values, {name: value for name, (_, value) in chosen.items()}):
+        shared_values = {name: value for name, (_, value) in chosen.items()}
+        self.add_own_metrics(values, shared_values)
+        for name in _list_unequal(values, shared_values):
             plugins = [plugin for plugin, given in (*shared, *own) if name in given]
             self.add_difference(name, chosen[name][0] if name in chosen else plugins[0], is_defined=name in values)
         results = [(plugin, {name: value}) for name, (plugin, value) in chosen.items() if name not in stateful]
