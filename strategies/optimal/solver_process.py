@@ -30,7 +30,7 @@ _LONGEST_TIMEOUT = 2e6
 
 
 def has_solver() -> bool:
-    """Return whether OR-Tools is installed. It may come later than a new version of Python."""
+    """Return whether OR-Tools is installed. With Python 3.15, it has no wheel for Linux on ARM."""
     return importlib.util.find_spec("ortools") is not None
 
 
@@ -53,7 +53,7 @@ class Solver:
         if not 0 <= seed < 2**31:
             raise PluginError(name, "", f"seed is {seed}, wanted 0 to {2**31 - 1}")
         if not has_solver():
-            reason = "needs OR-Tools, which is not installed: pip install 'ortools>=9.15' (for Python 3.14)"
+            reason = "needs OR-Tools, which is not installed: pip install ortools; on Linux for ARM, use Python 3.14"
             raise PluginError(name, "", reason)
         self._name, self._wait = name, wait
         #: Recent searches of `answer`, and when the last one began.

@@ -84,16 +84,22 @@ def _rows(machine: TraceMachine, kinds: Sequence[TaskKind]) -> list[ContentRow]:
 def require_solver() -> None:
     """Raise `Unsupported` if OR-Tools is missing. Call it before a long run."""
     if importlib.util.find_spec("ortools") is None:
-        raise api.Unsupported(
-            "the proof of a bound needs OR-Tools, which is not installed: pip install 'ortools>=9.15' (for Python 3.14)"
-        )
+        reason = "needs OR-Tools, which is not installed: pip install ortools; on Linux for ARM, use Python 3.14"
+        raise api.Unsupported(f"the proof of a bound {reason}")
+
+
+def create_linear_program() -> Any:
+    """Return an empty program for GLOP, the linear solver of OR-Tools."""
+    try:
+        from ortools.linear_solver.python import pywraplp
+    except ImportError:  # OR-Tools 9 has the module one level higher.
+        from ortools.linear_solver import pywraplp
+    return pywraplp.Solver.CreateSolver("GLOP")
 
 
 def find_prices(rows: Sequence[ContentRow], lifetimes: Sequence[int]) -> TaskPrices:
     """Return the prices with the highest bound for these tasks, except for `GAP`."""
-    from ortools.linear_solver import pywraplp
-
-    program: Any = pywraplp.Solver.CreateSolver("GLOP")
+    program = create_linear_program()
     scale = max(lifetimes)
     demands = [program.Constraint(lifetime / scale, program.infinity()) for lifetime in lifetimes]
     program.Objective().SetMinimization()

@@ -33,6 +33,13 @@ def test_without_an_address_a_new_cluster_starts(ray: Mock) -> None:
     assert {"address": "local", "num_cpus": 3}.items() <= ray.init.call_args.kwargs.items()
 
 
+def test_without_ray_the_error_names_the_python_that_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "ray", None)
+    result = run_command(["ab", "--candidate", "binpack", "--backend", "ray"])
+    assert result.code == Exit.INVALID
+    assert "run 'pip install ray' in an environment of Python 3.14" in result.err
+
+
 def test_a_failed_connection_is_no_verdict(ray: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAY_ADDRESS", "head:6379")
     ray.init.side_effect = RuntimeError("a token\nis missing")

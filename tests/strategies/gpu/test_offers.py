@@ -21,6 +21,7 @@ from swarmlab.api import (
     generic_amount,
 )
 from swarmlab.plugin import Host
+from swarmlab.studies.reproduce.machine_bound import create_linear_program
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 GIB = 1 << 30
@@ -52,8 +53,7 @@ def place(harness, name="t", **needs):
 
 def fewest_devices(shares):
     """Solve the linear program with every content of a device as a column."""
-    pywraplp = pytest.importorskip("ortools.linear_solver.pywraplp")
-    solver = pywraplp.Solver.CreateSolver("GLOP")
+    solver = create_linear_program()
     counts = itertools.product(*(range(1000 // share + 1) for share in shares))
     contents = [each for each in counts if np.dot(each, list(shares)) <= 1000]
     devices = [solver.NumVar(0, solver.infinity(), "") for _ in contents]

@@ -188,9 +188,10 @@ def test_parameters_that_make_no_sense_are_refused(parameters: dict[str, Any], m
 
 def test_without_or_tools_choosing_it_is_a_clear_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
-    with pytest.raises(PluginError, match=r"optimal.*needs OR-Tools, which is not installed: pip install"):
+    reason = "needs OR-Tools, which is not installed: pip install ortools; on Linux for ARM, use Python 3.14"
+    with pytest.raises(PluginError, match=f"optimal.*{reason}"):
         Host.load("optimal")
-    with pytest.raises(Unsupported, match="needs OR-Tools, which is not installed"):
+    with pytest.raises(Unsupported, match=reason):
         require_solver()
 
 

@@ -288,7 +288,8 @@ class RayBackend(Backend[RunResult]):
         try:
             import ray
         except ImportError as error:
-            raise api.Unsupported("--backend ray needs Ray, which is not installed: pip install ray") from error
+            remedy = "run 'pip install ray' in an environment of Python 3.14, since Ray has no build for 3.15"
+            raise api.Unsupported(f"--backend ray needs Ray, which is not installed: {remedy}") from error
         self._ray: Any = ray
         address = os.environ.get("RAY_ADDRESS")
         own: dict[str, Any] = {} if address else {"num_cpus": jobs, "include_dashboard": False}
