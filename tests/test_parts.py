@@ -3,7 +3,9 @@
 import os
 import re
 import shlex
+import shutil
 import subprocess
+import sys
 from collections import Counter
 from pathlib import Path
 
@@ -19,6 +21,7 @@ def read_matrix(workflow, key):
 
 
 PARTS, SCHEDULED = read_matrix("ci.yml", "part"), read_matrix("long.yml", "target")
+PYTHONS = ("python3.14", "python3.15")
 LONG_SHARDS = [parse_part(target.replace(" SHARD=", ":")) for target in SCHEDULED if target.startswith("long")]
 
 
@@ -27,6 +30,8 @@ def run(tmp_path):
     """Return a function that runs `.ci/run` with a `make` that only prints its command, and fails for some."""
     (tmp_path / "make").write_text('#!/bin/bash\necho make "$@"\n! [[ $* =~ ^($FAILING)$ ]]\n')
     (tmp_path / "make").chmod(0o755)
+    for python in PYTHONS:
+        (tmp_path / python).symlink_to(shutil.which("true"))
 
     def run(*parts, failing="nothing"):
         environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}", "FAILING": failing}
@@ -55,6 +60,44 @@ def test_failed_parts_stop_no_other_and_are_named_last(run):
     assert done.stdout.endswith(":\n.ci/run check\n.ci/run slow:1/2\n")
 
 
+def test_a_missing_second_python_is_named_in_the_summary(run, tmp_path):
+    for python in PYTHONS:
+        (tmp_path / python).unlink()
+        (tmp_path / python).symlink_to(shutil.which("false"))
+    done = run("second-python", "quick")
+    assert (done.returncode, list_commands(done)) == (0, ["make test"])
+    assert re.search(r"== install.*\n== second-python: NOT RUN: there is no python3\.1[45] on the PATH", done.stdout)
+
+
+def test_the_second_python_is_the_other_version_in_an_environment_of_its_own(run, tmp_path):
+    first = subprocess.check_output([ROOT / ".venv/bin/python", "-V"], text=True)
+    [second] = (python for python in PYTHONS if python.removeprefix("python") not in first)
+    environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    command = subprocess.check_output([ROOT / ".ci/second-python", "test"], env=environment, text=True)
+    assert command == f"make --keep-going VENV=.venv/{second} PYTHON={second} test\n"
+
+
+@pytest.mark.parametrize(("working", "chosen"), [(PYTHONS, "python3.14"), (PYTHONS[1:], "python3.15"), ((), "python3")])
+def test_make_chooses_a_supported_python_that_runs(working, chosen, tmp_path):
+    for python in PYTHONS:
+        (tmp_path / python).symlink_to(sys.executable if python in working else shutil.which("false"))
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    words = ["make", "--dry-run", f"VENV={tmp_path}/new", "run"]
+    assert f"\n{chosen} -m venv " in subprocess.check_output(words, cwd=ROOT, env=environment, text=True)
+
+
+@pytest.mark.parametrize(
+    ("file", "is_repeated"),
+    [
+        ("tests/strategies/optimal/test_optimal.py", True),
+        ("tests/studies/reproduce/test_machine_bound.py", True),
+        ("tests/test_searches.py", False),
+    ],
+)
+def test_the_second_python_repeats_the_files_with_or_tools(file, is_repeated):
+    assert parse_part("solver").has_file(file) == is_repeated
+
+
 def test_nothing_runs_if_a_part_is_unknown(run):
     done = run("quick", "clean")
     assert (done.returncode, done.stdout) == (2, "")
@@ -77,9 +120,8 @@ def collect(*arguments):
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
 def test_the_parts_have_each_case_exactly_once(run):
-    """`make coverage` only measures some of them again."""
-    commands = list_commands(run())
-    commands.remove("make coverage")
+    """`make coverage` and `make second-python` only run some of them again."""
+    commands = [each for each in list_commands(run()) if each not in ("make coverage", "make second-python")]
     found = Counter()
     for command in commands:
         recipe = subprocess.check_output([*command.split(), "--dry-run", "TESTS="], cwd=ROOT, text=True)

@@ -15,11 +15,15 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [check, quick, coverage, "slow:1/5", "slow:2/5", "slow:3/5", "slow:4/5", "slow:5/5"]
+        part: [check, quick, coverage, second-python, "slow:1/5", "slow:2/5", "slow:3/5", "slow:4/5", "slow:5/5"]
     steps:
       - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # tests start earlier releases
+      - uses: actions/setup-python@v6
+        if: matrix.part == 'second-python'
+        with:
+          python-version: "3.15"
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
@@ -28,14 +32,17 @@ jobs:
         with:
           node-version: "26"
       - uses: mamba-org/setup-micromamba@v3 # for Kubernetes
-        if: startsWith(matrix.part, 'slow')
+        if: startsWith(matrix.part, 'slow') || matrix.part == 'second-python'
         with:
           init-shell: none
       - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
       # `make slow` loads kernel modules and starts Docker Engines, which need the machine's control groups.
       - run: sudo .ci/engine install
-        if: startsWith(matrix.part, 'slow')
+        if: startsWith(matrix.part, 'slow') || matrix.part == 'second-python'
       - run: sudo env "PATH=$PATH" .ci/run ${{ matrix.part }}
+      # `.ci/run` only reports a missing version. Here it is an error.
+      - run: .ci/second-python
+        if: matrix.part == 'second-python'
 
   readme:
     name: README (${{ matrix.os }}, Python ${{ matrix.python }}, ${{ matrix.libraries }} libraries)

@@ -22,6 +22,7 @@ jobs:
           - long SHARD=4/6
           - long SHARD=5/6
           - long SHARD=6/6
+          - second-python TARGETS=solver-long
           - interop
           - fleet
           - operations
@@ -31,6 +32,10 @@ jobs:
       - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # tests start earlier releases
+      - uses: actions/setup-python@v6
+        if: startsWith(matrix.target, 'second-python')
+        with:
+          python-version: "3.15"
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version

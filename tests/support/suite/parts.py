@@ -2,6 +2,7 @@
 
 Each case is in exactly one of `check`, `quick`, `slow` and `long`. `slow:K/N` is one of N shards of `slow`, and so is
 `long:K/N` of `long`. The part `coverage` runs the fast tests of some packages again, for core_coverage.py.
+`solver` and `solver-long` are the slow and the long cases that the second version of Python repeats.
 
 Each worker collects all cases of its part, so files without such a case are not imported.
 """
@@ -26,7 +27,13 @@ FILE_SECONDS = 0.5
 MOST_WORKERS = 12
 #: The workers of `make long`, and the file that it runs without them.
 LONG_WORKERS, OVERLAY_LOAD = 4, "tests/own_cluster/overlay/test_overlay_load.py"
-_WANTED = "check, quick, coverage, slow, long, or a shard such as slow:2/5"
+#: Words of a test file that may use OR-Tools or a process pool. A file that does so indirectly names it in a comment.
+SOLVER_WORDS = re.compile(
+    r"or-?tools|optimal|make.room|regret|\b_?solver|_solver|ceiling|prism|machine_bound|drawn_hosts|multiprocessing",
+    re.IGNORECASE,
+)
+_NAMES = ("check", "quick", "coverage", "slow", "long", "solver", "solver-long")
+_WANTED = f"{', '.join(_NAMES)}, or a shard such as slow:2/5"
 
 
 class Part(NamedTuple):
@@ -47,18 +54,20 @@ class Part(NamedTuple):
                 return _assign_files(self.name, self.shards)[file] == self.shard
             case "coverage":
                 return may_be_measured(ROOT / file)
+            case "solver" | "solver-long":
+                return SOLVER_WORDS.search((ROOT / file).read_text()) is not None
         return False
 
     def has_case(self, item: pytest.Item) -> bool:
         """Return whether a case of such a file is in this part."""
         if item.get_closest_marker("long"):
-            return self.name == "long" and self.has_file(item.nodeid.partition("::")[0])
+            return self.name in ("long", "solver-long") and self.has_file(item.nodeid.partition("::")[0])
         match self.name:
-            case "long":
+            case "long" | "solver-long":
                 return False
             case "quick":
                 return item.get_closest_marker("slow") is None
-            case "slow":
+            case "slow" | "solver":
                 return item.get_closest_marker("slow") is not None
             case "coverage":
                 return is_measured(item)
@@ -66,7 +75,7 @@ class Part(NamedTuple):
 
 
 def parse_part(text: str) -> Part:
-    if text in ("check", "quick", "slow", "long", "coverage"):
+    if text in _NAMES:
         return Part(text, 1, 1)
     found = re.fullmatch(r"(slow|long):(\d+)/(\d+)", text)
     if not found or not 1 <= int(found[2]) <= int(found[3]):
@@ -126,7 +135,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
 
     if config.option.part.startswith("long"):
         return LONG_WORKERS
-    for_each_core = 2 if config.option.part.startswith("slow") else 1
+    for_each_core = 2 if config.option.part.startswith(("slow", "solver")) else 1
     return min(for_each_core * count_processors(), MOST_WORKERS)
 
 
