@@ -27,6 +27,7 @@ from swarmlab.control_plane.virtual.proof_counts import ProofCounter
 from swarmlab.control_plane.virtual.simulation import find_settings, load_simulation_host
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.component.virtual_time import RandomDuration
+from swarmlab.framework.compressed_files import write_output
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof
 from swarmlab.plugin.hosting.discovery.loading import DEFAULT_ALIASES, DEFAULT_PLUGINS, load_installed, with_offers
@@ -230,7 +231,7 @@ def play_scenario(
         proofs.on_record(line.event, line.fields)
     text = b"".join(line.encode() + b"\n" for line in run.cluster.log)
     if log is not None:
-        log.write_bytes(text)
+        write_output(log, text)
     return ScenarioResult(
         scenario=Path(name).stem,
         strategy=host.strategy.name,

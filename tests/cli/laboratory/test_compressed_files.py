@@ -58,6 +58,13 @@ def test_reports_and_exports_are_compressed():
     assert zstd.decompress(Path("run.om.zst").read_bytes()).endswith(b"# EOF\n")
 
 
+@pytest.mark.slow
+def test_the_log_of_a_scenario_is_compressed():
+    for name in ("log", "log.zst"):
+        run("sim", "run", "--scenario", SCENARIO, "--log", name)
+    assert zstd.decompress(Path("log.zst").read_bytes()) == Path("log").read_bytes() != b""
+
+
 def test_a_saved_run_has_only_its_own_log():
     for name in ("log.gz", "log.zst"):
         save(
