@@ -36,10 +36,10 @@ def test_an_older_minor_number_fits_and_nothing_else(api: Any, message: str) -> 
 
 def test_a_plugin_declares_its_api_as_a_strategy_does(tmp_path: Path) -> None:
     file = tmp_path / "mine.py"
-    file.write_text("from swarmlab.plugin import hookimpl\napi = (1, 8)\n@hookimpl\ndef swarmlab_filter(): ...\n")
-    with pytest.raises(PluginError, match=r"mine: the plugin is written for plugin API 1\.8, this is 1\.7; install"):
+    file.write_text("from swarmlab.plugin import hookimpl\napi = (1, 9)\n@hookimpl\ndef swarmlab_filter(): ...\n")
+    with pytest.raises(PluginError, match=r"mine: the plugin is written for plugin API 1\.9, this is 1\.8; install"):
         Host.load("spread", [str(file)])
-    file.write_text(file.read_text().replace("(1, 8)", "(1, 0)"))
+    file.write_text(file.read_text().replace("(1, 9)", "(1, 0)"))
     (row,) = [row for row in Host.load("spread", [str(file)]).list_plugins() if row.name == "mine"]
     assert (row.api, row.origin) == ("1.0", str(file))
 
@@ -86,7 +86,7 @@ HEAD = "from swarmlab.plugin import Option, Strategy, hookimpl\n"
         ),
         (
             "class Mine(Strategy):\n    name = 'm'\n    api = (2, 0)\n",
-            "Mine (mine.py, line 2) is written for plugin API 2.0, this is 1.7; install a swarmlab",
+            "Mine (mine.py, line 2) is written for plugin API 2.0, this is 1.8; install a swarmlab",
         ),
         (
             "class Mine(Strategy):\n    name = 'm'\n    async def score(self, group, nodes, view): ...\n",

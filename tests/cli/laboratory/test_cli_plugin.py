@@ -110,7 +110,7 @@ def test_what_is_installed(capsys: pytest.CaptureFixture[str]) -> None:
     rows = {row["name"]: row for row in json.loads(capsys.readouterr().out)}
     assert rows["flapping"]["hooks"] == ["swarmlab_filter"]
     assert rows["rebalance"] | {"hooks": []} == {
-        "name": "rebalance", "kind": "strategy", "api": "1.7", "origin": "swarmlab_strategies", "hooks": [],
+        "name": "rebalance", "kind": "strategy", "api": "1.8", "origin": "swarmlab_strategies", "hooks": [],
         "in_use": False,
     }  # fmt: skip
     assert "rebalance" in rows["rebalance"]["hooks"]

@@ -36,7 +36,7 @@ def test_without_an_address_a_new_cluster_starts(ray: Mock) -> None:
 def test_without_ray_the_error_names_the_python_that_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "ray", None)
     result = run_command(["ab", "--candidate", "binpack", "--backend", "ray"])
-    assert result.code == Exit.INVALID
+    assert result.code == Exit.REFUSED
     assert "run 'pip install ray' in an environment of Python 3.14" in result.err
 
 
