@@ -83,7 +83,9 @@ def fork_pools_by_default() -> None:
     the timeout of a live hook.
     """
     if sys.platform == "linux":
-        multiprocessing.set_start_method("fork", force=True)
+        # After `set_start_method`, a plugin's own call of it would fail. The default has no public setter.
+        contexts = multiprocessing.context._default_context
+        contexts._default_context = multiprocessing.get_context("fork")  # type: ignore[attr-defined]
 
 
 def _count_threads() -> int:

@@ -110,6 +110,12 @@ def test_a_simulation_has_the_result_of_threads(pool, function, flag, nodes_used
     assert simulate(write_strategy(tmp_path / "search.py", pool, function), flag) == nodes_used
 
 
+@pytest.mark.parametrize("flag", ["-q", "--debug"])
+def test_a_strategy_can_set_the_start_method(flag, nodes_used, tmp_path):
+    choice = "open_pool.cache_info().currsize or multiprocessing.set_start_method('spawn')"
+    assert simulate(write_strategy(tmp_path / "search.py", EXECUTOR, before=choice), flag) == nodes_used
+
+
 def test_a_replay_has_the_result_of_threads(tmp_path):
     def replay(name, pool):
         strategy = write_strategy(tmp_path / name, pool, "rate_by_settings")
