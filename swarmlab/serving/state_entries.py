@@ -30,7 +30,7 @@ _DEFAULTS = RebalancerState()
 _DISABLED, HARD_TERMS = "plugin.disabled.", "plugin.terms."
 
 
-class ProcessReport(api.Value, frozen=True):
+class ProcessReport(api.Value, frozen=True, omit_defaults=False):
     """What a running `attach` publishes for commands that cannot reach its socket."""
 
     host: str
@@ -38,7 +38,7 @@ class ProcessReport(api.Value, frozen=True):
     #: It has applied a pause, and no move is under way.
     is_at_rest: bool
     status: api.RebalanceStatus
-    #: Names of its plugins.
+    #: Names of its plugins. Also written if empty, since 0.13.0 takes a report without it for an older one.
     plugins: tuple[str, ...] = ()
 
 

@@ -272,6 +272,13 @@ async def test_a_command_disables_a_plugin_of_attach_on_all_managers(start):
         assert len(process.registry.hooks.limits) == 1
 
 
+async def test_a_report_without_plugins_has_the_field(start):
+    """Otherwise 0.13.0 warns that this process ignores `plugin disable`."""
+    async with start("m1") as (_, client):
+        report = shared_state.ProcessReport("m1", 0, True, await client.rebalance_status())
+    assert json.loads(msgspec.json.encode(report))["plugins"] == []
+
+
 @pytest.mark.parametrize("is_trial", [False, True])
 async def test_the_next_process_has_the_hard_terms_unless_a_dry_run_has_found_them(start, is_trial):
     state = PluginState(hard_terms={"pairs": {"db": ("cache",)}})
