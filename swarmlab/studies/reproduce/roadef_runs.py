@@ -24,7 +24,6 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.edges.file_replacement import replace_atomically
-from swarmlab.framework.compressed_files import open_output
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.studies.reproduce.roadef import (
     Ints64,
@@ -317,8 +316,8 @@ class _Writer:
         if self._path is None:
             return
         try:
-            with replace_atomically(self._path) as draft, open_output(self._path, draft) as file:
-                file.write(assignment_text(assignment).encode())
+            with replace_atomically(self._path) as draft:
+                draft.write_text(assignment_text(assignment))
         except OSError as error:
             raise api.StateError(f"{self._path}: cannot write the file: {error.strerror}") from error
 

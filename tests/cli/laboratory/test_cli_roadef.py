@@ -54,6 +54,12 @@ def test_one_instance(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert {"seconds", "cpu_seconds", "seed", "output", "peak_rss_bytes"} <= set(shown)
 
 
+def test_an_output_of_any_name_can_be_the_next_initial_file(folder: Path) -> None:
+    output = str(folder / "new.gz")
+    assert main(_words(folder, "--iterations", "100", "--output", output)) == 0
+    assert main([*_words(folder)[:-1], output, "--iterations", "100"]) == 0
+
+
 def test_one_instance_as_a_table(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(_words(folder, "--iterations", "20000", "--jobs", "2")) == 0
     lines = dict(line.split(maxsplit=1) for line in capsys.readouterr().out.splitlines())
