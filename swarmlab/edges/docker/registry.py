@@ -92,6 +92,18 @@ class _RegistryAdapter(HTTPAdapter):
         host, options = super().build_connection_pool_key_attributes(request, verify, cert)
         return host, {**options, "ssl_context": self._tls}
 
+    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
+        if urlsplit(proxy).scheme == "https":
+            options["proxy_ssl_context"] = self._tls
+        return super().proxy_manager_for(proxy, **options)
+
+    def cert_verify(self, conn: Any, url: str, verify: Any, cert: Any) -> None:
+        super().cert_verify(conn, url, verify, cert)
+        if conn.proxy is not None and conn.proxy.scheme == "https":
+            # urllib3 adds the request's authorities only after the proxy's handshake, and then reports an invalid file.
+            with suppress(OSError):
+                self._tls.load_verify_locations(conn.ca_certs, conn.ca_cert_dir)
+
 
 class _RegistrySession(requests.Session):
     """Has a timeout, trusts the usual authorities beside a registry's own, and never uses ~/.netrc."""

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import aiohttp
 import pytest
+import requests
 from docker.tls import TLSConfig
 from support.certificates import issue_certificate
 
@@ -152,6 +153,21 @@ def test_the_authority_of_one_registry_is_not_trusted_for_another(monkeypatch):
         request_registry(first, "own.pem", monkeypatch)
         with pytest.raises(api.ExecutorError, match="is not trusted"):
             read_registry(second)
+
+
+@pytest.mark.parametrize("variable", ["SSL_CERT_FILE", "REQUESTS_CA_BUNDLE"])
+@pytest.mark.parametrize(
+    ("certificate", "reason"),
+    [("valid", "Tunnel connection failed: 501"), *REFUSALS.items(), ("misnamed", "IP address mismatch")],
+)
+def test_the_proxy_of_a_registry_is_verified_likewise(variable, certificate, reason, monkeypatch):
+    """This proxy opens no tunnel, so its status 501 shows that the handshake has succeeded."""
+    monkeypatch.setenv(variable, "own.pem")
+    monkeypatch.setenv("no_proxy", "other.invalid")
+    with serve_https(certificate) as address, registry._RegistrySession(registry.RegistryBackoff()) as session:
+        monkeypatch.setenv("https_proxy", f"https://{address}")
+        with pytest.raises(requests.ConnectionError, match=reason):
+            session.get(f"https://{address}/v2/")
 
 
 # Servers
