@@ -4,7 +4,6 @@ import os
 import re
 import zlib
 from collections.abc import Iterator
-from compression import zstd
 from contextlib import suppress
 from io import BufferedReader, FileIO
 from pathlib import Path
@@ -12,7 +11,13 @@ from typing import Any, Self
 
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import AnyFrame, SnapshotStart, decode_frames
-from swarmlab.framework.compressed_files import COMPRESSIONS, ZSTD_OPTIONS, split_compression
+from swarmlab.framework.compressed_files import (
+    COMPRESSIONS,
+    ZstdError,
+    create_zstd_options,
+    import_zstd,
+    split_compression,
+)
 from swarmlab.framework.process.message_socket import LENGTH
 from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
 
@@ -38,11 +43,11 @@ class RecordingFile:
     def __init__(self, path: Path) -> None:
         self.path = path
         self._file: FileIO
-        self._stream: zstd.ZstdCompressor | zlib._Compress
-        self._flush_mode: Any
+        self._stream: Any
+        self._flush_mode: int
         if split_compression(path)[1] == ".zst":
-            self._stream = zstd.ZstdCompressor(options=ZSTD_OPTIONS)
-            self._flush_mode = zstd.ZstdCompressor.FLUSH_BLOCK
+            self._stream = import_zstd().ZstdCompressor(options=create_zstd_options())
+            self._flush_mode = self._stream.FLUSH_BLOCK
         else:
             self._stream = zlib.compressobj(_LEVEL, zlib.DEFLATED, _GZIP)
             self._flush_mode = zlib.Z_SYNC_FLUSH
@@ -136,7 +141,7 @@ def _decompress(path: Path) -> Iterator[bytes]:
             yield from _decompress_zstd(file) if is_zstd else _decompress_gzip(file)
     except OSError as error:
         raise api.StateError(f"{error.strerror}") from error
-    except (zlib.error, zstd.ZstdError) as error:
+    except (zlib.error, ZstdError) as error:
         raise api.StateError(f"{error}") from error
 
 
@@ -151,6 +156,6 @@ def _decompress_gzip(file: BufferedReader) -> Iterator[bytes]:
 
 
 def _decompress_zstd(file: BufferedReader) -> Iterator[bytes]:
-    with zstd.ZstdFile(file) as stream, suppress(EOFError):  # Its writer has not finished it.
+    with import_zstd().ZstdFile(file) as stream, suppress(EOFError):  # Its writer has not finished it.
         while data := stream.read1(_READ):
             yield data

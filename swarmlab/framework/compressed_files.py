@@ -5,16 +5,37 @@ import gzip
 import lzma
 import zlib
 from collections.abc import Callable, Iterator
-from compression import zstd
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, NamedTuple
 
-#: Without a checksum, a damaged file could be read as other data.
-ZSTD_OPTIONS = {int(zstd.CompressionParameter.checksum_flag): 1}
+from swarmlab.api.errors import Unsupported
+
+try:
+    from compression.zstd import ZstdError
+except ImportError:  # Python was built without libzstd. Only the use of such a file is an error.
+    ZstdError = OSError  # type: ignore[assignment, misc]
+
 #: What reading a truncated or damaged file raises.
-DECOMPRESSION_ERRORS = (EOFError, OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
+DECOMPRESSION_ERRORS = (EOFError, OSError, zlib.error, lzma.LZMAError, ZstdError)
+
+
+def import_zstd() -> Any:
+    """Return the module `compression.zstd`. Raises Unsupported if this Python lacks it."""
+    try:
+        from compression import zstd
+    except ImportError as error:
+        remedy = "build it with the headers of libzstd, or use gzip"
+        raise Unsupported(
+            f"a .zst file needs the module compression.zstd, which this Python lacks; {remedy}"
+        ) from error
+    return zstd
+
+
+def create_zstd_options() -> dict[int, int]:
+    """Return the options of a writer. Without a checksum, a damaged file could be read as other data."""
+    return {import_zstd().CompressionParameter.checksum_flag: 1}
 
 
 class Compression(NamedTuple):
@@ -37,8 +58,8 @@ COMPRESSIONS = {
     ".zst": Compression(
         "zstd",
         rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18",
-        zstd.open,
-        partial(zstd.open, mode="wb", options=ZSTD_OPTIONS),
+        lambda file: import_zstd().open(file),
+        lambda file: import_zstd().open(file, "wb", options=create_zstd_options()),
     ),
     ".bz2": Compression("bzip2", rb"BZh[1-9]", bz2.open, partial(bz2.open, mode="wb")),
     ".xz": Compression("xz", rb"\xfd7zXZ\0", lzma.open, partial(lzma.open, mode="wb")),

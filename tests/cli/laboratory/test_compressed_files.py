@@ -4,6 +4,8 @@ import bz2
 import gzip
 import json
 import lzma
+import subprocess
+import sys
 from compression import zstd
 from pathlib import Path
 
@@ -63,6 +65,20 @@ def test_the_log_of_a_scenario_is_compressed():
     for name in ("log", "log.zst"):
         run("sim", "run", "--scenario", SCENARIO, "--log", name)
     assert zstd.decompress(Path("log.zst").read_bytes()) == Path("log").read_bytes() != b""
+
+
+@pytest.mark.slow
+def test_a_python_without_libzstd_refuses_only_such_files():
+    program = "import sys; sys.modules['_zstd'] = None; from swarmlab.cli.main import main; sys.exit(main())"
+
+    def describe(name):
+        run("trace", "generate", WORKLOAD, name)
+        return subprocess.run([sys.executable, "-c", program, "trace", "info", name], capture_output=True, text=True)
+
+    assert describe("t.csv.gz").returncode == 0
+    refused = describe("t.csv.zst")
+    assert refused.returncode == 8
+    assert "build it with the headers of libzstd" in refused.stderr
 
 
 def test_a_saved_run_has_only_its_own_log():
