@@ -91,9 +91,9 @@ def require_solver() -> None:
 def create_linear_program() -> Any:
     """Return an empty program for GLOP, the linear solver of OR-Tools."""
     try:
-        from ortools.linear_solver.python import pywraplp
-    except ImportError:  # OR-Tools 9 has the module one level higher.
-        from ortools.linear_solver import pywraplp
+        pywraplp = importlib.import_module("ortools.linear_solver.python.pywraplp")
+    except ModuleNotFoundError:  # OR-Tools 9 has the module one level higher.
+        pywraplp = importlib.import_module("ortools.linear_solver.pywraplp")
     return pywraplp.Solver.CreateSolver("GLOP")
 
 
