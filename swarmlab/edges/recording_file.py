@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.control_plane.recording.frames import AnyFrame, SnapshotStart, decode_frames
 from swarmlab.framework.compressed_files import (
     COMPRESSIONS,
-    ZstdError,
+    DECOMPRESSION_ERRORS,
     create_zstd_options,
     import_zstd,
     split_compression,
@@ -141,7 +141,7 @@ def _decompress(path: Path) -> Iterator[bytes]:
             yield from _decompress_zstd(file) if is_zstd else _decompress_gzip(file)
     except OSError as error:
         raise api.StateError(f"{error.strerror}") from error
-    except (zlib.error, ZstdError) as error:
+    except DECOMPRESSION_ERRORS as error:
         raise api.StateError(f"{error}") from error
 
 
