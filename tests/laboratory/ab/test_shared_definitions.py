@@ -275,3 +275,31 @@ def test_a_queue_with_a_custom_metric_has_a_regression_test(pull_request):  # no
     pull_request({"mine.py": HEAD + code, "jobs.csv": JOBS}, "(1,", "(0,")
     found = run_ab(f"--queue=./mine.py --baseline-ref=HEAD {ONE_CPU}")
     assert (found["verdict"], found["values"]["one"]) == ("same", [1, 1])
+
+
+#: The terms of `db` are needed before its filter runs, but those of `late` only afterwards.
+NEEDS_STATE = """
+STATE = {}
+@hookimpl
+def swarmlab_filter(node):
+    STATE["seen"] = True
+    return True
+@hookimpl
+"""
+LATE_SERVICE = "events: [{at: 9s, deploy: {late: {replicas: 2}}}]"
+LATE_TERM = "def swarmlab_affinity(service): return [apart('late', 'late', hard=%s)] if service.name == 'late' else []"
+
+
+@pytest.mark.parametrize(
+    ("metric", "hook"),
+    [
+        ("goal_cost", "def swarmlab_cost(node): return len(node.tasks) and STATE['seen']"),
+        ("broken_affinity", LATE_TERM % "not STATE['seen']"),
+        ("hard_violations", LATE_TERM % "STATE['seen']"),
+    ],
+)
+def test_a_copy_that_lacks_state_fails_no_run(metric, hook):
+    write(mine=NEEDS_STATE + hook)
+    Path("site.yml").write_text(DISKS + LATE_SERVICE)
+    found = run_ab("--baseline=spread --candidate-plugin=./mine.py --workload=site.yml")
+    assert (found["seeds"], len(found["values"][metric])) == (2, 1)

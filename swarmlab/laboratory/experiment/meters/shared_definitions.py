@@ -9,7 +9,8 @@ through these copies. The arm's own plugins are called too, so that the report c
 
 import math
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 import numpy as np
 from msgspec.structs import replace
@@ -50,7 +51,6 @@ class SharedDefinitions:
         self._columns = SchedulerColumns() if self._view_host else None
         #: The last argument of `show`, and its result.
         self._shown: tuple[SchedulerView, SchedulerView] | None = None
-        self._shares_costs = self._is_shared(COST, GOAL_COST)
         #: {metric that the own plugins give otherwise than the copies: its plugin}
         self._unequal: dict[str, str] = {}
         #: The metrics that the own plugins define.
@@ -62,12 +62,24 @@ class SharedDefinitions:
         self._relaxed_rule = ""
 
     def _is_shared(self, hook: str, metric: str) -> bool:
-        return hook in self._own.shared_hooks and metric not in self._run.stateful_measures
+        is_stateful = metric in self._run.stateful_measures or metric in self._failed
+        return hook in self._own.shared_hooks and not is_stateful
+
+    @contextmanager
+    def _record_failure(self, metrics: Iterable[str]) -> Iterator[None]:
+        """End the block if a copy raises an exception. It may read the state of a hook that only the original runs."""
+        try:
+            yield
+        except LimitExceeded:
+            raise
+        except api.PluginError as error:
+            self._failed.update(metrics)
+            self._errors.append(str(error))
 
     @property
     def has_costs(self) -> bool:
         """Whether `compute_cost` may have a result."""
-        return bool(self._own.hooks.costs) or self._shares_costs
+        return bool(self._own.hooks.costs) or self._is_shared(COST, GOAL_COST)
 
     @property
     def calls(self) -> int:
@@ -89,24 +101,31 @@ class SharedDefinitions:
     def compute_cost(self, view: SchedulerView) -> dict[str, float]:
         """Return `goal_cost`, if there is a cost function."""
         own = _compute_cost(self._own, view)
-        if self._shared is None or not self._shares_costs:
-            return own
-        shared = _compute_cost(self._shared, self.show(view))
-        self._compare(COST, own, shared)
-        return shared
+        if self._shared is not None and self._is_shared(COST, GOAL_COST):
+            with self._record_failure([GOAL_COST]):
+                shared = _compute_cost(self._shared, self.show(view))
+                self._compare(COST, own, shared)
+                return shared
+        return own
 
     def measure_affinity(self, view: SchedulerView) -> dict[str, float]:
         """Return `broken_affinity`, if a task has a soft term."""
         own = view.measure_affinity()
-        if not self._is_shared(AFFINITY, BROKEN_AFFINITY):
-            return own
-        shared = self.show(view).measure_affinity()
-        self._compare(AFFINITY, own, shared)
-        return shared
+        if self._is_shared(AFFINITY, BROKEN_AFFINITY):
+            with self._record_failure([BROKEN_AFFINITY]):
+                shared = self.show(view).measure_affinity()
+                self._compare(AFFINITY, own, shared)
+                return shared
+        return own
 
     def show_hard_rules(self, view: SchedulerView) -> SchedulerView:
         """Return the view whose violations count."""
-        return self.show(view) if self._is_shared(AFFINITY, VIOLATIONS) else view
+        if self._is_shared(AFFINITY, VIOLATIONS):
+            with self._record_failure([VIOLATIONS]):
+                shown = self.show(view)
+                _ = shown.has_hard_affinity  # The view calls the hooks at the first read of its terms.
+                return shown
+        return view
 
     def compare_hard_rules(self, view: SchedulerView) -> None:
         """Record whether the own terms count other violations than the shared ones, or allow more."""
@@ -145,15 +164,10 @@ class SharedDefinitions:
             return own
         if self._view_host:  # The view may be older than the last sample.
             self._columns, self._shown = SchedulerColumns(), None
-        try:
+        with self._record_failure(own_values):
             shared = self._shared.measure(result.jobs, result.periods, node_periods, view and self.show(view))
-        except LimitExceeded:
-            raise
-        except api.PluginError as error:  # It may read the state of a hook that only the original runs.
-            self._failed.update(own_values)
-            self._errors.append(str(error))
-            return own
-        return self._choose_metrics(own, own_values, shared)
+            return self._choose_metrics(own, own_values, shared)
+        return own
 
     def _choose_metrics(self, own: PluginMetrics, values: Mapping[str, float], shared: PluginMetrics) -> PluginMetrics:
         """Return each metric from the first copy that has it, and the stateful ones from the own plugins."""
