@@ -11,7 +11,8 @@ from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.regression import UNJUDGED
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.runs import MODELS, Arm, RunResult
+from swarmlab.laboratory.experiment.runs import MODELS, USAGE, Arm, Run, RunResult
+from swarmlab.plugin.hosting.discovery.loading import to_plugin_name
 
 
 def judge_definitions(
@@ -19,7 +20,7 @@ def judge_definitions(
 ) -> Comparison:
     """Return the comparison with a warning for each arm whose definition differs. `judge_version` has its own.
 
-    It is inconclusive if it rests on a gain that each arm computes for itself.
+    It is inconclusive if it rests on a gain that each arm computes for itself, with other code or options.
     """
     warnings = []
     for arm, own in zip(arms, zip(*runs, strict=True), strict=True):
@@ -31,7 +32,7 @@ def judge_definitions(
             )
     gains = [effect.metric for effect in comparison.judged if effect.verdict == BETTER]
     if not any(model in stateful for model in MODELS):
-        gains = [name for name in gains if name in stateful]
+        gains = [name for name in gains if name in stateful and not _is_computed_alike(name, *runs[0])]
     doubted = "" if plan.accepts_metrics or comparison.verdict == WORSE else join_texts(gains)
     if doubted:
         warnings.append(f"No shared definition can compute {doubted} for all arms. To trust it, add --accept-metrics.")
@@ -39,6 +40,22 @@ def judge_definitions(
             INCONCLUSIVE, f"it computes {doubted} for itself", UNJUDGED
         )
     return replace(comparison, warnings=(*warnings, *comparison.warnings))
+
+
+def _is_computed_alike(metric: str, old: RunResult, new: RunResult) -> bool:
+    """Return whether both runs have this custom metric from the same plugin, and no plugin gives them their usage."""
+    plugin = new.measured_by.get(metric, "")
+    description = _describe_plugin(plugin, new.run)
+    if description is None or USAGE in new.run.shared_hooks:
+        return False
+    return description == _describe_plugin(plugin, old.run)
+
+
+def _describe_plugin(plugin: str, run: Run) -> object:
+    """Return a value that is equal for runs with the same code and options of a plugin; None if the run lacks it."""
+    specs = [spec for spec in run.plugins if to_plugin_name(spec) == plugin]
+    options = {key: value for key, value in run.parameters.items() if key.startswith(f"{plugin}.")}
+    return (run.checkout, specs, options) if specs else None
 
 
 def _find_redefined(runs: Iterable[RunResult]) -> set[str]:

@@ -303,3 +303,21 @@ def test_a_copy_that_lacks_state_fails_no_run(metric, hook):
     Path("site.yml").write_text(DISKS + LATE_SERVICE)
     found = run_ab("--baseline=spread --candidate-plugin=./mine.py --workload=site.yml")
     assert (found["seeds"], len(found["values"][metric])) == (2, 1)
+
+
+STACKED = """
+SCORED = []
+@hookimpl
+def swarmlab_score(node): SCORED.append(1)
+@hookimpl
+def swarmlab_measure(cluster): return {"stacked": (any(SCORED) * max(len(n.tasks) for n in cluster.nodes), "higher")}
+"""
+ON_SSD = "@hookimpl\ndef swarmlab_affinity(): return [parse_term('node.labels.disk==ssd')]\n"
+NO_USAGE = "@hookimpl\ndef swarmlab_usage(): return None"
+
+
+@pytest.mark.parametrize(("code", "verdict"), [(ON_SSD, "better"), (ON_SSD + NO_USAGE, "inconclusive")])
+def test_a_stateful_metric_that_all_arms_compute_alike_is_trusted(code, verdict):
+    write(stacked=STACKED, mine=code)
+    found = run_ab("--plugin=./stacked.py --candidate-plugin=./mine.py --workload=disks.yml")
+    assert (found["verdict"], found["values"]["stacked"]) == (verdict, [1, 2])
