@@ -9,9 +9,9 @@ import os
 import random
 import secrets
 import sys
-from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, Sequence, ValuesView
+from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from contextlib import suppress
-from functools import cached_property
+from functools import cache, cached_property
 from importlib import import_module
 from importlib.util import resolve_name
 from types import CodeType, GetSetDescriptorType, MappingProxyType
@@ -26,6 +26,8 @@ from swarmlab.plugin.hosting.discovery.loading import SHIPPED
 
 _PLAIN = (type(None), bool, int, float, complex, str, bytes)
 _IMPORT_FUNCTIONS = frozenset({"import_module", "__import__", "spec_from_file_location"})
+#: The instructions that name a global variable. The body of a class reads one by `LOAD_NAME`.
+_GLOBAL_ACCESSES = frozenset({"LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME"})
 #: Members that Python adds to a class or module, some of them at its first use.
 _ADDED = frozenset({"__builtins__", "__loader__", "__spec__", "__slotnames__", "__firstlineno__", "_abc_impl"})
 _ADDED |= {"__annotations__", "__annotations_cache__", "__annotate_func__", "__warningregistry__"}
@@ -108,7 +110,7 @@ def _list_parts(one: object) -> Iterable[object]:
         closure = inspect.getclosurevars(one).nonlocals
         if _is_installed(str(one.__globals__.get("__name__"))):  # It may wrap a function of the user.
             return one.__module__, one.__qualname__, closure
-        named = [one.__globals__.get(name) for name in list_code_names(one.__code__)]
+        named = [one.__globals__.get(name) for name in _list_global_names(one.__code__)]
         imported = _FunctionImports(one.__code__, one.__globals__.get("__package__"))
         return one.__code__, named, imported, closure, one.__defaults__, one.__kwdefaults__, vars(one)
     if inspect.ismodule(one):
@@ -141,7 +143,7 @@ def find_variables(given: object) -> dict[str, object]:
 def _list_variables(one: object) -> Iterator[tuple[str, object]]:
     """Yield (qualified name, value) for the variables of a function, class or module of the user."""
     if inspect.isfunction(one) and not _is_installed(home := str(one.__globals__.get("__name__"))):
-        yield from _list_globals(home, one.__globals__, list(list_code_names(one.__code__)))
+        yield from _list_globals(home, one.__globals__, one.__code__)
         for name, value in inspect.getclosurevars(one).nonlocals.items():
             yield f"the variable {name} of {one.__name__}", value
         yield f"a default argument of {one.__name__}", (one.__defaults__, one.__kwdefaults__)
@@ -152,12 +154,22 @@ def _list_variables(one: object) -> Iterator[tuple[str, object]]:
         yield from ((f"{one.__name__}.{name}", value) for name, value in _list_module_state(one))
 
 
-def _list_globals(home: str, members: Mapping[str, object], names: Sequence[str]) -> Iterator[tuple[str, object]]:
-    """Yield the global variables with these names, also those of the user's modules among them."""
-    for name in filter(members.__contains__, names):
+def _list_globals(home: str, members: Mapping[str, object], code: CodeType) -> Iterator[tuple[str, object]]:
+    """Yield the global variables that code names, also those of the user's modules among them."""
+    names = set(list_code_names(code))
+    for name in filter(members.__contains__, _list_global_names(code)):
         yield f"{home}.{name}", (value := members[name])
         if inspect.ismodule(value) and not _is_installed(value.__name__):
             yield from ((f"{value.__name__}.{key}", each) for key, each in _list_members(value) if key in names)
+
+
+@cache
+def _list_global_names(code: CodeType) -> tuple[str, ...]:
+    """Return the global names of code and of its inner functions. An attribute, as in `node.tasks`, is none."""
+    names = [one.argval for one in dis.get_instructions(code) if one.opname in _GLOBAL_ACCESSES]
+    for inner in filter(inspect.iscode, code.co_consts):
+        names += _list_global_names(inner)
+    return tuple(dict.fromkeys(names))
 
 
 def _list_module_state(module: object) -> list[tuple[str, object]]:
