@@ -6,6 +6,7 @@ import inspect
 import io
 import logging
 import os
+import pickle
 import random
 import secrets
 import sys
@@ -15,7 +16,7 @@ from functools import cache, cached_property
 from importlib import import_module
 from importlib.util import resolve_name
 from types import CodeType, GetSetDescriptorType, MappingProxyType
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
 import numpy as np
 
@@ -28,6 +29,8 @@ _PLAIN = (type(None), bool, int, float, complex, str, bytes)
 _IMPORT_FUNCTIONS = frozenset({"import_module", "__import__", "spec_from_file_location"})
 #: The instructions that name a global variable. The body of a class reads one by `LOAD_NAME`.
 _GLOBAL_ACCESSES = frozenset({"LOAD_GLOBAL", "STORE_GLOBAL", "DELETE_GLOBAL", "LOAD_NAME"})
+#: A longer container is hashed by `_PlainPickler` if possible, which is far faster than a walk in Python.
+_LONGEST_WALKED = 100
 #: Members that Python adds to a class or module, some of them at its first use.
 _ADDED = frozenset({"__builtins__", "__loader__", "__spec__", "__slotnames__", "__firstlineno__", "_abc_impl"})
 _ADDED |= {"__annotations__", "__annotations_cache__", "__annotate_func__", "__warningregistry__"}
@@ -47,6 +50,13 @@ class _FunctionImports(NamedTuple):
 
     code: CodeType
     package: str | None
+
+
+class _PlainPickler(pickle.Pickler):
+    """Writes only numbers, texts and the built-in containers. Its output is hashed, and never loaded."""
+
+    def reducer_override(self, obj: object) -> NoReturn:
+        raise pickle.PicklingError(type(obj).__name__)
 
 
 def hash_object(given: object) -> str:
@@ -100,6 +110,10 @@ def _list_state_parts(one: object) -> Iterable[object]:
         return _list_module_state(one)
     if inspect.isfunction(one):
         return [*_list_parts(one), *(value for _, value in _list_variables(one))]
+    if isinstance(one, dict | list | tuple | set) and len(one) > _LONGEST_WALKED:
+        with suppress(pickle.PicklingError, RecursionError):
+            _PlainPickler(content := io.BytesIO()).dump(one)
+            return [hashlib.sha256(content.getvalue()).digest()]
     return _list_parts(one)
 
 

@@ -8,6 +8,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.laboratory import compare
+from swarmlab.laboratory.object_digests import _list_state_parts
 
 SETTING = "poisson:rate=1/s,tasks=6,cpu=1", "4x8cpu/32GiB"
 HEAD = "import functools, itertools, random, numpy\nfrom swarmlab.plugin import Strategy, hookimpl\n"
@@ -46,6 +47,8 @@ def read_last_run(first_seed=1, **given):
         (SCORE.format("", "global last; last = node.name"), "last"),
         ("seen = []" + SCORE.format("", "class Probe: seen.append(1)"), "seen"),
         ("seen = []" + SCORE.format("", "any(seen.append(1) for _ in 'a')"), "seen"),
+        ("rows = [[0] for _ in range(999)]" + SCORE.format("", "rows[500][0] += 1"), "rows"),
+        ("seen = []\nrows = [0] * 999 + [lambda: seen.append(1)]" + SCORE.format("", "rows[-1]()"), "rows, seen"),
         ("kept = []" + SCORE.format("", "kept.append(node)"), "kept"),
         ("table = numpy.zeros(2)" + SCORE.format("", "table[0] += 1"), "table"),
         ("dice = random.Random(1)" + SCORE.format("", "return dice.random()"), "dice"),
@@ -103,6 +106,7 @@ def test_so_is_a_file_with_state_in_a_module_that_the_program_can_import():
         "import ctypes\nhandle = ctypes.pointer(ctypes.c_int(1))" + SCORE.format("", "return handle[0]"),
         SCORE.format("", "from helper import PRICE; import colorsys; return PRICE"),
         "tasks = (number for number in range(3))" + SCORE.format("", "return len(node.tasks)"),
+        "rows = {str(at): (at, [0.5]) for at in range(999)}" + SCORE.format("", "return rows['7'][0]"),
         SCORE.format("", "return random.random()"),
         SCORE.format("", "return numpy.random.random()"),
         "from random import random as draw" + SCORE.format("", "return draw()"),
@@ -120,3 +124,8 @@ def test_the_global_generator_gives_each_seed_other_numbers():
     plugin = run_cell("@hookimpl\ndef swarmlab_metrics(): return {'drawn': random.random()}\nit = swarmlab_metrics")
     runs = compare(*SETTING, candidate="binpack", plugins=plugin, seeds=2, skip_estimates=True).runs
     assert len({run["drawn"] for run in runs}) == 2
+
+
+def test_a_large_table_is_not_walked_after_each_run():
+    rows = {str(at): (at, [0.5]) for at in range(999)}
+    assert len(list(_list_state_parts(rows))) == 1
