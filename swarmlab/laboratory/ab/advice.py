@@ -10,7 +10,7 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.laboratory.ab.aims import GENERAL_AIMS
 from swarmlab.laboratory.ab.comparison import KUBERNETES, UNTESTED, Comparison
-from swarmlab.laboratory.ab.metric_changes import BETTER, SAME, WORSE, MetricChange
+from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.next_test import suggest_reboots
 from swarmlab.laboratory.ab.run_commands import write_run_command
 from swarmlab.laboratory.ab.summary import describe_change, format_amount, with_headline
@@ -177,8 +177,8 @@ def _explain_same(comparison: Comparison) -> str:
     """Return why no metric decides; empty if the first sentence says it."""
     if comparison.verdict != SAME or comparison.gates or comparison.cannot_differ or not comparison.judged:
         return ""
-    if comparison.identical:
-        return ""  # A note has the reason.
+    if comparison.identical or any(effect.verdict == INCONCLUSIVE for effect in comparison.judged):
+        return ""  # A note, or the first sentence, has the reason.
     changed = [effect for effect in comparison.judged if effect.difference and effect.verdict == SAME]
     if not changed:
         how = (

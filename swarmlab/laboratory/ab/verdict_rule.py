@@ -107,10 +107,16 @@ def apply_rule(
     if _with_verdict(judged, BETTER):
         return decided
     ruling = _weigh_price(decided, prices, side_effects)
-    if ruling.verdict == SAME and (hopes := _with_verdict(ruling.judged, INCONCLUSIVE)):
+    return _weigh_open_gains(ruling) if ruling.verdict == SAME else ruling
+
+
+def _weigh_open_gains(ruling: Ruling) -> Ruling:
+    """Return the ruling on a candidate that is not worse. Outside the aim, only a relevant mean gain keeps it open."""
+    undecided = _with_verdict(ruling.judged, INCONCLUSIVE)
+    if hopes := [effect for effect in undecided if effect.role == "aim" or effect.gain >= effect.floor]:
         names = tuple(effect.metric for effect in hopes)
         return Ruling(INCONCLUSIVE, f"not worse; may be better: {_list(hopes)}", ruling.judged, OPEN_GAIN, names)
-    return ruling
+    return ruling._replace(reason=f"not worse; may be better: {_list(undecided)}") if undecided else ruling
 
 
 def _weigh_levels(levels: Sequence[Sequence[MetricChange]]) -> Ruling:

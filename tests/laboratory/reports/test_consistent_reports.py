@@ -47,6 +47,14 @@ def test_a_small_possible_gain_is_given_by_its_bound():
     assert "and may be better: imbalance_memory by up to 1.2 %. More seeds" in verdict_sentence(found, "old")
 
 
+def test_noise_in_a_guardrail_metric_fails_no_harmless_change():
+    found = compare({"pending_seconds_p99": [10] * 6}, {"pending_seconds_p99": [9.9, 9.98, 9.9, 9.98, 9.9, 9.98]})
+    assert (found.verdict, found.reason) == ("same", "not worse; may be better: pending_seconds_p99")
+    assert verdict_sentence(found, "old") == (
+        "new equals old in the objective, and may be better in pending_seconds_p99 by up to 1.2 %."
+    )
+
+
 def test_an_undecided_gain_blocks_no_proven_gain_and_no_threshold():
     old, new = {"overloaded_time": WAITS}, {"overloaded_time": WAITS * (1 - GAINS)}
     assert compare(old, new | {"imbalance_cpu": [0.1] * 6}).verdict == "better"
@@ -59,14 +67,15 @@ def test_an_undecided_gain_at_a_price_may_be_worse():
     assert verdict_sentence(compare(old, new), "old").startswith("It is unclear whether new is better or worse")
 
 
-def test_same_never_has_an_undecided_metric():
+def test_same_never_has_an_undecided_objective_or_a_relevant_mean_gain():
     rng, verdicts = np.random.default_rng(1), set()
     for _ in range(200):
         old = {name: rng.lognormal(3, 1, 6) for name in ("imbalance_memory", "overloaded_time", "moves", "restarts")}
         new = {name: own * (1 - rng.choice([0, 0, 0.002, 0.02, 0.7]) * rng.random(6)) for name, own in old.items()}
         found = compare(old, new)
         verdicts.add(found.verdict)
-        assert found.verdict != "same" or {effect.verdict for effect in found.judged} == {"same"}
+        for effect in found.judged if found.verdict == "same" else ():
+            assert effect.verdict == "same" or (effect.role != "aim" and effect.gain < effect.floor)
     assert verdicts >= {"same", "inconclusive"}
 
 
