@@ -95,6 +95,11 @@ def _describe_rare_hooks(runs: RunPairs, untested: Collection[str]) -> Iterator[
             )
 
 
+def _has_own_hard_rules(runs: RunPairs, stateful: Collection[str]) -> bool:
+    """Return whether the old version has hard rules that no copy can apply to the new version's runs."""
+    return VIOLATIONS in stateful and any(VIOLATIONS in old.metrics for old, _ in runs)
+
+
 def judge_version(comparison: Comparison, plan: TrialPlan, runs: RunPairs, stateful: Collection[str]) -> Comparison:
     """Return the comparison with its warnings, and inconclusive if the baseline cannot confirm its gains."""
     warnings, reason, aim, is_accepted = [], "", comparison.aim, plan.accepts_metrics
@@ -129,6 +134,11 @@ def judge_version(comparison: Comparison, plan: TrialPlan, runs: RunPairs, state
     if not is_accepted and (names := join_texts([name for name in doubted if name in reported])):
         reason = f"it computes {names} for itself"
         warnings.append(f"The baseline's code cannot compute {names} for the new version. To trust it, add {_ACCEPT}.")
+    if _has_own_hard_rules(runs, stateful) and not (is_accepted or comparison.identical):
+        reason = "its decisions have changed, and it checks its hard rules for itself"
+        warnings.append(
+            f"The hard rules read the state of another hook, so one may be lost. If none is, add {_ACCEPT}."
+        )
     losses = [one.metric for one in comparison.judged if one.verdict == WORSE and one.metric in stateful]
     if losses and not is_accepted:
         warnings.append(f"Each version computes {join_texts(losses)} for itself. For a new definition, add {_ACCEPT}.")

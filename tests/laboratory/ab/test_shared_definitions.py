@@ -305,6 +305,26 @@ def test_a_copy_that_lacks_state_fails_no_run(metric, hook):
     assert (found["seeds"], len(found["values"][metric])) == (2, 1)
 
 
+@pytest.mark.parametrize(
+    ("is_hard", "edit", "flag", "is_unjudged"),
+    [
+        (True, "'other'", "", True),
+        (True, "'other'", "--accept-metrics", False),
+        (True, "('late')", "", False),
+        (False, "'other'", "", False),
+    ],
+)
+def test_a_stateful_hard_rule_is_not_lost_unnoticed(is_hard, edit, flag, is_unjudged, pull_request):  # noqa: F811
+    terms = f"[parse_term('node.labels.disk==ssd{'' if is_hard else ' weight=1'}')]"
+    condition = "service.name in ('late', 'last') and STATE['seen']"
+    hook = f"def swarmlab_affinity(service): return {terms} if {condition} else []"
+    events = "events: [{at: 9s, deploy: {late: {replicas: 2}, last: {replicas: 2}}}]"
+    pull_request({"mine.py": HEAD + NEEDS_STATE + hook, "site.yml": DISKS + events}, "'late'", edit)
+    found = run_ab(f"--plugin=./mine.py --baseline-ref=HEAD --workload=site.yml --metric=imbalance_tasks {flag}")
+    assert ("checks its hard rules for itself" in found["reason"]) == is_unjudged, found["reason"]
+    assert found["verdict"] == "inconclusive" or not is_unjudged
+
+
 STACKED = """
 SCORED = []
 @hookimpl
