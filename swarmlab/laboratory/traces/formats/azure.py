@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.files.text_files import read_text
+from swarmlab.laboratory.traces.files.text_files import plain_name, read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, table_hint
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom
 from swarmlab.laboratory.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names
@@ -78,20 +78,30 @@ def read_azure(path: Path, rng: PortableRandom) -> Trace:
 def _files(path: Path) -> tuple[Path, Path | None]:
     """Return the file of arrivals, and the file of lifetimes if it exists."""
     if path.is_dir():
-        files = sorted(path.glob("v*.*.txt"))
-        periods = [file for file in files if file.stem.count(".") == 1 and not file.stem.endswith("_map")]
+        periods = _list_matches(path, r"v[^.]*\.[^.]*(?<!_map)\.txt")
         if len(periods) != 1:
             seen = ", ".join(file.name for file in periods) or "none"
             raise api.NotFound(f"{path}: files of arrivals (v1.PERIOD.txt): {seen}; wanted: one, or name the file")
         path = periods[0]
-    found = sorted(path.parent.glob(f"{path.stem}.c*.txt"))
+    found = _list_matches(path.parent, rf"{re.escape(Path(plain_name(path)).stem)}\.c.*\.txt")
     return path, found[0] if found else None
+
+
+def _list_matches(folder: Path, pattern: str) -> list[Path]:
+    """Return the files whose `plain_name` matches a regular expression. Of a file and its compressed copy, the file."""
+    matches: dict[str, Path] = {}
+    for file in sorted(folder.glob("*")):
+        if re.fullmatch(pattern, plain_name(file)):
+            matches.setdefault(plain_name(file), file)
+    return list(matches.values())
 
 
 def _map(period: Path, name: str) -> Path:
     """Return the path of a map: next to the arrivals, or in the publisher's folder."""
-    places = [period.parent / name, period.parent.parent / "maps" / name]
-    return next((place for place in places if place.is_file()), places[0])
+    for folder in (period.parent, period.parent.parent / "maps"):
+        if found := _list_matches(folder, re.escape(name)):
+            return found[0]
+    return period.parent / name
 
 
 def _flavors(path: Path, left_out: SkippedRows) -> tuple[dict[str, int], list[TaskKind]]:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab.api import GenericResource, InvalidSpec, NotFound, Resources, generic_amount
 from swarmlab.cli.laboratory.data_folder import find_data
+from swarmlab.framework.compressed_files import write_output
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 from swarmlab.laboratory.traces.formats.docker_swarm import trace_from_api
 from swarmlab.laboratory.traces.formats.json_format import write_json
@@ -124,6 +125,28 @@ def test_azure_batches_and_lifetimes(tmp_path: Path) -> None:
     (folder / "v1.dev.c1200.txt").write_text("600 U1,|\n")
     with pytest.raises(InvalidSpec, match=r"c1200\.txt: 3 items, wanted: one for each of the 9 of"):
         open_trace(str(folder))
+
+
+AZURE = {
+    "flav_map.txt": "1,1.75 b\n",
+    "v1.interval_map.txt": "0 0\n300 1\n",
+    "v1.dev.txt": "600 b,b,|\n",
+    "v1.dev.c1200.txt": "600 U1,U0,|\n",
+}
+
+
+@pytest.mark.parametrize("keeps_plain", [False, True])
+@pytest.mark.parametrize("suffix", [".gz", ".zst"])
+@pytest.mark.parametrize("name", AZURE)
+def test_each_file_of_azure_may_be_compressed(name: str, suffix: str, keeps_plain: bool, tmp_path: Path) -> None:
+    for file, text in AZURE.items():
+        (tmp_path / file).write_text(text)
+    wanted = tasks(open_trace(str(tmp_path)))
+    write_output(tmp_path / f"{name}{suffix}", AZURE[name].encode())
+    if not keeps_plain:
+        (tmp_path / name).unlink()
+    arrivals = max(tmp_path.glob("v1.dev.txt*"))
+    assert tasks(open_trace(str(tmp_path))) == tasks(open_trace(f"azure:{arrivals}")) == wanted
 
 
 @pytest.mark.parametrize("text", ["id,created,cores\n7f,0,4\n", "7f,0,300,Interactive,4,32\n"])
