@@ -12,11 +12,11 @@ import secrets
 import sys
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from contextlib import suppress
-from functools import cache, cached_property
+from functools import cache, cached_property, singledispatch
 from importlib import import_module
 from importlib.util import resolve_name
-from types import CodeType, GetSetDescriptorType, MappingProxyType
-from typing import NamedTuple, NoReturn
+from types import CodeType, FunctionType, GetSetDescriptorType, MappingProxyType
+from typing import NamedTuple, NoReturn, cast
 
 import numpy as np
 
@@ -34,8 +34,11 @@ _LONGEST_WALKED = 100
 #: Members that Python adds to a class or module, some of them at its first use.
 _ADDED = frozenset({"__builtins__", "__loader__", "__spec__", "__slotnames__", "__firstlineno__", "_abc_impl"})
 _ADDED |= {"__annotations__", "__annotations_cache__", "__annotate_func__", "__warningregistry__"}
+_ADDED |= {"_value2member_map_"}  # An `enum.Flag` stores each combination of its members there.
 #: The global generators, which code reaches by `from random import random`. `compare` seeds them for each run.
 _GENERATORS = [getattr(function, "__self__", None) for function in (random.random, np.random.rand)]
+#: The code of each function with `functools.singledispatch`.
+_SINGLE_DISPATCH = cast("FunctionType", singledispatch(repr)).__code__
 
 
 class _OpaqueValue(NamedTuple):
@@ -121,6 +124,8 @@ def _list_parts(one: object) -> Iterable[object]:
     if isinstance(one, CodeType):
         return one.co_code, one.co_consts, one.co_names, one.co_varnames
     if inspect.isfunction(one):
+        if one.__code__ is _SINGLE_DISPATCH:  # Its closure has a cache of the types that it has seen.
+            return [vars(one)["registry"]]
         closure = inspect.getclosurevars(one).nonlocals
         if _is_installed(str(one.__globals__.get("__name__"))):  # It may wrap a function of the user.
             return one.__module__, one.__qualname__, closure
@@ -138,9 +143,8 @@ def _list_parts(one: object) -> Iterable[object]:
     return _list_values(one)
 
 
-def find_variables(given: object) -> dict[str, object]:
-    """Return {qualified name: value} for the variables that an object reaches in the user's code."""
-    variables: dict[str, object] = {}
+def list_reached_objects(given: object) -> list[object]:
+    """Return the objects that `hash_state` visits, without numbers and texts."""
     pending, seen = [given], dict[int, object]()
     while pending:
         one = pending.pop()
@@ -148,6 +152,13 @@ def find_variables(given: object) -> dict[str, object]:
             continue
         seen[id(one)] = one
         pending += _list_state_parts(one)
+    return list(seen.values())
+
+
+def find_variables(objects: Iterable[object]) -> dict[str, object]:
+    """Return {qualified name: value} for the variables of the user's functions, classes and modules among these."""
+    variables: dict[str, object] = {}
+    for one in objects:
         for name, value in _list_variables(one):
             if not (inspect.isfunction(value) or inspect.isclass(value) or inspect.ismodule(value)):
                 variables[name.removeprefix("__main__.")] = value

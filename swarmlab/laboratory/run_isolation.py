@@ -10,13 +10,14 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.runs import Run
-from swarmlab.laboratory.object_digests import find_variables, hash_state
+from swarmlab.laboratory.memoized_values import MemoizedValues
+from swarmlab.laboratory.object_digests import find_variables, hash_state, list_reached_objects
 from swarmlab.plugin.hosting.discovery.frozen_code import list_imported_modules
 from swarmlab.plugin.hosting.processes.shared_libraries import seed_generators
 
 
 class RunIsolation:
-    """Seeds the global random generators for each run, and refuses code that leaves other state behind.
+    """Seeds the global random generators and empties caches for each run, and refuses code that leaves other state.
 
     Args:
         arguments: The strategies, plugins and queues, as the caller has passed them.
@@ -26,17 +27,21 @@ class RunIsolation:
     def __init__(self, arguments: Sequence[object], sources: Mapping[str, bytes]) -> None:
         files = {name: os.path.abspath(file) for name, file in list_imported_modules().items()}  # noqa: PTH100
         self._code = [*arguments, *(sys.modules[name] for name, file in files.items() if file in sources)]
-        self._variable_hashes = self._hash_variables()
+        objects = list_reached_objects(self._code)
+        self._memoized = MemoizedValues(objects)
+        self._variable_hashes = _hash_variables(objects)
         self._hash = hash_state(self._code)
 
     @contextmanager
     def isolate(self, run: Run) -> Iterator[None]:
         """Let the block execute the run. Raises InvalidSpec if it has changed a variable that later runs share."""
         python_state, numpy_state = random.getstate(), np.random.get_state(legacy=False)
+        self._memoized.forget()  # The program may have filled a cache.
         seed_generators(str(run.decision_seed))
         try:
             yield
         finally:
+            self._memoized.forget()
             random.setstate(python_state)
             np.random.set_state(numpy_state)
         if hash_state(self._code) != self._hash:
@@ -45,9 +50,11 @@ class RunIsolation:
                 "creates its state in __init__, cluster.rng for random numbers, or functools.cache for a cache"
             )
 
-    def _hash_variables(self) -> dict[str, str]:
-        return {name: hash_state(value) for name, value in find_variables(self._code).items()}
-
     def _name_change(self) -> str:
-        changed = {name for name, _ in self._variable_hashes.items() ^ self._hash_variables().items()}
+        hashes = _hash_variables(list_reached_objects(self._code))
+        changed = {name for name, _ in self._variable_hashes.items() ^ hashes.items()}
         return ", ".join(sorted(changed)) or "an object that was passed"
+
+
+def _hash_variables(objects: Sequence[object]) -> dict[str, str]:
+    return {name: hash_state(value) for name, value in find_variables(objects).items()}

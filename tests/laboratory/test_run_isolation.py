@@ -11,9 +11,10 @@ from swarmlab.laboratory import compare
 from swarmlab.laboratory.object_digests import _list_state_parts
 
 SETTING = "poisson:rate=1/s,tasks=6,cpu=1", "4x8cpu/32GiB"
-HEAD = "import functools, itertools, random, numpy\nfrom swarmlab.plugin import Strategy, hookimpl\n"
+HEAD = "import collections, enum, functools, itertools, random, numpy\nfrom swarmlab.plugin import Strategy, hookimpl\n"
 SCORE = "\n@hookimpl\ndef swarmlab_score(node{}):\n    {}\nit = swarmlab_score"
 METHOD = "\n    @hookimpl\n    def swarmlab_score(self, node):\n        {}\n"
+NESTED = "prices = collections.defaultdict(lambda: collections.defaultdict(float))"
 
 
 @pytest.fixture(autouse=True)
@@ -50,6 +51,10 @@ def read_last_run(first_seed=1, **given):
         ("rows = [[0] for _ in range(999)]" + SCORE.format("", "rows[500][0] += 1"), "rows"),
         ("seen = []\nrows = [0] * 999 + [lambda: seen.append(1)]" + SCORE.format("", "rows[-1]()"), "rows, seen"),
         ("kept = []" + SCORE.format("", "kept.append(node)"), "kept"),
+        ("seen = collections.defaultdict(list)" + SCORE.format("", "seen[node.name].append(1)"), "seen"),
+        ("seen = collections.defaultdict(int, a=0)" + SCORE.format("", "seen['a'] += 1"), "seen"),
+        ("seen = collections.defaultdict()" + SCORE.format("", "seen['a'] = 0"), "seen"),
+        (NESTED + SCORE.format("", "prices['a']['b'] = 1.0"), "prices"),
         ("table = numpy.zeros(2)" + SCORE.format("", "table[0] += 1"), "table"),
         ("dice = random.Random(1)" + SCORE.format("", "return dice.random()"), "dice"),
         ("turns = itertools.cycle([0, 1, 2])" + SCORE.format("", "return next(turns)"), "turns"),
@@ -103,6 +108,10 @@ def test_so_is_a_file_with_state_in_a_module_that_the_program_can_import():
         + METHOD.format("return next(self.turns) % 7"),
         "class Mine:\n    calls = 0" + METHOD.format("self.calls += 1; return self.calls % 7") + "it = Mine()",
         "@functools.cache\ndef rate(name): return name[-1] == '2'" + SCORE.format("", "return rate(node.name)"),
+        "Tier = enum.Flag('Tier', 'A B C')" + SCORE.format("", "return (Tier.A | Tier.B).value + (~Tier.A).value"),
+        "@functools.singledispatch\ndef rate(name): return 1" + SCORE.format("", "return rate(node.name)"),
+        "prices = collections.defaultdict(float, a=0.0)" + SCORE.format("", "return prices[node.name]"),
+        NESTED + SCORE.format("", "return prices[node.name]['cpu']"),
         "import ctypes\nhandle = ctypes.pointer(ctypes.c_int(1))" + SCORE.format("", "return handle[0]"),
         SCORE.format("", "from helper import PRICE; import colorsys; return PRICE"),
         "tasks = (number for number in range(3))" + SCORE.format("", "return len(node.tasks)"),
@@ -118,6 +127,35 @@ def test_other_code_gives_a_seed_the_same_result_after_other_seeds(cell, caplog)
     assert read_last_run(1, candidate_plugins=plugin) == read_last_run(2, candidate_plugins=plugin)
     assert random.getstate() == state
     assert "resumed" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("cell", "call"),
+    [
+        ("@functools.cache\ndef state(): return []\nstate().append(1)", "state()"),
+        ("@functools.lru_cache(2)\ndef state(): return []", "state()"),
+        ("class Mine:\n    @functools.cache\n    def state(self): return []\nmine = Mine()", "mine.state()"),
+        ("class Mine:\n    @staticmethod\n    @functools.cache\n    def state(): return []", "Mine.state()"),
+        ("import helper\nhelper.state = functools.cache(list)", "helper.state()"),
+        (
+            "class Base:\n    state = functools.cached_property(lambda self: [])\n"
+            "class Mine(Base): pass\nmine = Mine()",
+            "mine.state",
+        ),
+    ],
+)
+def test_each_run_starts_with_empty_caches(cell, call):
+    hook = f"\n@hookimpl\ndef swarmlab_metrics():\n    {call}.append(1)\n    return {{'calls': len({call})}}"
+    plugin = run_cell(cell + hook + "\nit = swarmlab_metrics")
+    runs = compare(*SETTING, candidate="binpack", plugins=plugin, seeds=2, skip_estimates=True).runs
+    assert [run["calls"] for run in runs] == [1] * 4
+
+
+def test_a_cached_property_that_the_program_has_set_stays():
+    cell = "class Mine:\n    price = functools.cached_property(lambda self: 1)\nmine = Mine()\nmine.price = 2"
+    plugin = run_cell(cell + SCORE.format("", "assert mine.price == 2"))
+    read_last_run(candidate_plugins=plugin)
+    assert vars(plugin.__globals__["mine"]) == {"price": 2}
 
 
 def test_the_global_generator_gives_each_seed_other_numbers():
