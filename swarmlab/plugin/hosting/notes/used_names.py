@@ -15,6 +15,9 @@ MOST_KNOWN = 200_000
 MOST_UNKNOWN = 5
 #: Most names of the cluster among which a similar one is searched.
 MOST_COMPARED = 2000
+#: {a name for CPU or memory, which are no generic resources: the attribute of a node or task that has the amount}
+_ATTRIBUTES = dict.fromkeys(("cpu", "cpus", "cores"), ".cpus")
+_ATTRIBUTES |= dict.fromkeys(("mem", "memory", "memory_gib", "ram"), ".memory_gib")
 
 
 class UsedNames:
@@ -69,6 +72,8 @@ class UsedNames:
         for kind, name in self._list_reported(plugin):
             candidates = sorted(other for own, other in self._known if own == kind)[:MOST_COMPARED]
             similar = get_close_matches(name, candidates, 1)
+            if kind == "resource" and name.lower() in _ATTRIBUTES:
+                similar = [f"the attribute {_ATTRIBUTES[name.lower()]}"]
             yield f"it names the {kind} {name!r}, which has never existed{api.did_you_mean(similar)}"
 
     def _list_reported(self, plugin: str) -> list[tuple[NameKind, str]]:
