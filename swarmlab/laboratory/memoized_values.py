@@ -16,7 +16,7 @@ class MemoizedValues:
 
     def __init__(self, objects: Iterable[Any]) -> None:
         self._removals: list[Callable[[], object]] = []
-        list_properties = cache(_list_cached_properties)
+        list_properties: Callable[[type], list[str]] = cache(_list_cached_properties)
         for one in objects:
             if type(one) is _CACHED_FUNCTION:
                 self._removals.append(one.cache_clear)
