@@ -119,6 +119,8 @@ class UntestedCode(api.Value, frozen=True, kw_only=True):
     def describe(self) -> str:
         """Return a clause that says what was not tested, and why."""
         subject = f"{self.owner} was" if self.hooks else f"the moves of {self.owner} were"
+        if self.hooks == ("swarmlab_cost",):  # Other hooks of the plugin may have acted.
+            subject = f"the cost function of {subject}"
         return f"{subject} not tested, because {self.reason}"
 
 

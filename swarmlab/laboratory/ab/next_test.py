@@ -11,8 +11,9 @@ from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.laboratory.ab.comparison import Comparison, UntestedCode
 from swarmlab.laboratory.ab.cost_strategy import COST_STRATEGY
+from swarmlab.laboratory.ab.idle_costs import IDLE_COST
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.laboratory.ab.untested import IDLE_COST, NO_EVENTS, NO_SERVICES, REFUSED_MOVES
+from swarmlab.laboratory.ab.untested import NO_EVENTS, NO_SERVICES, REFUSED_MOVES
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario, path_of
 from swarmlab.plugin.hosting.discovery.file_import import INIT

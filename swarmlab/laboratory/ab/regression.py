@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison
+from swarmlab.laboratory.ab.cost_strategy import COST_STRATEGY
+from swarmlab.laboratory.ab.idle_costs import list_edited_costs, list_idle_costs
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialPlan
@@ -73,7 +75,9 @@ def list_lost_definitions(runs: RunPairs) -> list[str]:
     lost = [f"{hook} of {plugin} no longer has an effect" for plugin, hook in dead if hook in DEFINITIONS]
     before, after = ({name for run in arm for name in run.definitions.own} for arm in (old, new))
     lost += [f"{name} no longer has a value" for name in sorted(before - after)]
-    if rule := next(filter(None, (run.definitions.relaxed_rule for run in new)), ""):
+    # With `accepts_metrics`, the shared rules are the new ones, so the old version's runs see the difference.
+    rules = [run.definitions.relaxed_rule for run in new] + [run.definitions.stricter_rule for run in old]
+    if rule := next(filter(None, rules), ""):
         lost.append(f"the hard rule {rule} is relaxed")
     return lost
 
@@ -103,7 +107,18 @@ def _has_own_hard_rules(runs: RunPairs, stateful: Collection[str]) -> bool:
 def judge_version(comparison: Comparison, plan: TrialPlan, runs: RunPairs, stateful: Collection[str]) -> Comparison:
     """Return the comparison with its warnings, and inconclusive if the baseline cannot confirm its gains."""
     warnings, reason, aim, is_accepted = [], "", comparison.aim, plan.accepts_metrics
-    if changed := join_texts(list_changed_metrics(runs, stateful)):
+    if (is_accepted or comparison.verdict == WORSE) and (clauses := list_lost_definitions(runs)):
+        warnings.append(f"In the new version, {join_texts(clauses)}.")
+    idle_costs = [one for one in list_idle_costs(runs) if one.owner in runs[0][1].definitions.costs]
+    needs_cost_test = bool(idle_costs) and not is_accepted and comparison.verdict != WORSE
+    if needs_cost_test:
+        owners = join_texts([one.owner for one in idle_costs])
+        reason = f"no strategy minimizes the changed cost function of {owners}"
+        warnings.append(f"To test the new costs, add --baseline {COST_STRATEGY}. To accept them, add {_ACCEPT}.")
+        repeated = [one.describe() for one in idle_costs]
+        comparison = replace(comparison, caveats=tuple(one for one in comparison.caveats if one not in repeated))
+    explained = [*stateful, GOAL_COST] if needs_cost_test else stateful
+    if changed := join_texts(list_changed_metrics(runs, explained)):
         how = (
             "Its definition is accepted."
             if is_accepted
@@ -148,6 +163,11 @@ def judge_version(comparison: Comparison, plan: TrialPlan, runs: RunPairs, state
     if lost and comparison.verdict != WORSE:
         reason = join_texts(lost)
         warnings.append(f"If it is intended that {reason}, add {_ACCEPT}.")
+    if not list_idle_costs(runs) and (edited := join_texts(list_edited_costs(runs))):
+        warnings.append(
+            f"The code of {edited} has changed, and its costs are equal for these placements. "
+            f"To test others, add --baseline {COST_STRATEGY}."
+        )
     warnings += _describe_rare_hooks(runs, [one.owner for one in comparison.untested])
     comparison = replace(comparison, warnings=(*warnings, *comparison.warnings), lost_effects=tuple(lost))
     if not reason or comparison.verdict == WORSE:

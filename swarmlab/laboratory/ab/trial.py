@@ -11,6 +11,7 @@ from swarmlab.laboratory.ab.baselines import join_baselines, worst_verdict
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.laboratory.ab.chance import find_chance
 from swarmlab.laboratory.ab.comparison import UNTESTED, Comparison, compare_arms, require_direction
+from swarmlab.laboratory.ab.idle_costs import list_idle_costs
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, SAME, WORSE, MetricPairs, with_plain_intervals
 from swarmlab.laboratory.ab.missing_values import (
     LOWER_BOUND,
@@ -52,7 +53,7 @@ from swarmlab.laboratory.ab.trial_report import (
     TrialPlan,
     TrialReport,
 )
-from swarmlab.laboratory.ab.untested import find_untested, list_idle_costs
+from swarmlab.laboratory.ab.untested import find_untested
 from swarmlab.laboratory.ab.verdict_rule import BY_PRICE, OPEN_GAIN
 from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob
 from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns, require_most_work

@@ -5,16 +5,16 @@ from collections.abc import Collection, Iterator, Sequence
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.ab.caveats import RunPairs
 from swarmlab.laboratory.ab.comparison import Comparison, UntestedCode
-from swarmlab.laboratory.ab.regression import count_effective
+from swarmlab.laboratory.ab.idle_costs import list_idle_costs
+from swarmlab.laboratory.ab.regression import count_effective, is_later_version
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.meters.measures import GOAL_COST
-from swarmlab.laboratory.experiment.runs import COST, Arm, RunResult
+from swarmlab.laboratory.experiment.runs import Arm, RunResult
 from swarmlab.plugin.hosting.discovery.loading import is_file, load_installed, to_plugin_name
 
 #: Values of `UntestedCode.code`.
 IDLE_HOOK, UNKNOWN_NAME, NO_EVENTS, NO_SERVICES = "idle_hook", "unknown_name", "no_events", "no_services"
-IDLE_MOVER, REFUSED_MOVES, IDLE_COST = "idle_mover", "refused_moves", "idle_cost"
+IDLE_MOVER, REFUSED_MOVES = "idle_mover", "refused_moves"
 #: {code: why no task can move}
 _NO_MOVES = {
     NO_EVENTS: "no node fails or joins in this workload",
@@ -56,23 +56,9 @@ def find_untested(plan: TrialPlan, baseline: Arm, candidate: Arm, runs: RunPairs
         removed = _name_additions(baseline, candidate, old[0])
         found += _list_idle_plugins(removed, old)
         found += _list_idle_movers(removed.difference(_find_idle(old)), old, ())
-    found += [one for one in list_idle_costs(runs) if all(one.owner != other.owner for other in found)]
+    if not is_later_version(baseline, candidate):  # `judge_version` has a stricter rule.
+        found += [one for one in list_idle_costs(runs) if all(one.owner != other.owner for other in found)]
     return (*found, *_list_idle_strategies(plan, baseline, candidate, runs))
-
-
-def list_idle_costs(runs: RunPairs) -> list[UntestedCode]:
-    """Return the cost functions that differ between the arms, if no strategy minimizes them."""
-    if not runs or not all(run.reasons and run.reasons.definitions for run in runs[0]):
-        return []
-    definitions = [run.definitions for pair in runs for run in pair]
-    if any(one.has_read_costs for one in definitions):
-        return []
-    old, new = (run.definitions.costs for run in runs[0])
-    changed = {plugin for plugin, _ in old.items() ^ new.items()}
-    if not changed and any(GOAL_COST in one.redefined for one in definitions):  # A data file may have changed.
-        changed = set(new)
-    reason = "no strategy minimizes its cost function"
-    return [UntestedCode(code=IDLE_COST, owner=plugin, hooks=(COST,), reason=reason) for plugin in sorted(changed)]
 
 
 def lacks_occasion_to_move(comparison: Comparison) -> bool:

@@ -227,6 +227,8 @@ class RunDefinitions(api.Value, frozen=True, kw_only=True):
     failed: tuple[str, ...] = ()
     #: A shared hard term that refuses a node which their own terms allow; or empty.
     relaxed_rule: str = ""
+    #: In a run of an earlier commit: an own hard term that refuses a node which the shared terms allow; or empty.
+    stricter_rule: str = ""
     #: {plugin with a cost function: SHA-256 of its options and its code, without its other hooks}
     costs: Mapping[str, str] = {}
     #: Whether a strategy has read those cost functions.

@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 from pathlib import Path
 
 import pytest
@@ -221,12 +222,38 @@ def test_a_hard_rule_is_not_relaxed_unnoticed_where_the_strategy_follows_it_anyw
     ("old", "new", "basis"),
     [
         ("== '1'", "!= '5'", None),
-        ("else 0", "else 0 * len(node.tasks)", "untested"),
+        ("else 0", "else 0 * len(node.tasks)", None),
+        ("return float", "return -float", "unjudged change"),
         ("else 0", "else 0  # free", None),
     ],
 )
-def test_only_a_changed_cost_beside_a_score_is_untested(judge_change, old, new, basis):
-    assert judge_change(RENT + SSD_SCORE, old, new, "--workload=priced.yml").get("basis") == basis
+def test_only_a_cost_with_other_values_beside_a_score_is_unjudged(judge_change, old, new, basis):
+    found = judge_change(RENT + SSD_SCORE, old, new, "--workload=priced.yml")
+    assert (found.get("basis"), found["verdict"]) == (basis, "inconclusive" if basis else "same")
+    assert ("--baseline optimal. To accept them, add --accept-metrics" in found["warnings"]) == bool(basis)
+    assert ("its costs are equal for these placements" in found["warnings"]) == ("len(" in new)
+    assert "not tested" not in found["summary"]
+
+
+def test_the_label_accepts_a_cost_that_nothing_minimizes(judge_change):
+    found = judge_change(RENT + SSD_SCORE, "return float", "return -float", "--workload=priced.yml --accept-metrics")
+    assert found["verdict"] == "same"
+    assert "but the cost function of mine was not tested, because no strategy minimizes it" in found["summary"]
+
+
+@pytest.mark.parametrize(("new", "basis"), [("-1 * ", "unjudged change"), ("1.0 * ", None)])
+def test_a_stateful_cost_is_judged_by_its_values_too(judge_change, new, basis):
+    code = "SEEN = []\n@hookimpl\ndef swarmlab_score(node): return SEEN.append(1) or node.labels['rent'] == '1'\n"
+    code += "@hookimpl\ndef swarmlab_cost(node): return 1 * any(SEEN) * len(node.tasks)"
+    assert judge_change(code, "1 * ", new, "--workload=priced.yml --metric=imbalance_tasks").get("basis") == basis
+
+
+@pytest.mark.parametrize("flag", ["", "--accept-metrics"])
+def test_each_report_names_a_lost_hard_rule(judge_change, flag):
+    Path("three.yml").write_text(THREE)
+    found = judge_change(HARD_TERMS, ', apart("web", "db")', "", f"--workload=three.yml {flag}")
+    assert (found["verdict"] == "worse") == (not flag)
+    assert re.match(r"In the new version, the hard rule service!=db of web is relaxed\.", found["warnings"])
 
 
 ONE = "@hookimpl\ndef swarmlab_%s(): return {'kept': 5, 'one': 1}"

@@ -60,6 +60,7 @@ class SharedDefinitions:
         self._failed = set[str]()
         self._errors: list[str] = []
         self._relaxed_rule = ""
+        self._stricter_rule = ""
 
     def _is_shared(self, hook: str, metric: str) -> bool:
         is_stateful = metric in self._run.stateful_measures or metric in self._failed
@@ -128,7 +129,7 @@ class SharedDefinitions:
         return view
 
     def compare_hard_rules(self, view: SchedulerView) -> None:
-        """Record whether the own terms count other violations than the shared ones, or allow more."""
+        """Record whether the own terms count other violations than the shared ones, or allow more or less."""
         shown = self.show_hard_rules(view)
         if shown is view or all(view.terms(service) == shown.terms(service) for service in view.services):
             return
@@ -136,6 +137,8 @@ class SharedDefinitions:
             self._compare(AFFINITY, _count_violations(view), _count_violations(shown))
         if not self._relaxed_rule and list_definitions(self._own, AFFINITY):
             self._relaxed_rule = _find_relaxed_rule(view, shown)
+        if not self._stricter_rule and self._run.checkout:
+            self._stricter_rule = _find_relaxed_rule(shown, view)
 
     def _compare(self, hook: str, own: Mapping[str, float], shared: Mapping[str, float]) -> None:
         owner = next(iter(self._run.shared_hooks[hook]), "")
@@ -200,6 +203,7 @@ class SharedDefinitions:
             redefined=tuple(sorted(self._defined)),
             failed=tuple(sorted(self._failed.union(host.failed_models))),
             relaxed_rule=self._relaxed_rule,
+            stricter_rule=self._stricter_rule,
             costs=hash_costs(host),
             has_read_costs=host.has_read_costs,
         )
@@ -229,14 +233,14 @@ def _count_violations(view: SchedulerView) -> dict[str, float]:
     return {VIOLATIONS: len({each.task_id for each in view.violations()})}
 
 
-def _find_relaxed_rule(own: SchedulerView, shared: SchedulerView) -> str:
-    """Return a shared hard term that refuses a node which the own terms allow; empty if there is none."""
-    for service in own.services:
-        allowed, group = own.nodes.ready.copy(), own.group_of(service)
-        for refusals in hard_refusals(group, own.binding_terms(group), own.table):
+def _find_relaxed_rule(lax: SchedulerView, strict: SchedulerView) -> str:
+    """Return a hard term of `strict` that refuses a node which `lax` allows; empty if there is none."""
+    for service in lax.services:
+        allowed, group = lax.nodes.ready.copy(), lax.group_of(service)
+        for refusals in hard_refusals(group, lax.binding_terms(group), lax.table):
             allowed &= ~refusals.mask
-        group = shared.group_of(service)
-        for resolved in shared.binding_terms(group):
-            if any(np.any(allowed & each.mask) for each in hard_refusals(group, [resolved], shared.table)):
-                return f"{format_term(resolved.term)} of {shared.services[resolved.owner].name}"
+        group = strict.group_of(service)
+        for resolved in strict.binding_terms(group):
+            if any(np.any(allowed & each.mask) for each in hard_refusals(group, [resolved], strict.table)):
+                return f"{format_term(resolved.term)} of {strict.services[resolved.owner].name}"
     return ""
