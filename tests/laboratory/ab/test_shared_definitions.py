@@ -296,6 +296,13 @@ def test_a_kinder_model_that_needs_state_is_not_trusted(judge_change, state):
     assert (found["basis"], new < old) == ("unjudged change", True)
 
 
+def test_a_comment_does_not_change_a_stateful_model(judge_change):
+    code = STATEFUL_MODEL % "any(SCORED)" + "def unused(): import broken"
+    Path("broken.py").write_text("not Python at all")
+    found = judge_change(code, "[]", "[]  # note", "--workload=jobs.csv --cluster=2x1cpu/1GiB")
+    assert "the arms differ" not in found["summary"]
+
+
 def test_a_queue_with_a_custom_metric_has_a_regression_test(pull_request):  # noqa: F811
     code = "@hookimpl\ndef swarmlab_schedule(turn):\n    for job in turn.waiting: turn.start(job)\n"
     code += "@hookimpl\ndef swarmlab_measure(cluster): return {'one': (1, 'lower')}"

@@ -20,7 +20,7 @@ def hash_job_models(run: Run, host: Host) -> dict[str, str]:
     hashes = {}
     for name in (one.plugin for hook in hooks for one in host.hooks.by_hook[hook]):
         sources = read_sources(files[name]).values() if name in files else ()
-        hashes[name] = _hash(_list_options(host, name), sources)
+        hashes[name] = _hash(_list_options(host, name), map(_without_comments, sources))
     return hashes
 
 
@@ -42,10 +42,17 @@ def _hash(options: object, sources: Iterable[bytes]) -> str:
     return hashlib.sha256(repr(options).encode() + b"".join(sources)).hexdigest()
 
 
+def _without_comments(source: bytes) -> bytes:
+    try:
+        return ast.dump(ast.parse(source)).encode()
+    except SyntaxError, ValueError:
+        return source  # The run has not imported this neighbour.
+
+
 def _without_other_hooks(source: bytes) -> bytes:
     """Return the module of a cost function without its comments, and without the functions of its other hooks."""
     if COST.encode() not in source:
-        return source
+        return _without_comments(source)
     tree = ast.parse(source)
     for node in ast.walk(tree):
         if isinstance(node, ast.Module | ast.ClassDef):
