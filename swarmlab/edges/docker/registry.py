@@ -99,7 +99,7 @@ class _RegistryAdapter(HTTPAdapter):
 
     def cert_verify(self, conn: Any, url: str, verify: Any, cert: Any) -> None:
         super().cert_verify(conn, url, verify, cert)
-        if conn.proxy is not None and conn.proxy.scheme == "https":
+        if conn.proxy is not None:
             # urllib3 adds the request's authorities only after the proxy's handshake, and then reports an invalid file.
             with suppress(OSError):
                 self._tls.load_verify_locations(conn.ca_certs, conn.ca_cert_dir)

@@ -81,6 +81,24 @@ def test_a_python_without_libzstd_refuses_only_such_files():
     assert "build it with the headers of libzstd" in refused.stderr
 
 
+@pytest.mark.parametrize(
+    ("name", "limit", "saved"),
+    [("log", 10**9, "decisions.jsonl"), ("log", 1, "decisions.jsonl.gz"), ("log.zst", 1, "decisions.jsonl.zst")],
+)
+def test_only_a_large_plain_log_is_compressed_when_it_is_saved(name, limit, saved, monkeypatch):
+    monkeypatch.setattr("swarmlab.laboratory.experiment.execution.results.LARGE", limit)
+    result = simulate(Run(workload=WORKLOAD, strategy="spread", cluster="2x4cpu/8GiB"), log=Path(name))
+    save(result, Path("out"), Path(name))
+    assert [log.name for log in Path("out").glob("decisions*")] == [saved]
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.zst"])
+def test_an_existing_directory_gets_tables_whatever_its_suffix(name):
+    Path(name).mkdir()
+    run("trace", "generate", WORKLOAD, name)
+    assert list(Path(name).glob("*.csv"))
+
+
 def test_a_saved_run_has_only_its_own_log():
     for name in ("log.gz", "log.zst"):
         save(

@@ -279,6 +279,11 @@ def test_a_new_plugin_excuses_no_change_of_a_cost_function(pull_request):  # noq
     assert (found["verdict"], "without the new code" in found["summary"]) == ("worse", True)
 
 
+def test_the_label_does_no_harm_if_no_definition_has_changed(judge_change):
+    found = judge_change(APART, "aim", "# A comment.\naim", "--workload=disks.yml --accept-metrics")
+    assert found["verdict"] == "same"
+
+
 STATEFUL_MODEL = """
 aim = "completion_seconds_mean:lower"
 SCORED = []

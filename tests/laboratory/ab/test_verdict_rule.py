@@ -22,6 +22,7 @@ CHANGES = {
     "down": [0.5] * 8,
     "slightly down": [0.97] * 8,
     "seldom down": [0.1, 1.0, 1.0, 1.0] * 2,
+    "mostly down": [1.01, *[0.5] * 7],
     "up": [1.5] * 8,
     "slightly up": [1.03] * 8,
     "once up": [1.3, *[1.0] * 7],
@@ -343,3 +344,11 @@ def test_the_table_has_a_loss_of_the_objective_that_is_outweighed():
     comparison = compare({"imbalance_cpu": "down", "imbalance_tasks": "up"})
     assert comparison.verdict == "better"
     assert choose_table_metrics([comparison]) == ["imbalance_cpu", "imbalance_memory", "imbalance_tasks"]
+
+
+@pytest.mark.parametrize(
+    ("change", "verdict"),
+    [("down", "same"), ("perhaps down", "inconclusive"), ("up", "worse"), ("mostly down", "same")],
+)
+def test_fewer_hard_violations_are_no_gain_and_a_possible_loss_still_counts(change, verdict):
+    assert compare({"hard_violations": change}).verdict == verdict
