@@ -137,7 +137,8 @@ def judge_version(comparison: Comparison, plan: TrialPlan, runs: RunPairs, state
             'The decisions have changed, and no objective says what the plugin is for. Declare one: aim = "spread", '
             'aim = "pack", or a custom metric with swarmlab_measure.'
         )
-        reason = "its results have changed, and it has no objective" if gains or has_new_note else ""
+        if gains or has_new_note:
+            reason = "its results have changed, and it has no objective"
     reported = set(stateful)
     if not reported.isdisjoint(MODELS):
         reported.update(gains)

@@ -1,5 +1,6 @@
 """One set of definitions measures all arms of an A/B test, and each arm decides with its own code."""
 
+import hashlib
 import json
 import random
 import re
@@ -12,6 +13,8 @@ from support.command_line import run_command
 
 from swarmlab.laboratory import compare
 from swarmlab.laboratory.experiment.meters.measures import ADVISORY
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 pytestmark = pytest.mark.slow
 ONE_CPU = "--workload=jobs.csv --cluster=1x1cpu/1GiB"
@@ -380,3 +383,17 @@ def test_a_stateful_metric_that_all_arms_compute_alike_is_trusted(code, verdict)
     write(stacked=STACKED, mine=code)
     found = run_ab("--plugin=./stacked.py --candidate-plugin=./mine.py --workload=disks.yml")
     assert (found["verdict"], found["values"]["stacked"]) == (verdict, [1, 2])
+
+
+def test_other_decisions_excuse_no_cost_that_nothing_minimizes(judge_change):
+    code = "@hookimpl\ndef swarmlab_score(node): return node.labels['rent'] == '1'\n"
+    found = judge_change(code, "'1'\n", "'5'\n" + RENT, "--workload=priced.yml --baseline=spread")
+    assert not found.get("identical")
+    assert (found["verdict"], found.get("basis")) == ("inconclusive", "unjudged change")
+
+
+def test_a_model_that_no_arm_shares_has_the_hash_of_earlier_releases():
+    """Otherwise, beside an arm that installs 0.13.0, the report would say that equal models differ."""
+    write(mine="@hookimpl\ndef swarmlab_speed(): return 2.0")
+    result = simulate(Run(workload="jobs.csv", strategy="spread", cluster="1x1cpu/1GiB", plugins=("./mine.py",)))
+    assert result.job_models == {"mine": hashlib.sha256(b"[]" + Path("mine.py").read_bytes()).hexdigest()}

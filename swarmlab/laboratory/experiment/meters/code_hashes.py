@@ -20,7 +20,9 @@ def hash_job_models(run: Run, host: Host) -> dict[str, str]:
     hashes = {}
     for name in (one.plugin for hook in hooks for one in host.hooks.by_hook[hook]):
         sources = read_sources(files[name]).values() if name in files else ()
-        hashes[name] = _hash(_list_options(host, name), map(_without_comments, sources))
+        # No hook is shared beside another version of swarmlab, which may hash the files as they are.
+        code = map(_without_comments, sources) if run.shared_hooks else sources
+        hashes[name] = _hash(_list_options(host, name), code)
     return hashes
 
 
