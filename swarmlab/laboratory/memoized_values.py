@@ -5,20 +5,18 @@ from collections.abc import Callable, Collection, Iterable
 from functools import cache, cached_property, partial
 from typing import Any
 
-from swarmlab.laboratory.object_digests import hash_state
-
-#: The type of a function with `functools.cache` or `functools.lru_cache`.
-_CACHED_FUNCTION = type(cache(int))
+from swarmlab.laboratory.object_digests import hash_state, is_own_cache
 
 
 class MemoizedValues:
-    """The caches of functions, the cached properties and the default entries of `defaultdict` among these objects."""
+    """The empty caches, the cached properties and the default entries of `defaultdict` among these objects."""
 
     def __init__(self, objects: Iterable[Any]) -> None:
         self._removals: list[Callable[[], object]] = []
         list_properties: Callable[[type], list[str]] = cache(_list_cached_properties)
         for one in objects:
-            if type(one) is _CACHED_FUNCTION:
+            # The program may have changed a result that it has cached, so such a cache counts as a variable.
+            if is_own_cache(one) and one.cache_info().currsize == 0:
                 self._removals.append(one.cache_clear)
             if isinstance(one, defaultdict):
                 self._removals.append(partial(_remove_defaults, one, set(one)))

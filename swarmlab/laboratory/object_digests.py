@@ -1,6 +1,7 @@
 """Hashes the classes, functions and instances that `compare` takes: to resume runs, and to find what a run changes."""
 
 import dis
+import gc
 import hashlib
 import inspect
 import io
@@ -16,7 +17,7 @@ from functools import cache, cached_property, singledispatch
 from importlib import import_module
 from importlib.util import resolve_name
 from types import CodeType, FunctionType, GetSetDescriptorType, MappingProxyType
-from typing import NamedTuple, NoReturn, cast
+from typing import Any, NamedTuple, NoReturn, cast
 
 import numpy as np
 
@@ -37,6 +38,8 @@ _ADDED |= {"__annotations__", "__annotations_cache__", "__annotate_func__", "__w
 _ADDED |= {"_value2member_map_"}  # An `enum.Flag` stores each combination of its members there.
 #: The global generators, which code reaches by `from random import random`. `compare` seeds them for each run.
 _GENERATORS = [getattr(function, "__self__", None) for function in (random.random, np.random.rand)]
+#: The type of a function with `functools.cache` or `functools.lru_cache`.
+_CACHED_FUNCTION = type(cache(int))
 #: The code of each function with `functools.singledispatch`.
 _SINGLE_DISPATCH = cast("FunctionType", singledispatch(repr)).__code__
 
@@ -113,11 +116,22 @@ def _list_state_parts(one: object) -> Iterable[object]:
         return _list_module_state(one)
     if inspect.isfunction(one):
         return [*_list_parts(one), *(value for _, value in _list_variables(one))]
+    if is_own_cache(one):
+        # Only the garbage collector can list the entries. A mere hit changes their order.
+        return [*_list_parts(one), *sorted(gc.get_referents(one), key=id)]
     if isinstance(one, dict | list | tuple | set) and len(one) > _LONGEST_WALKED:
         with suppress(pickle.PicklingError, RecursionError):
             _PlainPickler(content := io.BytesIO()).dump(one)
             return [hashlib.sha256(content.getvalue()).digest()]
     return _list_parts(one)
+
+
+def is_own_cache(one: Any) -> bool:
+    """Return whether this is a function that the user's code has wrapped in `functools.cache` or `lru_cache`."""
+    if type(one) is not _CACHED_FUNCTION:
+        return False
+    module, name = getattr(one, "__module__", ""), getattr(one, "__name__", "")
+    return not (_is_installed(module) and getattr(sys.modules.get(module), name, None) is one)
 
 
 def _list_parts(one: object) -> Iterable[object]:

@@ -36,7 +36,7 @@ class RunIsolation:
     def isolate(self, run: Run) -> Iterator[None]:
         """Let the block execute the run. Raises InvalidSpec if it has changed a variable that later runs share."""
         python_state, numpy_state = random.getstate(), np.random.get_state(legacy=False)
-        self._memoized.forget()  # The program may have filled a cache.
+        self._memoized.forget()  # Loading the arms may have filled a cache.
         seed_generators(str(run.decision_seed))
         try:
             yield
@@ -47,7 +47,8 @@ class RunIsolation:
         if hash_state(self._code) != self._hash:
             raise api.InvalidSpec(
                 f"a run has changed {self._name_change()}, which later runs would inherit, wanted: a class that "
-                "creates its state in __init__, cluster.rng for random numbers, or functools.cache for a cache"
+                "creates its state in __init__, cluster.rng for random numbers, or a functools.cache that is empty "
+                "when compare begins; call its cache_clear()"
             )
 
     def _name_change(self) -> str:

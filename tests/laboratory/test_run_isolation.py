@@ -132,7 +132,7 @@ def test_other_code_gives_a_seed_the_same_result_after_other_seeds(cell, caplog)
 @pytest.mark.parametrize(
     ("cell", "call"),
     [
-        ("@functools.cache\ndef state(): return []\nstate().append(1)", "state()"),
+        ("@functools.cache\ndef state(): return []", "state()"),
         ("@functools.lru_cache(2)\ndef state(): return []", "state()"),
         ("class Mine:\n    @functools.cache\n    def state(self): return []\nmine = Mine()", "mine.state()"),
         ("class Mine:\n    @staticmethod\n    @functools.cache\n    def state(): return []", "Mine.state()"),
@@ -149,6 +149,24 @@ def test_each_run_starts_with_empty_caches(cell, call):
     plugin = run_cell(cell + hook + "\nit = swarmlab_metrics")
     runs = compare(*SETTING, candidate="binpack", plugins=plugin, seeds=2, skip_estimates=True).runs
     assert [run["calls"] for run in runs] == [1] * 4
+
+
+@pytest.mark.parametrize("decorator", ["cache", "lru_cache(4)"])
+def test_what_the_program_has_cached_stays_and_no_run_may_change_it(decorator):
+    cell = (
+        f"@functools.{decorator}\ndef settings(name): return {{'price': 1}}\nsettings('a')['price'] = 5\nsettings('b')"
+    )
+    plugin = run_cell(cell + SCORE.format("", "assert settings('a')['price'] == 5"))
+    read_last_run(candidate_plugins=plugin)
+    assert plugin.__globals__["settings"]("a") == {"price": 5}
+    for change in ("settings('a')['price'] += 1", "settings('c')"):
+        with pytest.raises(api.InvalidSpec, match=r"a run has changed \S*settings, .*cache_clear"):
+            read_last_run(candidate_plugins=run_cell(cell + SCORE.format("", change)))
+
+
+def test_the_cache_of_a_library_is_no_state():
+    cell = "from urllib.parse import urlsplit\nurlsplit('//warm')"
+    read_last_run(candidate_plugins=run_cell(cell + SCORE.format("", "urlsplit('//new/' + node.name)")))
 
 
 def test_a_cached_property_that_the_program_has_set_stays():

@@ -101,6 +101,8 @@ def test_a_difference_without_an_interval_is_a_point_beside_zero():
     rows, lines = draw_differences(a_report())
     assert (len(rows.marks), len(lines.marks)) == (2, 2)
     assert rows.x.first < 0 < 40 < rows.x.last
+    assert (rows.y.first, rows.y.last) == (0.5, -0.5)
+    assert rows.marks[0].y == (-0.5, 0.5), "the line at zero spans the axis"
 
 
 def test_each_baseline_has_its_own_difference():
