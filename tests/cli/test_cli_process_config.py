@@ -25,8 +25,9 @@ def start(run_dir, monkeypatch):
 
     connect = AsyncMock(return_value=SimpleNamespace(server="https://127.0.0.1", namespace="a", close=AsyncMock()))
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(run_dir))
-    monkeypatch.setattr("swarmlab.edges.kubernetes.connect_kubernetes", connect)
+    # In this order: a module that is first imported after the second line would keep the fake for all later tests.
     monkeypatch.setattr("swarmlab.cli.connection.kubernetes_attachment.connect_kubernetes", connect)
+    monkeypatch.setattr("swarmlab.edges.kubernetes.connect_kubernetes", connect)
     monkeypatch.setattr("swarmlab.cli.attach.commands.begin_log", lambda _: None)
     for kind in (AttachedKubernetes, AttachedSwarm):
         monkeypatch.setattr(kind, "__aenter__", stop)
