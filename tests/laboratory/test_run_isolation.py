@@ -50,6 +50,8 @@ def read_last_run(first_seed=1, **given):
         ("seen = []" + SCORE.format("", "any(seen.append(1) for _ in 'a')"), "seen"),
         ("rows = [[0] for _ in range(999)]" + SCORE.format("", "rows[500][0] += 1"), "rows"),
         ("seen = []\nrows = [0] * 999 + [lambda: seen.append(1)]" + SCORE.format("", "rows[-1]()"), "rows, seen"),
+        # The variables of a library are not named.
+        ("import this\nseen = []" + SCORE.format("", "seen.append(1); this.s += '!'"), "seen"),
         ("kept = []" + SCORE.format("", "kept.append(node)"), "kept"),
         ("seen = collections.defaultdict(list)" + SCORE.format("", "seen[node.name].append(1)"), "seen"),
         ("seen = collections.defaultdict(int, a=0)" + SCORE.format("", "seen['a'] += 1"), "seen"),

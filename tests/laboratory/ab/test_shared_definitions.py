@@ -282,6 +282,12 @@ def test_a_new_plugin_excuses_no_change_of_a_cost_function(pull_request):  # noq
     assert (found["verdict"], "without the new code" in found["summary"]) == ("worse", True)
 
 
+def test_a_candidate_may_set_a_parameter_of_the_strategy_that_minimizes_its_costs():
+    write(rent=RENT)
+    found = run_ab("--plugin=./rent.py --workload=priced.yml --candidate-set=effort=0.01")
+    assert [arm["strategy"] for arm in found["plan"]["arms"]] == ["optimal", "optimal"]
+
+
 def test_the_label_does_no_harm_if_no_definition_has_changed(judge_change):
     found = judge_change(APART, "aim", "# A comment.\naim", "--workload=disks.yml --accept-metrics")
     assert found["verdict"] == "same"

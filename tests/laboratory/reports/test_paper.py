@@ -19,7 +19,15 @@ from swarmlab.laboratory.experiment.meters.measures import ADVISORY
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.reports.chart import ARMS
 from swarmlab.laboratory.reports.difference_charts import difference_lines, difference_rows
-from swarmlab.laboratory.reports.mean_charts import MetricLabel, bar_chart, compute_means, label_metric, line_chart
+from swarmlab.laboratory.reports.mean_charts import (
+    DODGE,
+    MetricLabel,
+    bar_chart,
+    compute_means,
+    label_metric,
+    line_chart,
+    measure_bars,
+)
 from swarmlab.laboratory.reports.paper import _changes_to_latex, _escape, _format_changes, write_paper
 from swarmlab.laboratory.reports.report_text import describe_method
 from swarmlab.laboratory.reports.sweep_charts import list_slices
@@ -103,6 +111,24 @@ def test_a_difference_without_an_interval_is_a_point_beside_zero():
     assert rows.x.first < 0 < 40 < rows.x.last
     assert (rows.y.first, rows.y.last) == (0.5, -0.5)
     assert rows.marks[0].y == (-0.5, 0.5), "the line at zero spans the axis"
+
+
+def test_lines_stand_side_by_side_around_their_values():
+    report = a_report()
+    [one], (old, new) = report.comparisons, report.plan.arms
+    plan = replace(report.plan, arms=(old, replace(old, name="rival"), new), baseline_count=2)
+    both = replace(report, plan=plan, comparisons=(replace(one, baseline="rival", other_baselines=(one,)),))
+    [sweep] = list_slices([report, report], ["n=1", "n=2"])
+    means = line_chart(sweep, "packing", label_metric([report], "packing"))
+    for chart in draw_differences(both)[1], means:
+        left, right = (mark.x[0] for mark in chart.marks if mark.label)
+        assert (left + right) / 2 == pytest.approx(min(chart.x.ticks))
+        assert right - left == pytest.approx(DODGE * (chart.x.last - chart.x.first))
+
+
+def test_the_longest_name_sets_the_height_of_each_bar():
+    short, long = (with_arm(a_report(), name=name) for name in ("a", "annealing rebalancer.allow=one-replica"))
+    assert measure_bars(long) - measure_bars(short) == pytest.approx(3 * 0.16)
 
 
 def test_each_baseline_has_its_own_difference():

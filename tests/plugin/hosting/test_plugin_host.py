@@ -227,6 +227,16 @@ def test_swarmlab_affinity() -> None:
     assert host.affinity(view.group_of(WEB.id), view) == (("own", term),)
 
 
+def test_a_copy_reads_the_usage_once_at_each_instant_of_its_original() -> None:
+    reads: list[int] = []
+    original, copy = a_host(mine=plugin(usage=lambda: None)), a_host(mine=plugin(usage=lambda now: reads.append(now)))
+    copy.follow_usage(original, Instant(0))
+    for read_ms, followed_ms in ((100, 200), (100, 300), (1500, 1600), (1500, 2600)):
+        original.usage(Instant(read_ms * MILLISECOND))
+        copy.follow_usage(original, Instant(followed_ms * MILLISECOND))
+    assert reads == [100 * MILLISECOND, 1500 * MILLISECOND]
+
+
 def test_swarmlab_usage() -> None:
     """Samples of several sources are combined, with the longest interval."""
     first, second = (Sample(at=Instant(1), node="n0", nano_cpus=cpus) for cpus in (1, 2))
