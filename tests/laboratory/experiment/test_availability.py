@@ -142,8 +142,8 @@ def test_exposure_is_a_caveat_beside_a_named_metric(run):
     [
         ("measure", "--candidate-plugin", [(7, 7, "")]),
         ("metrics", "--plugin", [(7, 7, "")]),
-        ("metrics", "--candidate-plugin", []),
-        ("metrics", "--baseline-plugin", []),
+        ("metrics", "--candidate-plugin", [(7, 7, "")]),
+        ("metrics", "--baseline-plugin", [(7, 7, "")]),
     ],
 )
 def test_a_plugin_keeps_the_names(run, hook, flag, means):
