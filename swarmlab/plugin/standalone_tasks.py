@@ -48,12 +48,15 @@ def decode_template(template: str) -> TaskView:
 class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
     """The tasks without a service in `NodeContents`, for a strategy that builds candidates. Provisional."""
 
-    #: For each template: its JSON, the name of its kind, and the tasks of that kind in the whole cluster.
+    #: For each template: its JSON.
     templates: Texts
+    #: For each template: the name of its kind.
     names: Texts
+    #: For each template: the tasks of its kind in the whole cluster.
     totals: Ints
-    #: For each task: the index of its candidate, ascending, and that of its template.
+    #: For each task: the index of its candidate, ascending.
     candidates: Ints
+    #: For each task: the index of its template.
     entries: Ints
 
     @classmethod
