@@ -81,6 +81,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     log_sha256: str
     done: float = 1.0
     ends: Mapping[str, api.Duration] = {}
+    strategy_expectations: Mapping[str, int] | None = None
     notes: tuple[str, ...] = ()
     coded_notes: tuple[Note, ...] = ()
     held_back: MoveObstacles = MoveObstacles()
