@@ -98,6 +98,12 @@ def test_the_second_python_repeats_the_files_with_or_tools(file, is_repeated):
     assert parse_part("solver").has_file(file) == is_repeated
 
 
+@pytest.mark.slow
+def test_the_second_python_repeats_only_the_marked_cases_of_a_slow_file():
+    repeated = collect("--part=solver", "tests/integration/test_live_strategies.py")
+    assert {case.rpartition("[")[2].partition("]")[0] for case in repeated} == {"optimal", "optimal-moves", "make-room"}
+
+
 def test_nothing_runs_if_a_part_is_unknown(run):
     done = run("quick", "clean")
     assert (done.returncode, done.stdout) == (2, "")

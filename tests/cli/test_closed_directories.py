@@ -1,5 +1,7 @@
 """A file in a directory that cannot be examined is not reported as missing."""
 
+# Some cases use OR-Tools.
+
 import os
 import re
 import shlex

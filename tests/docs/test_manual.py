@@ -13,6 +13,7 @@ from compat.releases import RELEASES
 from docs.manual import KUBERNETES, PAGES, ROOT, DocCommand, Reader, read_page
 from docs.release_notes import ARCHIVED, CHANGELOG, UNRELEASED, read_release_notes
 from support.kubernetes.builders import node
+from support.suite.parts import SOLVER_WORDS
 
 from swarmlab.cli.main import build_call
 
@@ -21,7 +22,11 @@ RUN = [page for page in PAGES if any(isinstance(step, DocCommand) and not step.r
 
 def to_case(page: Path) -> object:
     """Return a case that may run beside the other pages. So no two pages may publish the same port."""
-    return pytest.param(page, id=page.stem, marks=pytest.mark.xdist_group(page.name))
+    marks = [pytest.mark.xdist_group(page.name)]
+    steps = [step for step in read_page(page) if not getattr(step, "reason", "")]
+    if any(SOLVER_WORDS.search(step.text) or "cost" in step.text for step in steps):
+        marks.append(pytest.mark.solver)  # It may use OR-Tools.
+    return pytest.param(page, id=page.stem, marks=marks)
 
 
 @pytest.mark.timeout(900)  # A page may have several whole comparisons.

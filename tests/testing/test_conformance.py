@@ -1,5 +1,7 @@
 """The suite finds the fault of each faulty strategy, with a small case. The shipped strategies pass it."""
 
+# Some cases use OR-Tools.
+
 import random
 from functools import cache
 from pathlib import Path

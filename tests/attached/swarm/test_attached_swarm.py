@@ -1,5 +1,7 @@
 """Attached to a swarm whose managers are swarmlab's own; for moves, to a model of stock ones."""
 
+# Some cases use OR-Tools.
+
 import copy
 from collections import Counter
 from collections.abc import AsyncIterator

@@ -1,5 +1,7 @@
 """No command replaces one of its inputs, by whichever name."""
 
+# Some cases use OR-Tools.
+
 import os
 from pathlib import Path
 

@@ -1,5 +1,7 @@
 """The CI gate judges each kind of pull request to each hook."""
 
+# Some cases use OR-Tools.
+
 import json
 from textwrap import dedent
 

@@ -1,5 +1,7 @@
 """Recording of a live cluster with real tasks: replays with the same and with other strategies, and shadows."""
 
+# Some cases use OR-Tools.
+
 import asyncio
 import gzip
 from collections.abc import AsyncIterator, Callable

@@ -1,5 +1,7 @@
 """A single task gets the node and the record that a step would give it."""
 
+# Some cases use OR-Tools.
+
 import random
 
 import pytest

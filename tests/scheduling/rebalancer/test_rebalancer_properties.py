@@ -1,5 +1,7 @@
 """Property tests: random clusters with random faults, checked at every commit."""
 
+# Some cases use OR-Tools.
+
 import random
 from collections.abc import Callable
 from functools import cache

@@ -1,5 +1,7 @@
 """The page of a live cluster in a real browser, while a node is stopped and started."""
 
+# Some cases use OR-Tools.
+
 import gzip
 import re
 from collections.abc import Iterator

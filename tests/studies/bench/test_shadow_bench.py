@@ -1,5 +1,7 @@
 """Benchmark of shadow strategies: measures both arms."""
 
+# Some cases use OR-Tools.
+
 from swarmlab.studies.bench.shadow import ShadowBench, shadow_bench
 
 

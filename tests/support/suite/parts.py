@@ -67,11 +67,20 @@ class Part(NamedTuple):
                 return False
             case "quick":
                 return item.get_closest_marker("slow") is None
-            case "slow" | "solver":
+            case "slow":
                 return item.get_closest_marker("slow") is not None
+            case "solver":
+                is_chosen = item.get_closest_marker("solver") or not _marks_solver_cases(item.path)
+                return bool(is_chosen and item.get_closest_marker("slow"))
             case "coverage":
                 return is_measured(item)
         return True
+
+
+@cache
+def _marks_solver_cases(file: Path) -> bool:
+    """Return whether a file is too slow to repeat, and so marks the cases that use OR-Tools."""
+    return "mark.solver" in file.read_text()
 
 
 def parse_part(text: str) -> Part:
