@@ -73,7 +73,7 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
         counts, totals = self.counts[rows], self.totals[rows]
         if self.standalone is not None:
             for at in (rows < 0).nonzero()[0].tolist():
-                counts[at], totals[at] = self.standalone.count_kind(names[at], len(self.node))
+                counts[at], totals[at] = self.standalone.count_kind(names[at], self.node)
         return (counts[0], totals[0]) if isinstance(service, str) else (counts, totals)
 
     def _find_row(self, service: str) -> int:

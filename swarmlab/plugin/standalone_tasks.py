@@ -8,10 +8,10 @@ sent to the plugin process as one string, and is decoded only if a cost function
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import lru_cache
-from itertools import pairwise
 
 import msgspec
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Counts, Ints, Texts
@@ -54,29 +54,35 @@ class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
     names: Texts
     #: For each template: the tasks of its kind in the whole cluster.
     totals: Ints
-    #: For each task: the index of its candidate, ascending.
-    candidates: Ints
-    #: For each task: the index of its template.
-    entries: Ints
+    #: For each placed task: the index of its node, ascending. All candidates on that node have the task.
+    nodes: Ints
+    #: For each placed task: the index of its template.
+    entries: Counts
+    #: For each task that a candidate adds: the index of that candidate, ascending.
+    added_candidates: Counts
+    #: For each task that a candidate adds: the index of its template.
+    added_entries: Counts
 
     @classmethod
     def of(cls, tasks: Iterable[tuple[int, str, str]]) -> StandaloneTasks:
         """Return the tasks of a cluster. Each is (index of its node, kind, template), sorted by node."""
-        candidates, entries, names, totals = list[int](), list[int](), list[str](), Counter[str]()
+        nodes, entries, names, totals = list[int](), list[int](), list[str](), Counter[str]()
         indexes: dict[str, int] = {}
         for node, name, template in tasks:
             if template not in indexes:
                 indexes[template] = len(names)
                 names.append(name)
-            candidates.append(node)
+            nodes.append(node)
             entries.append(indexes[template])
             totals[name] += 1
         return cls(
             templates=np.array([*indexes], np.object_),
             names=np.array(names, np.object_),
             totals=np.array([totals[name] for name in names], np.int64),
-            candidates=np.array(candidates, np.int64),
-            entries=np.array(entries, np.int64),
+            nodes=np.array(nodes, np.int64),
+            entries=np.array(entries, np.int32),
+            added_candidates=np.zeros(0, np.int32),
+            added_entries=np.zeros(0, np.int32),
         )
 
     def with_groups(self, groups: Sequence[Group]) -> StandaloneTasks:
@@ -86,48 +92,55 @@ class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
             totals[group.service_name] += group.count
         names = [*self.names, *(group.service_name for group in groups)]
         templates = [*self.templates, *(to_template(TaskView.of_group(group)) for group in groups)]
-        return StandaloneTasks(
+        return replace(
+            self,
             templates=np.array(templates, np.object_),
             names=np.array(names, np.object_),
             totals=np.array([totals[name] for name in names], np.int64),
-            candidates=self.candidates,
-            entries=self.entries,
         )
 
-    def select(self, candidates: Ints, added: Counts) -> StandaloneTasks:
-        """Return these candidates, which may repeat, with only the templates that they use.
+    def select(self, nodes: Ints, added: Counts) -> StandaloneTasks:
+        """Return the tasks of candidates on these nodes, which may repeat, with only the templates that they use.
 
         `added` has further tasks: a row for each candidate, and a column for each group of `with_groups`.
         """
-        firsts = self.candidates.searchsorted(candidates)
-        sizes = self.candidates.searchsorted(candidates, "right") - firsts
-        owners = np.arange(len(candidates)).repeat(sizes)
-        held = self.entries[np.arange(len(owners)) + (firsts - sizes.cumsum() + sizes)[owners]]
+        is_held = np.isin(self.nodes, nodes)
+        held = self.entries[is_held]
         rows, columns = added.nonzero()
         counts = added[rows, columns]
-        owners = np.concatenate((owners, rows.repeat(counts)))
         new = columns.repeat(counts) + len(self.templates) - added.shape[1]
-        used, entries = np.unique(np.concatenate((held, new)), return_inverse=True)
-        order = owners.argsort(kind="stable")
+        is_used = np.zeros(len(self.templates), np.bool_)
+        is_used[held] = is_used[new] = True
+        indexes = is_used.cumsum(dtype=np.int32) - 1
         return StandaloneTasks(
-            templates=self.templates[used],
-            names=self.names[used],
-            totals=self.totals[used],
-            candidates=owners[order],
-            entries=entries[order],
+            templates=self.templates[is_used],
+            names=self.names[is_used],
+            totals=self.totals[is_used],
+            nodes=self.nodes[is_held],
+            entries=indexes[held],
+            added_candidates=rows.astype(np.int32).repeat(counts),
+            added_entries=indexes[new],
         )
 
-    def count_kind(self, kind: str, candidates: int) -> tuple[Ints, int]:
-        """Return the tasks of a kind in each of so many candidates, and in the cluster unless none of them has any."""
+    def count_kind(self, kind: str, nodes: Ints) -> tuple[Ints, int]:
+        """Return the tasks of a kind in each candidate on `nodes`, and in the cluster unless no candidate has any."""
         matches = self.names == kind
-        counts = np.bincount(self.candidates[matches[self.entries]], minlength=candidates)
-        return counts, int(self.totals[matches].max(initial=0))
+        held = np.bincount(self.nodes[matches[self.entries]], minlength=nodes.max(initial=0) + 1)
+        added = np.bincount(self.added_candidates[matches[self.added_entries]], minlength=len(nodes))
+        return held[nodes] + added, int(self.totals[matches].max(initial=0))
 
-    def list_templates(self, candidates: int) -> list[tuple[str, ...]]:
-        """Return the templates of the tasks of each of so many candidates. Equal candidates have the same order."""
-        templates = self.templates[self.entries].tolist()
-        bounds = self.candidates.searchsorted(np.arange(candidates + 1)).tolist()
-        return [tuple(sorted(templates[first:end])) for first, end in pairwise(bounds)]
+    def list_templates(self, nodes: Ints) -> list[tuple[str, ...]]:
+        """Return the templates of the tasks of each candidate on `nodes`. Equal candidates have the same order."""
+        held = _split(self.templates[self.entries], self.nodes, nodes)
+        added = _split(self.templates[self.added_entries], self.added_candidates, np.arange(len(nodes)))
+        return [tuple(sorted(old + new)) for old, new in zip(held, added, strict=True)]
+
+
+def _split(templates: Texts, owners: Ints | Counts, wanted: Ints) -> list[list[str]]:
+    """Return the templates of each wanted owner. `owners` has the owner of each template, ascending."""
+    texts = templates.tolist()
+    firsts, ends = owners.searchsorted(wanted).tolist(), owners.searchsorted(wanted, "right").tolist()
+    return [texts[first:end] for first, end in zip(firsts, ends, strict=True)]
 
 
 class TemplateCache:

@@ -88,9 +88,9 @@ def test_candidates_have_only_their_own_templates_and_the_totals_of_the_cluster(
     groups = [Group(id="one", service_name="k7", count=3), Group(id="two", service_name="new")]
     selected = tasks.with_groups(groups).select(np.array([7, 9, 7]), np.array([[2, 0], [0, 0], [0, 0]]))
     assert len(selected.templates) == 3
-    counts, total = selected.count_kind("k7", 3)
+    counts, total = selected.count_kind("k7", np.array([7, 9, 7]))
     assert (counts.tolist(), total) == ([3, 0, 1], 4)
-    assert decode_template(selected.list_templates(3)[0][-1]).kind.name == "k7"
+    assert decode_template(selected.list_templates(np.array([7, 9, 7]))[0][-1]).kind.name == "k7"
 
 
 @pytest.mark.search(4)
@@ -151,3 +151,13 @@ def test_reading_the_tasks_causes_no_note():
     for workload in "poisson:tasks=3", "services:count=2":
         result = run_workload(workload, "3x8cpu/32GiB", plugins="./mine.py", skip_estimates=True)
         assert [note for note in result.notes if "mine" in note] == []
+
+
+def test_the_tasks_of_a_node_are_stored_once_for_all_its_candidates():
+    tasks = StandaloneTasks.of([(0, "a", "A"), (0, "b", "B"), (1, "c", "C"), (2, "a", "A")])
+    tasks = tasks.with_groups([Group(id="a", service_name="a")])
+    nodes, new = np.array([2, 0, 0, 3]), tasks.templates[-1]
+    selected = tasks.select(nodes, np.array([[0], [2], [0], [1]], np.int32))
+    assert selected.nodes.tolist() == [0, 0, 2]
+    assert selected.count_kind("a", nodes)[0].tolist() == [1, 3, 1, 1]
+    assert selected.list_templates(nodes) == [("A",), ("A", "B", new, new), ("A", "B"), (new,)]

@@ -58,7 +58,7 @@ class CandidateReader(ViewReader):
         self.rows = rows or ServiceRows(objects, contents.rows)
         count = len(contents.node)
         #: The templates of the standalone tasks of each candidate.
-        self.templates = contents.standalone.list_templates(count) if contents.standalone else [()] * count
+        self.templates = contents.standalone.list_templates(contents.node) if contents.standalone else [()] * count
         #: The node of the selected candidate.
         self.node_id = api.NodeId("")
         #: {template: its object}. It outlasts the call.
