@@ -179,6 +179,8 @@ def _explain_same(comparison: Comparison) -> str:
         return ""
     if comparison.identical or any(effect.verdict == INCONCLUSIVE for effect in comparison.judged):
         return ""  # A note, or the first sentence, has the reason.
+    if comparison.why_no_gain:
+        return ""
     changed = [effect for effect in comparison.judged if effect.difference and effect.verdict == SAME]
     if not changed:
         how = (

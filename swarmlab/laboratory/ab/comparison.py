@@ -216,7 +216,18 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         """The sentences that say how the verdict came about."""
         difference = f"{self.first_difference} {self.overload_cause}".strip()
         texts = (*self.objective_hints, self.standstill, self.why_same, difference, self.wait_cause)
-        return [text for text in texts if text]
+        return [text for text in (self.why_no_gain, *texts) if text]
+
+    @property
+    def fewer_violations(self) -> list[MetricChange]:
+        """The change of `hard_violations`, if it is a relevant decrease that counts as "same"."""
+        effects = (one for one in self.judged if one.metric == VIOLATIONS and one.verdict == SAME)
+        return [] if self.gates else [one for one in effects if -one.difference > one.floor]
+
+    @property
+    def why_no_gain(self) -> str:
+        """A sentence about `fewer_violations`; or empty."""
+        return "Fewer violations are no gain, since any new hard rule would win." if self.fewer_violations else ""
 
     @property
     def judged(self) -> list[MetricChange]:
@@ -353,20 +364,17 @@ class _MetricRoles:
         return Measure(name, better, floor or 0.0)
 
     def apply_rule(self, effects: Sequence[MetricChange]) -> Ruling:
-        """Return the ruling on the changes of the metrics."""
-        by_name = {effect.metric: effect for effect in effects}
-        wanted, side_effects = self.wanted, [by_name[name] for name in self.side_effects]
-        violations = by_name.get(VIOLATIONS)
-        if violations and violations.role == "harm" and _has_fallen(violations):
-            # Each new hard rule would gain in this guardrail, since the baseline violates it.
-            wanted = [levels for levels in wanted if levels != [[VIOLATIONS]]]
-            side_effects.append(violations)
-        return apply_rule(by_name, wanted, list_prices(effects), side_effects)
+        """Return the ruling on the changes of the metrics. Fewer violations are no gain, but are worth a price."""
+        by_name = {effect.metric: _without_gain_in_violations(effect) for effect in effects}
+        side_effects = [effect for effect in effects if effect.metric in (*self.side_effects, VIOLATIONS)]
+        return apply_rule(by_name, self.wanted, list_prices(effects), side_effects)
 
 
-def _has_fallen(effect: MetricChange) -> bool:
-    """Return whether the mean is lower, and nothing points to a loss."""
-    return effect.difference < 0 and not (effect.worse_seeds and effect.may_be_worse)
+def _without_gain_in_violations(effect: MetricChange) -> MetricChange:
+    """Return `hard_violations` as "same" unless it may be a loss. Any new hard rule would gain in that metric."""
+    if effect.metric != VIOLATIONS or effect.verdict == WORSE or effect.is_open_loss:
+        return effect
+    return replace(effect, verdict=SAME)
 
 
 def require_direction(name: str, better: str) -> None:
@@ -450,6 +458,7 @@ def compare_arms(
     effects += [measure_without_verdict(pairs, one) for one in roles.shared if not roles.find_measure(one)]
     effects = [replace(one, is_own=one.metric in roles.own, role=roles.roles.get(one.metric, "")) for one in effects]
     ruling = roles.apply_rule(effects)
+    effects = list(map(_without_gain_in_violations, effects))
     effects = [replace(one, counts=one in ruling.judged or one.metric in gated) for one in effects]
     if gates := check_gates(pairs, rules.gates, seen, planned, error):
         ruling = judge_gates(gates)._replace(open_gains=ruling.open_gains)
@@ -488,4 +497,6 @@ def compare_arms(
             for wait in measure_changes(waits, some, seen, planned, error, rules.floor)
         ),
     )._with_changes(lambda effect: effect.without_interval() if effect.rare_seeds else effect)
+    if comparison.verdict == SAME and comparison.fewer_violations:
+        return comparison.with_verdict(SAME, f"fewer {VIOLATIONS} are no gain")
     return comparison.without_gains() if deciding and ruling.verdict == WORSE else comparison

@@ -206,6 +206,8 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
     if comparison.verdict == SAME:
         if comparison.cannot_differ:
             return [f"{name} cannot differ from {baseline}: {comparison.cannot_differ}"]
+        if comparison.fewer_violations:
+            return [f"{name} is not worse than {baseline}: {_describe_changes(comparison.fewer_violations)}"]
         if bounds := [_describe_possible_gain(effect) for effect in judged if effect.verdict == INCONCLUSIVE]:
             return [f"{name} equals {baseline} in the objective, and may be better in {join_texts(bounds)}"]
         if comparison.caveats:

@@ -295,6 +295,7 @@ def choose_table_metrics(comparisons: Sequence[Comparison]) -> list[str]:
     guardrails = [effect for effect in judged if effect.verdict != SAME]
     outweighed = (effect for one in comparisons if not one.gates for effect in one.effects if effect.role == "harm")
     guardrails += [effect for effect in outweighed if effect.verdict == WORSE]
+    guardrails += [effect for one in comparisons for effect in one.fewer_violations]
     costs = [cost for one in comparisons for cost in one.availability_costs[:1]]
     others = [one for one in effects if one.is_own or (one.metric == "moves" and (one.baseline or one.candidate))]
     shown = (*objectives, *guardrails, *costs, *others)
@@ -421,7 +422,7 @@ def list_notes(report: TrialReport) -> list[str]:
         *(["The A/B test was interrupted: these are partial results."] if report.interrupted else []),
         *bugs[:1],
         *of_each(lambda one: one.warnings),
-        *of_each(lambda one: [one.possible_loss]),
+        *of_each(lambda one: [one.possible_loss, one.why_no_gain]),
         *(hint for one in comparisons for hint in one.objective_hints),
         *bugs[1:],
         *([report.replay.describe()] if report.replay else []),

@@ -350,5 +350,28 @@ def test_the_table_has_a_loss_of_the_objective_that_is_outweighed():
     ("change", "verdict"),
     [("down", "same"), ("perhaps down", "inconclusive"), ("up", "worse"), ("mostly down", "same")],
 )
-def test_fewer_hard_violations_are_no_gain_and_a_possible_loss_still_counts(change, verdict):
-    assert compare({"hard_violations": change}).verdict == verdict
+@pytest.mark.parametrize(
+    "objective",
+    [{}, {"measures": parse_measures(["hard_violations"])}, {"candidate": with_plugin("hard_violations:lower")}],
+)
+def test_fewer_hard_violations_are_no_gain_and_a_possible_loss_still_counts(change, verdict, objective):
+    comparison = compare({"hard_violations": change}, **objective)
+    [effect] = (one for one in comparison.judged if one.metric == "hard_violations")
+    assert (comparison.verdict, effect.verdict) == (verdict, verdict)
+    assert "hard_violations" in choose_table_metrics([comparison])
+    assert bool(comparison.why_no_gain) == (verdict == "same")
+
+
+def test_fewer_hard_violations_hide_no_other_change():
+    assert compare({"hard_violations": "down", "imbalance_cpu": "down"}).reason == "better: imbalance_cpu"
+    assert compare({"hard_violations": "down", "imbalance_cpu": "up"}).reason == "worse: imbalance_cpu"
+
+
+def test_fewer_hard_violations_are_worth_moves():
+    assert compare({"hard_violations": "down"}, moves=4).verdict == "same"
+    assert compare({"hard_violations": "slightly down"}, moves=4).verdict == "worse"
+
+
+def test_only_a_relevant_decrease_of_hard_violations_without_thresholds_is_explained():
+    assert not compare({"hard_violations": "slightly down"}).why_no_gain
+    assert not compare({"hard_violations": "down"}, gates=(parse_gate("hard_violations<=-10%"),)).why_no_gain

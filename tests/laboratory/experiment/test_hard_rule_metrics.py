@@ -59,6 +59,22 @@ def test_a_split_is_worse_although_it_evens_the_load(run):
     assert result["reason"].startswith("worse: hard_violations; better: imbalance")
 
 
+@pytest.mark.slow
+def test_fewer_violations_are_shown_and_are_no_gain_even_as_the_objective(run, capsys):
+    site = a_site("service==db", [{"at": "1m", "update": {"db": {"cpus": 1, "image": "app:2"}}}], cpus=1)
+    hook = "filter(task, node): return task.service != 'db' or not node.count('web')"
+    command = "ab --baseline-plugin ./mine.py --metric hard_violations --seeds 3 --jobs 1"
+    [result] = run(command, site, hook)["comparisons"]
+    assert (result["verdict"], result.get("why_same")) == ("same", None)
+    assert main([*command.split(), "--workload", "site.yml"]) == 0
+    text = " ".join(capsys.readouterr().out.split())
+    assert "is not worse than" in text
+    assert "violation count is 0 instead of 1.9" in text
+    assert "Fewer violations are no gain" in text
+    assert "better" not in text
+    assert text.endswith("verdict: same (fewer hard_violations are no gain)")
+
+
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_a_group_that_moves_may_be_apart_for_ten_minutes(run, is_interrupted):
     events = [{"at": "2m", "join": {"name": "new", "cpus": 16}}]
