@@ -154,3 +154,17 @@ def test_reproduce_finds_a_log_and_its_expected_results(words, tmp_path, monkeyp
     Path("queues/kth-sp2.expected.csv.zst").write_bytes(zstd.compress(b"job,fcfs\n1,0\n2,9\n"))
     [row] = json.loads(run("reproduce", "queues", "--rules", "fcfs", "-o", "json", *words))
     assert (row["log"], row["jobs"], row["differing_jobs"]) == ("kth-sp2", 2, 0)
+
+
+def test_a_window_past_the_memory_limit_is_named_with_its_remedy():
+    run("trace", "generate", WORKLOAD, "t.csv")
+    for window_log in (27, 28):
+        with zstd.open(
+            f"{window_log}.csv.zst", "wb", options={zstd.CompressionParameter.window_log: window_log}
+        ) as file:
+            file.write(Path("t.csv").read_bytes())
+    open_trace("27.csv.zst")
+    with pytest.raises(
+        InvalidSpec, match=r"28\.csv\.zst: its compression window exceeds .* 128 MiB.*zstd -d --long=31"
+    ):
+        open_trace("28.csv.zst")

@@ -111,6 +111,11 @@ def open_lines(path: Path) -> Iterator[str]:
 
 def _describe_failure(error: Exception) -> str:
     """Return the reason why a read has failed. Only errors of the operating system have a `strerror`."""
+    if "Frame requires too much memory" in str(error):  # `ZstdError` has no code.
+        return (
+            "its compression window exceeds the memory limit of 128 MiB, as after zstd --long=31; "
+            "unpack it with zstd -d --long=31, and compress it without --long"
+        )
     return getattr(error, "strerror", None) or f"the compressed file is truncated or damaged: {error}"
 
 
