@@ -198,6 +198,16 @@ def test_an_expectation_counts_only_if_all_arms_are_checked(names, unmet):
     assert (f"{names} fails an expectation that does not count" in found["warnings"]) == (unmet == [0, 0])
 
 
+def test_a_resumed_test_counts_no_expectation_that_omits_an_arm():
+    event = "{at: 9s, expect: {strategies: [binpack], running: {db: 5}}}"
+    Path("site.yml").write_text(f"{DISKS}strategies: [spread, binpack]\nevents: [{event}]")
+    flags = "--candidate=binpack --workload=site.yml --metric=unmet --output=out"
+    first, resumed = run_ab(flags), run_ab(f"{flags} --resume")
+    assert (resumed["verdict"], resumed["values"]["unmet"]) == ("same", [0, 0])
+    assert resumed["warnings"] == first["warnings"]
+    assert "Reused 4 of 4" in run_command(f"ab --jobs=1 --seeds=2 --skip-estimates {flags} --resume".split()).err
+
+
 @pytest.fixture
 def judge_change(pull_request):  # noqa: F811
     """Return the regression test of an edit."""
