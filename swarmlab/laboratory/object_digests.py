@@ -13,7 +13,7 @@ import secrets
 import sys
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, ValuesView
 from contextlib import suppress
-from functools import cache, cached_property, singledispatch
+from functools import cache, cached_property, partial, singledispatch
 from importlib import import_module
 from importlib.util import resolve_name
 from types import CodeType, FunctionType, GetSetDescriptorType, MappingProxyType
@@ -25,6 +25,9 @@ from swarmlab.laboratory.ab.chance import list_code_names
 from swarmlab.laboratory.experiment.execution.run_keys import has_changed_since_import
 from swarmlab.plugin.hosting.discovery.frozen_code import is_library, list_imported_modules, read_module_code
 from swarmlab.plugin.hosting.discovery.loading import SHIPPED
+
+#: A function like `_hash_table`.
+type TableHasher = Callable[[object], bytes]
 
 _PLAIN = (type(None), bool, int, float, complex, str, bytes)
 _IMPORT_FUNCTIONS = frozenset({"import_module", "__import__", "spec_from_file_location"})
@@ -65,17 +68,40 @@ class _PlainPickler(pickle.Pickler):
         raise pickle.PicklingError(type(obj).__name__)
 
 
+def _hash_table(table: object) -> bytes:
+    """Return the hash of a long container; empty if `_PlainPickler` cannot write it, so that it must be walked."""
+    try:
+        _PlainPickler(content := io.BytesIO()).dump(table)
+    except pickle.PicklingError, RecursionError:
+        return b""
+    return hashlib.sha256(content.getvalue()).digest()
+
+
+def cache_table_hashes() -> TableHasher:
+    """Return a hasher that reads each container once, for walks between which no code of the user runs."""
+    #: {(id, number of imported modules): (the container, its hash)}. Keeping the container keeps the id unique.
+    known: dict[tuple[int, int], tuple[object, bytes]] = {}
+
+    def hash_once(table: object) -> bytes:
+        key = id(table), len(sys.modules)  # A walk imports the user's modules, which may fill a table.
+        if key not in known:
+            known[key] = table, _hash_table(table)
+        return known[key][1]
+
+    return hash_once
+
+
 def hash_object(given: object) -> str:
     """Return a hash of the code of an object, and of the values that it has or names. Libraries count by name."""
     return _hash_parts(given, _list_lasting_parts)
 
 
-def hash_state(given: object) -> str:
+def hash_state(given: object, hash_table: TableHasher = _hash_table) -> str:
     """Return a hash that changes if a run changes a value that the object has or names. Files do not count.
 
     The position of an iterator may be unreadable. Then each call returns another hash.
     """
-    return _hash_parts(given, _list_state_parts, _GENERATORS)
+    return _hash_parts(given, partial(_list_state_parts, hash_table=hash_table), _GENERATORS)
 
 
 def _hash_parts(given: object, list_parts: Callable[[object], Iterable[object]], ignored: Iterable[object] = ()) -> str:
@@ -107,7 +133,7 @@ def _list_lasting_parts(one: object) -> Iterable[object]:
     return _list_parts(one)
 
 
-def _list_state_parts(one: object) -> Iterable[object]:
+def _list_state_parts(one: object, hash_table: TableHasher = _hash_table) -> Iterable[object]:
     if type(one) is _OpaqueValue:
         return [secrets.token_hex()] if one.is_iterator else []
     if type(one) is _FunctionImports:
@@ -119,10 +145,9 @@ def _list_state_parts(one: object) -> Iterable[object]:
     if is_own_cache(one):
         # Only the garbage collector can list the entries. A mere hit changes their order.
         return [*_list_parts(one), *sorted(gc.get_referents(one), key=id)]
-    if isinstance(one, dict | list | tuple | set) and len(one) > _LONGEST_WALKED:
-        with suppress(pickle.PicklingError, RecursionError):
-            _PlainPickler(content := io.BytesIO()).dump(one)
-            return [hashlib.sha256(content.getvalue()).digest()]
+    is_long = isinstance(one, dict | list | tuple | set) and len(one) > _LONGEST_WALKED
+    if is_long and (digest := hash_table(one)):
+        return [digest]
     return _list_parts(one)
 
 
@@ -157,7 +182,7 @@ def _list_parts(one: object) -> Iterable[object]:
     return _list_values(one)
 
 
-def list_reached_objects(given: object) -> list[object]:
+def list_reached_objects(given: object, hash_table: TableHasher) -> list[object]:
     """Return the objects that `hash_state` visits, without numbers and texts."""
     pending, seen = [given], dict[int, object]()
     while pending:
@@ -165,7 +190,7 @@ def list_reached_objects(given: object) -> list[object]:
         if type(one) in _PLAIN or id(one) in seen:
             continue
         seen[id(one)] = one
-        pending += _list_state_parts(one)
+        pending += _list_state_parts(one, hash_table)
     return list(seen.values())
 
 

@@ -48,7 +48,7 @@ from swarmlab.laboratory.reports.report_text import (
     reader_notes,
     to_plain_lines,
 )
-from swarmlab.laboratory.run_isolation import RunIsolation
+from swarmlab.laboratory.run_isolation import RunIsolation, keep_caches_empty
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
 from swarmlab.plugin.hosting.discovery.loading import QUEUE_PREFIX, Catalog, load_installed
@@ -188,7 +188,8 @@ def compare(
         accepts_metrics=accept_metrics,
         has_estimates=not skip_estimates,
     )
-    experiment = plan_experiment(request, _LOG.warning, own.catalog)
+    with keep_caches_empty(own.arguments):  # Planning instantiates the plugins.
+        experiment = plan_experiment(request, _LOG.warning, own.catalog)
     [plan] = experiment.plans
     if baseline == "spread" and plan.setting.platform == KUBE.name:
         note = "The baseline spread replaces kube-scheduler; baseline=None compares with the cluster as it is"

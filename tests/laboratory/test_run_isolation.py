@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from swarmlab import api
-from swarmlab.laboratory import compare
+from swarmlab.laboratory import compare, object_digests
+from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.object_digests import _list_state_parts
+from swarmlab.laboratory.run_isolation import RunIsolation
 
 SETTING = "poisson:rate=1/s,tasks=6,cpu=1", "4x8cpu/32GiB"
 HEAD = "import collections, enum, functools, itertools, random, numpy\nfrom swarmlab.plugin import Strategy, hookimpl\n"
@@ -187,3 +189,26 @@ def test_the_global_generator_gives_each_seed_other_numbers():
 def test_a_large_table_is_not_walked_after_each_run():
     rows = {str(at): (at, [0.5]) for at in range(999)}
     assert len(list(_list_state_parts(rows))) == 1
+
+
+def test_a_large_table_is_read_once_before_the_first_run(monkeypatch):
+    plugin, read = run_cell("rows = [0] * 999" + SCORE.format("", "return rows[0]")), []
+    monkeypatch.setattr(object_digests, "_hash_table", lambda table: read.append(len(table)) or b"hash")
+    RunIsolation([plugin], {})
+    assert read == [999]
+
+
+def test_an_import_in_a_function_may_fill_a_large_table():
+    Path("helper.py").write_text("import sys\nsys.modules['colorsys'].rows.append(1)")
+    cell = "import colorsys\nrows = colorsys.rows = [0] * 999" + SCORE.format("", "import helper")
+    plugin = run_cell(cell)
+    isolation = RunIsolation([plugin, plugin.__globals__["rows"]], {})
+    del sys.modules["colorsys"].rows
+    with isolation.isolate(Run(workload=SETTING[0], strategy="spread")):
+        assert len(plugin.__globals__["rows"]) == 1000
+
+
+def test_a_cache_that_a_constructor_fills_is_emptied_for_each_run():
+    cell = "@functools.cache\ndef rate(name): return name[-1] == '2'\nclass it:\n    def __init__(self): rate('a')"
+    plugin = run_cell(cell + METHOD.format("return rate(node.name)"))
+    assert read_last_run(1, candidate_plugins=plugin) == read_last_run(2, candidate_plugins=plugin)
