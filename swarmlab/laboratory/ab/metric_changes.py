@@ -123,19 +123,22 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
 
         If the baseline's mean may be near 0, Fieller's interval is vast, even around tiny differences.
         """
-        if self.verdict in (BETTER, WORSE) or self.low is None or self.high is None:
+        if self.verdict in (BETTER, WORSE):
             return self
-        reach = max(-self.low, self.high)
+        reach = _measure_reach(self.low, self.high)
         if reach >= abs(self.baseline):
             return self  # The absolute interval is vast too.
-        if self.change_low is None or self.change_high is None:
-            return self.without_ratio()
-        relative_reach = max(-self.change_low, self.change_high) * abs(self.baseline)
+        relative_reach = _measure_reach(self.change_low, self.change_high) * abs(self.baseline)
         return self.without_ratio() if relative_reach > _VAGUE_RATIO * reach else self
 
     def without_interval(self) -> MetricChange:
         """Return a copy without the simultaneous intervals."""
         return replace(self, low=None, high=None, change_low=None, change_high=None)
+
+
+def _measure_reach(low: float | None, high: float | None) -> float:
+    """Return the largest distance of an interval from 0. An end that is None has no bound."""
+    return max(math.inf if end is None else abs(end) for end in (low, high))
 
 
 def to_columns(pairs: MetricPairs, names: Sequence[str]) -> tuple[NDArray[np.float64], NDArray[np.float64]]:

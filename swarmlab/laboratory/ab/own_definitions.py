@@ -64,9 +64,10 @@ def _find_redefined(runs: Iterable[RunResult]) -> set[str]:
 
 def find_partial_expectations(runs: Sequence[RunResult]) -> set[str]:
     """Return the expectations against which only some arms are checked, given one run of each arm."""
-    if any(run.strategy_expectations is None for run in runs):
+    known = [run.strategy_expectations for run in runs if run.strategy_expectations is not None]
+    if len(known) < len(runs):
         return set()
-    counts = Counter(key for run in runs for key in run.strategy_expectations or ())
+    counts = Counter(key for keys in known for key in keys)
     return {key for key, count in counts.items() if count < len(runs)}
 
 

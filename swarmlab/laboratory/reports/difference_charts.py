@@ -28,8 +28,8 @@ class _PairedDifference(NamedTuple):
     """Candidate minus baseline, in the unit of the axis."""
 
     mean: float
-    #: None if the runs give no interval.
-    ends: tuple[float, float] | None
+    #: Empty if the runs give no interval.
+    ends: tuple[float, ...]
 
 
 def difference_rows(report: TrialReport, metric: str, label: MetricLabel) -> Chart | None:
@@ -85,9 +85,7 @@ def _find_difference(comparison: Comparison, metric: str, label: MetricLabel) ->
     effect = next((one for one in comparison.effects if one.metric == metric), None)
     if effect is None or metric in ADVISORY or effect.lower_bounds or not math.isfinite(effect.difference):
         return None
-    if effect.t_low is None or effect.t_high is None:
-        return _PairedDifference(label.factor * effect.difference, None)
-    ends = label.factor * effect.t_low, label.factor * effect.t_high
+    ends = tuple(label.factor * end for end in (effect.t_low, effect.t_high) if end is not None)
     return _PairedDifference(label.factor * effect.difference, ends)
 
 

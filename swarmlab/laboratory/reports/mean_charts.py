@@ -172,7 +172,7 @@ def _value_axis(means: Iterable[ArmMean], label: MetricLabel) -> ChartAxis:
 
 
 def trace_error_bar(
-    ends: tuple[float, float], axis: ChartAxis, place: float, cap: float
+    ends: tuple[float, ...], axis: ChartAxis, place: float, cap: float
 ) -> tuple[list[float], list[float]]:
     """Return the coordinates along and across the axis. An end beyond the axis has no cap."""
     low, first_cap = (ends[0], cap) if ends[0] >= axis.first else (axis.first, 0)

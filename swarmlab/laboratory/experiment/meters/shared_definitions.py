@@ -48,7 +48,7 @@ class SharedDefinitions:
         self._shared = shared
         #: The host whose terms and usage the meters see; None if they see the arm's own view.
         self._view_host = shared if host.shared_hooks.keys() & {AFFINITY, USAGE} else None
-        self._columns = SchedulerColumns() if self._view_host else None
+        self._columns = SchedulerColumns()
         #: The last argument of `show`, and its result.
         self._shown: tuple[SchedulerView, SchedulerView] | None = None
         #: {metric that the own plugins give otherwise than the copies: its plugin}
@@ -90,7 +90,7 @@ class SharedDefinitions:
     def show(self, view: SchedulerView) -> SchedulerView:
         """Return the arm's view with the shared terms and usage. It is valid until another view is shown."""
         host = self._view_host
-        if host is None or self._columns is None:
+        if host is None:
             return view
         host.usage_history = self._own.usage_history
         host.follow_usage(self._own, view.now)
