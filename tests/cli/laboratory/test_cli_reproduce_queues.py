@@ -56,6 +56,14 @@ def test_a_log_of_gpu_jobs_runs_under_the_rules_of_lucid(tmp_path):
     assert (tmp_path / "out/fifo/jobs.csv").is_file()
 
 
+@pytest.mark.parametrize(("nodes", "differing"), [(16, 1), (2, None)])
+def test_the_results_beside_a_public_log_hold_for_its_number_of_nodes(tmp_path, nodes, differing):
+    (tmp_path / "itp06.csv.gz").write_bytes(gzip.compress(GPU.encode()))
+    (tmp_path / "itp06.expected.csv").write_text("job,fifo_start,fifo_end,fifo_preempted\n1,0,5000,0\n2,9,109,0\n")
+    [row] = json.loads(reproduce(f"--log itp06.csv.gz --nodes {nodes} --rules fifo -o json").out)
+    assert row.get("differing_jobs") == differing
+
+
 @pytest.mark.parametrize(
     ("present", "text", "absent"),
     [("kth-sp2.swf.gz", BATCH, "itp06.csv.gz"), ("itp06.csv.gz", GPU, "kth-sp2.swf.gz")],

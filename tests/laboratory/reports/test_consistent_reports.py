@@ -144,7 +144,11 @@ def test_the_headline_names_a_winner_without_a_gain_in_the_objective(metric, is_
 
 def test_a_gain_in_one_of_two_objectives_is_not_one_in_other_metrics():
     report = run_trial({"imbalance_memory": [9] * 6}, {"imbalance_memory": [3] * 6})
-    both = [replace(one, aim=replace(one.aim, names=(*one.aim.names, "pack"))) for one in report.comparisons]
+    assert {one.verdict for one in report.comparisons} == {"better"}
+    both = [
+        replace(one, aim=replace(one.aim, names=("imbalance_memory:lower", "moves:lower")))
+        for one in report.comparisons
+    ]
     assert "in other metrics" not in to_overview(replace(report, comparisons=tuple(both))).headline
 
 

@@ -28,7 +28,7 @@ from swarmlab.laboratory.reports.mean_charts import (
     line_chart,
     measure_bars,
 )
-from swarmlab.laboratory.reports.paper import _changes_to_latex, _escape, _format_changes, write_paper
+from swarmlab.laboratory.reports.paper import _changes_to_latex, _escape, _fit_rows, _format_changes, write_paper
 from swarmlab.laboratory.reports.report_text import describe_method
 from swarmlab.laboratory.reports.sweep_charts import list_slices
 
@@ -101,7 +101,7 @@ def test_paired_differences_have_their_own_intervals():
     assert (*zero.y, *line.y) == pytest.approx((0, 0, 1, 1))
     assert (mean.colour, line.colour, line.label, rows.y.ticks) == (ARMS[1], ARMS[1], ODD, {0: ODD})
     for axis in rows.x, lines.y:
-        assert axis.first < -2 < 4 < axis.last
+        assert (axis.first, axis.last) == pytest.approx((-2.48, 4.48))
         assert axis.label == "paired difference from old:\ndensity\n(percentage points)"
 
 
@@ -129,6 +129,12 @@ def test_lines_stand_side_by_side_around_their_values():
 def test_the_longest_name_sets_the_height_of_each_bar():
     short, long = (with_arm(a_report(), name=name) for name in ("a", "annealing rebalancer.allow=one-replica"))
     assert measure_bars(long) - measure_bars(short) == pytest.approx(3 * 0.16)
+
+
+def test_the_longest_name_sets_the_height_of_each_difference():
+    rows, _ = draw_differences(a_report())
+    short, long = (_fit_rows(rows._replace(y=rows.y._replace(ticks={0: "a", 1: name}))) for name in ("b", "b\nc"))
+    assert long.row_height - short.row_height == pytest.approx(2 * 0.16)
 
 
 def test_each_baseline_has_its_own_difference():

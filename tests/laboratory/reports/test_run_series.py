@@ -71,6 +71,13 @@ def test_the_density_of_an_empty_cluster_does_not_reach_a_later_sample() -> None
     assert [sample.measures["packing"] for sample in samples.values()] == [0.5, 0.25]
 
 
+def test_the_allocation_of_the_last_tasks_does_not_reach_an_empty_cluster() -> None:
+    series = {"allocation_cpu": (0.75,), "restarts": (3.0,)}
+    result = RunResult(run=Run(workload="", strategy="spread"), metrics={}, log_sha256="", at=(0.0,), series=series)
+    samples = with_series({START + 5: a_sample(node=1), START + 10: a_sample(node=0)}, result, series)
+    assert [[sample.measures[name] for name in series] for sample in samples.values()] == [[0.75, 3], [0, 3]]
+
+
 def test_a_sample_keeps_its_own_measures() -> None:
     own = {"nodes_used": 2, "nodes_empty": 1, "waiting": 0, "moves": 4, "imbalance_tasks": 0.5}
     series = dict.fromkeys((*own, "allocation_cpu"), (0.75,))

@@ -295,6 +295,13 @@ def test_other_strategies_plugins_and_clusters_get_the_whole_cluster(change, tmp
     assert whole_runs
 
 
+@pytest.mark.parametrize(("lifetime", "is_whole"), [("9", False), ("", True)])
+def test_an_endless_job_gets_the_whole_cluster(lifetime, is_whole, tmp_path, whole_runs):
+    (tmp_path / "jobs.csv").write_text(f"job,arrival,lifetime,cpus\na,0,9,1\nb,1,{lifetime},1")
+    simulate(Run(workload=f"{tmp_path}/jobs.csv", cluster=POOL, strategy="spread", queue="fcfs", horizon=MINUTE))
+    assert bool(whole_runs) == is_whole
+
+
 def test_ab_gives_the_pool_to_an_arm_without_a_queue(tmp_path):
     (tmp_path / "log.swf").write_text(LOG)
     words = ["ab", "--workload", f"{tmp_path}/log.swf", "--candidate-queue", "fcfs", "--metric", "slowdown_mean"]
