@@ -6,7 +6,7 @@ import types
 from collections import defaultdict
 
 from swarmlab.laboratory.memoized_values import MemoizedValues
-from swarmlab.laboratory.object_digests import find_variables, hash_state, list_reached_objects
+from swarmlab.laboratory.object_digests import cache_table_hashes, find_variables, hash_state, list_reached_objects
 
 
 def define(text):
@@ -46,7 +46,7 @@ def test_an_object_with_two_references_is_read_once():
 
     reads = []
     one = Counted.__new__(Counted)
-    assert list_reached_objects([one, one])[1] is one
+    assert list_reached_objects([one, one], cache_table_hashes())[1] is one
     assert reads == [1]
 
 
