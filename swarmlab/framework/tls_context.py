@@ -1,10 +1,7 @@
 """The TLS context that verifies the certificates of users. Those that a cluster issues to its nodes have their own."""
 
+import ssl
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    import ssl
 
 
 def create_tls_context(authority: Path | str | None = None, *, is_server: bool = False) -> ssl.SSLContext:
@@ -20,8 +17,6 @@ def create_tls_context(authority: Path | str | None = None, *, is_server: bool =
     Raises:
         OSError: The file cannot be read, or contains no certificate.
     """
-    import ssl  # A simulation does not need it.
-
     purpose = ssl.Purpose.CLIENT_AUTH if is_server else ssl.Purpose.SERVER_AUTH
     context = ssl.create_default_context(purpose, cafile=authority)
     if authority is not None:
@@ -32,8 +27,6 @@ def create_tls_context(authority: Path | str | None = None, *, is_server: bool =
 
 def use_go_verification(context: ssl.SSLContext) -> None:
     """Let a context, also one that a library has built, accept the certificates that programs in Go accept."""
-    import ssl
-
     # Python demands extensions that `openssl req -x509` omits, such as the key usage of an authority.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     # Go trusts each certificate of a bundle, also an intermediate one.
