@@ -22,6 +22,12 @@ def wants_page(options: argparse.Namespace) -> bool:
     return bool(options.page or options.html)
 
 
+def refuse_format(options: argparse.Namespace) -> None:
+    """Raise UsageError for -o, in a command that shows a page instead of its results."""
+    if options.output != "table":
+        raise UsageError(f"-o {options.output} cannot be combined with --page or --html; run the command once for each")
+
+
 def show_page(scene: Scene, options: argparse.Namespace) -> int:
     """Write the page to a file, or serve it until Ctrl-C."""
     import asyncio  # Runs without a page can save these imports.
@@ -29,14 +35,15 @@ def show_page(scene: Scene, options: argparse.Namespace) -> int:
     from swarmlab.serving.page import page_html
 
     text = page_html(scene)
+    prints_data = options.output not in ("table", "wide")
     if not options.html:
-        return asyncio.run(_serve(text))
+        return asyncio.run(_serve(text, prints_data=prints_data))
     write_file("--html", Path(options.html), text)
-    print_line(f"written: {options.html}; open it in a browser")
+    print_line(f"written: {options.html}; open it in a browser", error=prints_data)
     return Exit.OK
 
 
-async def _serve(text: str) -> int:
+async def _serve(text: str, *, prints_data: bool) -> int:
     import asyncio
     import webbrowser
 
@@ -45,7 +52,7 @@ async def _serve(text: str) -> int:
 
     stop = stop_event()
     async with serve_document(text) as url:
-        print_line(f"In a browser: {url}; Ctrl-C ends it")
+        print_line(f"In a browser: {url}; Ctrl-C ends it", error=prints_data)
         sys.stdout.flush()
         if on_terminal() and (
             sys.platform == "darwin" or os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")

@@ -24,6 +24,7 @@ from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, s
 from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, write_file
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.formats.notation.terminal import printable_lines
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.baselines import worst_verdict
 from swarmlab.laboratory.ab.existing_code import ExistingCodeTest
@@ -164,7 +165,7 @@ def _report(
     for name, report in zip(names, reports, strict=False):
         where = f" on {name}" if len(names) > 1 else ""
         for line in list_failures(report.for_readers(), where):
-            print(f"Failed: {line}", file=sys.stderr)
+            print(printable_lines(f"Failed: {line}"), file=sys.stderr)
         for line in explain_failures(report.for_readers()):
             print_line(line, error=True)
     for advice in advise_on_speed(

@@ -234,7 +234,7 @@ def _print_details(report: TrialReport) -> None:
     print(describe_conditions(report))
     for comparison in report.all_comparisons:
         if report.plan.pair_count > 1:
-            print(f"\n{comparison_heading(comparison)}")
+            print(f"\n{printable(comparison_heading(comparison))}")
         if comparison.waits:
             log: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
             print(f"\n{WAITS_TITLE}:")
@@ -252,4 +252,4 @@ def _print_details(report: TrialReport) -> None:
         print(f"    {printable(command)}")
     print()
     for note in reader_notes(report):
-        print(note)
+        print(printable(note))

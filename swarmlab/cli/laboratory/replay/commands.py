@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.scene_page import show_page, wants_page
+from swarmlab.cli.laboratory.scene_page import refuse_format, show_page, wants_page
 from swarmlab.cli.output.formats import format_instant, print_line, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.run.arguments import shadow_names
@@ -34,6 +34,7 @@ def replay(options: argparse.Namespace) -> int:
     if options.html:
         check_outputs([("--html", Path(options.html))], lambda: [path])
     if wants_page(options):
+        refuse_format(options)
         return _play(path, options)
     if options.strategy or options.queue:
         return _otherwise(path, options)

@@ -62,14 +62,14 @@ def run(options: argparse.Namespace) -> int:
         if export is not None:
             export.write([result.log_sha256 for result in results], None if summaries else results[0])
     explanations = end_state.explanations
+    if summaries:
+        _show_summary(summaries[0], explanations, time.monotonic() - start, options.output)
+    else:
+        _show(results[0], end_state.tasks if options.placement else None, explanations, options.output)
     if wants_page(options):
         from swarmlab.laboratory.reports.run_scenes import scenario_scene
 
         show_page(scenario_scene(results), options)
-    elif summaries:
-        _show_summary(summaries[0], explanations, time.monotonic() - start, options.output)
-    else:
-        _show(results[0], end_state.tasks if options.placement else None, explanations, options.output)
     if export is not None:
         export.print_link()
     if summaries:
@@ -112,9 +112,6 @@ def _check_flags(options: argparse.Namespace) -> None:
         raise UsageError("--scenario and --workload cannot be combined", "swarmlab sim run")
     if options.log and options.results:
         raise UsageError("--log and --output cannot be combined: --output includes the log", "swarmlab sim run")
-    if (options.placement or options.explain) and wants_page(options):
-        flag = "--placement" if options.placement else "--explain"
-        raise UsageError(f"{flag} prints text, and cannot be combined with --page or --html", "swarmlab sim run")
     if options.scenario is not None:
         for flag in ("cluster", "queue", "checkpoint", "horizon"):
             if getattr(options, flag):
@@ -292,7 +289,7 @@ def _show_summary(
             *((("requests", result.requests),) if result.requests else ()),
             ("log", result.log_sha256),
         ):
-            print(f"{name + ':':<14} {value}")
+            print_line(f"{name + ':':<14} {value}")
         print_placement(result.tasks, result.pending)
         if result.regret is not None:
             _show_regret(result.regret)

@@ -21,7 +21,7 @@ from swarmlab.framework.file_presence import describe_missing
 
 if TYPE_CHECKING:
     from swarmlab import api
-    from swarmlab.control_plane.virtual.simulation import CommittingCluster
+    from swarmlab.control_plane.virtual.simulation import CommittingCluster, SampleTimer
     from swarmlab.framework.metrics.arm_sample import ArmSample
     from swarmlab.laboratory.experiment.meters.arm_recorder import ArmRecorder
     from swarmlab.laboratory.experiment.runs import RunResult
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
     from swarmlab.sim.scraping import ClusterScraper
 
 OPENMETRICS = "openmetrics"
+#: Limits of --export-every. One sample of a small cluster takes about 20 kB in the file.
+MOST_SAMPLES = 100_000
+_SHORTEST_NANOSECONDS = 100_000_000
 
 
 def add_export(parser: Parser) -> None:
@@ -44,11 +47,36 @@ def add_export(parser: Parser) -> None:
         "--export-every",
         "DURATION",
         "with --export or --grafana: sample interval in simulated time (default 15s, in long runs up to 4m)",
-        span,
+        _parse_interval,
     )
     add_export_start(parser, "--export")
     parser.many("--export-label", "KEY=VALUE", "with --export or --grafana: label for all series; may be repeated")
     parser.checks.append(_check)
+
+
+def _parse_interval(text: str) -> int:
+    interval = span(text)
+    if interval < _SHORTEST_NANOSECONDS:
+        raise ValueError(f"{text!r}, wanted: at least 100ms")
+    return interval
+
+
+def _limit_samples(cluster: CommittingCluster, every: api.Duration, end: api.Duration) -> SampleTimer:
+    """Raise UsageError if a run until `end` exceeds `MOST_SAMPLES`. Return a timer that raises it for a longer run."""
+    from swarmlab import api
+    from swarmlab.control_plane.virtual.simulation import SampleTimer
+
+    longest = api.Duration(MOST_SAMPLES * every)
+
+    def refuse(*_: object) -> None:
+        raise UsageError(
+            f"--export-every {api.format_duration(every)}: more than {MOST_SAMPLES:,} samples, since the run lasts "
+            f"at least {api.format_duration(longest)}; wanted: a longer interval, or omit the flag"
+        )
+
+    if end >= longest:
+        refuse()
+    return SampleTimer(cluster, longest, refuse)
 
 
 def _check(options: argparse.Namespace) -> None:
@@ -76,6 +104,7 @@ class ArmExport:
 
         self.name = name
         self._options = options
+        self._limit: SampleTimer | None = None
         self.scraped = OpenMetricsWriter({})
 
     def follow(self, cluster: CommittingCluster, end: api.Duration) -> None:
@@ -85,6 +114,8 @@ class ArmExport:
         from swarmlab.sim.scraping import MAX_INTERVAL, SCRAPES, ClusterScraper, scrape_interval
 
         every = self._options.export_every
+        if every and every < MAX_INTERVAL:  # The default interval of a long run has no limit either.
+            self._limit = _limit_samples(cluster, every, end)
         # A stored run of months would have a hundred thousand scrapes.
         usual = (
             scrape_interval(end) if self._options.export else max(scrape_interval(end), api.Duration(end // SCRAPES))
@@ -95,6 +126,8 @@ class ArmExport:
 
     def mark_end(self) -> None:
         """Take the present placement as the final one."""
+        if self._limit is not None:
+            self._limit.catch_up()
         self._scraper.mark_end()
         self._recorder.mark_end()
 

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.scene_page import show_page, wants_page
+from swarmlab.cli.laboratory.scene_page import refuse_format, show_page, wants_page
 from swarmlab.cli.laboratory.sim.commands import format_metric, list_run_inputs
 from swarmlab.cli.output.formats import print_line, show_data, write_file
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
+from swarmlab.formats.notation.errors import UsageError
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ def show(options: argparse.Namespace) -> int:
     """Print the results in the folders, and draw plots; or repeat the runs, and show them as a page."""
     from swarmlab.laboratory.experiment.execution.results import load
 
+    _check_flags(options)
     paths = [Path(text) for text in options.directories]
     runs = {str(path): load(path) for path in paths}
     if options.html:
@@ -36,7 +38,6 @@ def show(options: argparse.Namespace) -> int:
         return Exit.OK
     if wants_page(options):
         return _play(runs, options)
-    # Before the output, so that the plots exist even if its reader closes the pipe early.
     into = Path(options.into) if options.into else paths[0]
     drawn = _draw(runs, into, options.picture or "png") if _can_draw(options.plots) else []
     values = [
@@ -55,6 +56,17 @@ def show(options: argparse.Namespace) -> int:
         for path in drawn:
             print(f"plot: {path}")
     return Exit.OK
+
+
+def _check_flags(options: argparse.Namespace) -> None:
+    """Raise UsageError for a flag that would have no effect."""
+    plot_flags = [f"--{name}" for name in ("into", "picture", "plots") if getattr(options, name)]
+    if wants_page(options):
+        refuse_format(options)
+        if plot_flags:
+            raise UsageError(f"{plot_flags[0]} cannot be combined with --page or --html, which write no plot files")
+    if plot_flags and options.plots is False:
+        raise UsageError(f"{plot_flags[0]} cannot be combined with --plots=false")
 
 
 def _list_inputs(runs: Mapping[str, RunResult]) -> Iterator[str | Path]:
