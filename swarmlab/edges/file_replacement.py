@@ -10,7 +10,8 @@ from pathlib import Path
 def replace_atomically(path: Path, mode: int | None = None, *, draft_name: str = "") -> Iterator[Path]:
     """Yield an empty file, which replaces `path` when the block ends. After an exception, it is removed.
 
-    State that must survive a power failure needs `disk.replace_file`.
+    It is for swarmlab's own state. A file that the user names needs `output_files.open_output`, and state that must
+    survive a power failure needs `disk.replace_file`.
 
     Args:
         path: The file to replace or create.

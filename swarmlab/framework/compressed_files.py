@@ -4,11 +4,10 @@ import bz2
 import gzip
 import lzma
 import zlib
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import IO, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from swarmlab.api.errors import Unsupported
 
@@ -70,21 +69,3 @@ def split_compression(path: Path) -> tuple[str, str]:
     """Return the name of a file without the suffix of its compression, and that suffix in lower case, or ""."""
     suffix = path.suffix.lower()
     return (path.stem, suffix) if suffix in COMPRESSIONS else (path.name, "")
-
-
-@contextmanager
-def open_output(path: Path, draft: Path | None = None) -> Iterator[IO[bytes]]:
-    """Open a file for writing, compressed as its suffix says. With `draft`, that file gets the bytes instead."""
-    _, suffix = split_compression(path)
-    with (draft or path).open("wb") as file:
-        if not suffix:
-            yield file
-            return
-        with COMPRESSIONS[suffix].open_writer(file) as writer:
-            yield writer
-
-
-def write_output(path: Path, data: bytes) -> None:
-    """Write a whole file, compressed as its suffix says."""
-    with open_output(path) as file:
-        file.write(data)

@@ -14,6 +14,7 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from swarmlab import api
+from swarmlab.framework.output_lock import lock_directories
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.chance import find_chance_in_object
 from swarmlab.laboratory.ab.next_test import with_next_tests
@@ -24,7 +25,7 @@ from swarmlab.laboratory.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.experiment.execution.backends import RunJob, SerialBackend
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
-from swarmlab.laboratory.experiment.execution.results import make_results_directory, require_own_tables
+from swarmlab.laboratory.experiment.execution.results import require_own_tables
 from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.platforms.profiles import KUBE
 from swarmlab.laboratory.experiment.run_host import list_specs
@@ -195,7 +196,7 @@ def compare(
         note = "The baseline spread replaces kube-scheduler; baseline=None compares with the cluster as it is"
         plan = replace(plan, notes=(note, *plan.notes))
     reuse = ReuseSettings(_LOG.warning, cache, to_path(output, "output") if output else None, resume)
-    with use_frozen_sources(experiment.snapshot.sources):
+    with lock_directories(reuse.directory), use_frozen_sources(experiment.snapshot.sources):
         return _run_trial(experiment, plan, own, reuse)
 
 
@@ -243,7 +244,6 @@ def _write_call(plan: TrialPlan, inputs: Mapping[str, str]) -> str:
 
 
 def _open_folder(directory: Path, experiment: Experiment, plan: TrialPlan) -> TrialFolder:
-    make_results_directory(directory)
     require_own_tables(directory, TRIAL_COLUMNS)
     folder = TrialFolder(directory, [plan.setting.workload], [arm.name for arm in plan.arms])
     check_outputs([("output", path) for path in folder.list_outputs()], experiment.list_inputs)

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+from swarmlab.framework.output_files import write_output
 from swarmlab.testing.desk import SchedulerHarness
 
 
@@ -24,7 +25,7 @@ def golden(path: Path | str, desk: SchedulerHarness, *, rewrite: bool = False) -
     text = "".join(f"{line}\n" for line in trace_of(desk))
     if rewrite:
         file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
+        write_output(file, text.encode(), compress=False)
     assert file.is_file(), f"there is no golden trace {file}; write it with --rewrite, and look at it"
     stored = file.read_text()
     if stored == text:

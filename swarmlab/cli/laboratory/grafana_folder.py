@@ -13,8 +13,7 @@ from swarmlab import api
 from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
 from swarmlab.edges.directories import READABLE, create_directory
-from swarmlab.edges.file_replacement import replace_atomically
-from swarmlab.framework.compressed_files import open_output
+from swarmlab.framework.output_files import open_output
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.reports.run_series import RunSeries
@@ -193,5 +192,5 @@ def print_link(run: RunSeries, output: str) -> None:
 
 def write_lines(path: Path, lines: Iterable[str], mode: int | None = None) -> None:
     """Write a file, which gets its name when it is complete: it may be imported at once. Raises OSError."""
-    with replace_atomically(path, mode) as draft, open_output(path, draft) as file:
+    with open_output(path, mode) as file:
         file.writelines(line.encode(errors="surrogateescape") for line in lines)

@@ -124,7 +124,7 @@ def output_file(flag: str, file: str | None) -> Path | None:
 
 def write_file(flag: str, path: Path, text: str) -> None:
     """Write the file that a flag names, compressed as its suffix says. Raises StateError."""
-    from swarmlab.framework.compressed_files import write_output  # Most commands write no file.
+    from swarmlab.framework.output_files import write_output  # Most commands write no file.
 
     try:
         # A name that is not UTF-8 keeps its lone surrogates. They become escapes, which are valid in JSON, too.

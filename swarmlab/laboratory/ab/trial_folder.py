@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.edges.file_replacement import replace_atomically
+from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.execution.results import (
     RUN_COLUMNS,
     RUN_FILES,
+    ResultTable,
     load,
-    make_results_directory,
     read_rows,
     save,
     write_rows,
@@ -76,8 +76,7 @@ class TrialFolder:
         earlier = self._folders.pop((workload, place, seed), None)
         if earlier or not self._folders:
             self._write_runs()  # The table must not list a run while its files are being replaced.
-        save(result, self._directory / folder)
-        _write_placements(result.reasons, self._directory / folder / _PLACEMENTS)
+        save(result, self._directory / folder, more_tables={_PLACEMENTS: _to_placements(result.reasons)})
         self._folders[workload, place, seed] = folder
         self._write_runs()
 
@@ -91,14 +90,13 @@ class TrialFolder:
         return {folder: (self._workloads[workload], self._arms[arm], seed) for (workload, arm, seed), folder in runs}
 
     def _write_runs(self) -> None:
-        make_results_directory(self._directory)
+        make_output_directory(self._directory)
         rows = [(*key, str(folder)) for folder, key in self._list_keys().items()]
         try:
             (self._directory / JOBS).unlink(missing_ok=True)
-            with replace_atomically(self._directory / RUNS) as draft:
-                write_rows(draft, TRIAL_COLUMNS[RUNS], rows)
+            write_rows(self._directory / RUNS, TRIAL_COLUMNS[RUNS], rows)
         except OSError as error:
-            raise api.StateError(f"{self._directory}: cannot write the results: {error}") from error
+            raise api.StateError(f"{self._directory}: cannot write the results: {error.strerror}") from error
 
     def finish(self) -> None:
         """Write the tables of all runs. Raises StateError."""
@@ -111,17 +109,14 @@ class TrialFolder:
                 )
                 write_rows(directory / JOBS, (*_KEYS, *JobResult._fields), rows)
         except OSError as error:
-            raise api.StateError(f"{directory}: cannot write the results: {error}") from error
+            raise api.StateError(f"{directory}: cannot write the results: {error.strerror}") from error
 
 
-def _write_placements(reasons: RunReasons | None, path: Path) -> None:
-    """Write a row for each task that got a node. Early versions record none."""
+def _to_placements(reasons: RunReasons | None) -> ResultTable:
+    """Return a row for each task that got a node. Early versions record none."""
     reasons = reasons or RunReasons()
     initial = (RecordedPlacement(0.0, service, node) for service, node in reasons.initial)
-    try:
-        write_rows(path, ("seconds", "service", "node", "moved_from", "task"), chain(initial, read_placements(reasons)))
-    except OSError as error:
-        raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error
+    return ("seconds", "service", "node", "moved_from", "task"), chain(initial, read_placements(reasons))
 
 
 def load_runs(directory: PathArgument) -> Iterator[ArmRun]:

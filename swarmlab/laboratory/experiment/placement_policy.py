@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.errors import RAISED
+from swarmlab.framework.output_files import write_output
 from swarmlab.plugin import (
     FAILURES,
     ClusterView,
@@ -185,7 +186,7 @@ def save_policy(
         resources=", ".join(map(repr, resources)),
         rows=len(example["action_mask"]),
     )
-    path.write_text(text, encoding="utf-8")
+    write_output(path, text.encode())
     policy = Host.load(f"{path}:Policy", strict=True).strategy
     assert isinstance(policy, TrainedPolicy), "the text above says so"
     try:

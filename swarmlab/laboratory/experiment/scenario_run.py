@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab.api.quantities import parse_duration
 from swarmlab.control_plane.virtual.simulation import ObservedCluster, find_settings
+from swarmlab.framework.output_files import OutputTarget
 from swarmlab.laboratory.experiment.meters.job_outcomes import pending_share
 from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter, with_decision
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
 def simulate_scenario(
     run: Run,
     host: Host,
-    log: Path | None = None,
+    log: OutputTarget | None = None,
     progress: Callable[[float], None] | None = None,
     watch: RunObserver | None = None,
     *,

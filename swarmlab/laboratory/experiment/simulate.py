@@ -1,11 +1,11 @@
 """Runs a workload on a simulated cluster, and measures it."""
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from pathlib import Path
+from contextlib import contextmanager, nullcontext
 
 from msgspec.structs import replace
 
+from swarmlab.framework.output_files import OutputTarget, open_output
 from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in
 from swarmlab.laboratory.experiment.meters.decision_log import DecisionLog
 from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample
@@ -28,7 +28,7 @@ from swarmlab.plugin.hosting.discovery.loading import Catalog
 def simulate(
     run: Run,
     *,
-    log: Path | None = None,
+    log: OutputTarget | None = None,
     progress: Callable[[float], None] | None = None,
     watch: RunObserver | None = None,
     strategy: type[Strategy] | None = None,
@@ -66,7 +66,7 @@ def simulate_with_host(
     run: Run,
     host: Host,
     *,
-    log: Path | None = None,
+    log: OutputTarget | None = None,
     progress: Callable[[float], None] | None = None,
     watch: RunObserver | None = None,
     trace: Trace | None = None,
@@ -124,7 +124,7 @@ def simulate_trace(
     trace: Trace,
     host: Host,
     *,
-    log: Path | None = None,
+    log: OutputTarget | None = None,
     progress: Callable[[float], None] | None = None,
     watch: RunObserver | None = None,
     notes: Sequence[str] = (),
@@ -140,5 +140,6 @@ def simulate_trace(
     if 0 <= run.warmup < earlier:
         run = replace(run, warmup=earlier)
     prepared = prepare_trace(run, trace, host, to_input_notes(notes, trace))
-    with closing(DecisionLog(log, run.warmup)) as decision_log:
+    with nullcontext() if log is None else open_output(log) as file:
+        decision_log = DecisionLog(file, run.warmup)
         return TraceRun(run, prepared, host, decision_log, RunCallbacks(progress, watch, on_sample, on_end)).play()

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.framework.output_files import write_together
 from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.sweep import SweepReport
 from swarmlab.laboratory.experiment.meters.measures import DECISION_TIMES
@@ -119,8 +120,9 @@ def write_paper(
     }
     stems: list[str] = []
     try:
-        for name, text in tables.items():
-            (directory / name).write_text(text, encoding="utf-8", errors="backslashreplace")
+        with write_together() as files:
+            for name, text in tables.items():
+                files.write(directory / name, text.encode(errors="backslashreplace"))
         for title, grid in _list_figures(_with_times(sweep, outcomes), {**labels, DECISION_TIMES[0]: _TIME_LABEL}):
             stem, figure = re.sub(r"\W+", "-", title, flags=re.ASCII).strip("-")[:100], plots.plot_charts(grid)
             stems.append(f"{stem}--{len(stems)}" if stem in stems else stem)

@@ -2,12 +2,14 @@
 
 from collections.abc import Callable, Mapping
 from functools import wraps
+from io import BytesIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
 from swarmlab import api
+from swarmlab.framework.output_files import write_output
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.chart import ARMS, FAINT, INK, ChartGrid
 from swarmlab.laboratory.reports.gantt import MOST_PERIODS, gantt_resource, stack_periods
@@ -142,7 +144,9 @@ def plot_gantt(arms: Mapping[str, RunResult]) -> Figure:
 @_styled
 def save_figure(figure: Figure, path: Path) -> None:
     """Write a plot to a file, in the format of its suffix."""
-    figure.savefig(path, dpi=RESOLUTION, facecolor="white", metadata=_undated(path.suffix))
+    picture = BytesIO()
+    figure.savefig(picture, format=path.suffix[1:], dpi=RESOLUTION, facecolor="white", metadata=_undated(path.suffix))
+    write_output(path, picture.getvalue())
 
 
 def _figure(width: float, height: float, rows: int = 1, columns: int = 1) -> tuple[Figure, list[Axes]]:

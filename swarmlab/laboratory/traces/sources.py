@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.notation.file_reads import report_read
 from swarmlab.framework.file_presence import describe_missing
+from swarmlab.laboratory.traces.files.trace_files import require_finished
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.laboratory.traces.generation.generators import GENERATORS, check_task_limit
 from swarmlab.laboratory.traces.job_logs.dependencies import join_jobs
@@ -433,7 +434,9 @@ def _locate(text: str) -> tuple[str, Path, str]:
         path = None if named else Path(file) if is_glob(Path(file)) else path_of(file)
         rest = file
     if path or named:
-        name, path = locate_trace(path) if path else (word, Path(rest).expanduser())
+        path = path or Path(rest).expanduser()
+        require_finished(path)
+        name, path = (word, path) if named else locate_trace(path)
         has_tasks = name == USAGE and not named and re.search(r"(^|&)\s*(arrival|lifetime)\s*=", settings)
         return GENERAL if has_tasks else name, path, settings
     if "/" in word or "." in word or (not sign and "/" in text):

@@ -27,7 +27,7 @@ from swarmlab.control_plane.virtual.proof_counts import ProofCounter
 from swarmlab.control_plane.virtual.simulation import find_settings, load_simulation_host
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.component.virtual_time import RandomDuration
-from swarmlab.framework.compressed_files import write_output
+from swarmlab.framework.output_files import OutputTarget, write_output
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof
 from swarmlab.plugin.hosting.discovery.loading import DEFAULT_ALIASES, DEFAULT_PLUGINS, load_installed, with_offers
@@ -202,7 +202,7 @@ def play_scenario(
     host: Host,
     name: str,
     seed: int = 0,
-    log: Path | None = None,
+    log: OutputTarget | None = None,
     *,
     progress: Callable[[float], None] | None = None,
     follow: Callable[[SimCluster], None] | None = None,

@@ -23,8 +23,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.text_encoding import decode_text
-from swarmlab.edges.file_replacement import replace_atomically
 from swarmlab.framework.file_presence import describe_missing
+from swarmlab.framework.output_files import write_output
 from swarmlab.studies.reproduce.roadef import (
     Ints64,
     Search,
@@ -315,11 +315,7 @@ class _Writer:
         """Write an assignment."""
         if self._path is None:
             return
-        try:
-            with replace_atomically(self._path) as draft:
-                draft.write_text(assignment_text(assignment))
-        except OSError as error:
-            raise api.StateError(f"{self._path}: cannot write the file: {error.strerror}") from error
+        write_output(self._path, assignment_text(assignment).encode(), compress=False)
 
 
 def _read(path: Path) -> bytes:

@@ -220,8 +220,7 @@ def test_interrupted_run_gives_partial_results(tmp_path: Path, monkeypatch: pyte
             simulate(BUSY)
     assert len(caught.value.outcome.at) == len(caught.value.outcome.heat[0]) == 100
 
-    def interrupted(*_: object, log: Path, **__: object) -> RunResult:
-        log.touch()
+    def interrupted(*_: object, **__: object) -> RunResult:
         raise Interrupted(outcome)
 
     monkeypatch.setattr("swarmlab.laboratory.experiment.simulate.simulate_with_host", interrupted)

@@ -5,7 +5,7 @@ import json
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing
 from copy import copy
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, write_file
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.terminal import printable_lines
+from swarmlab.framework.output_lock import lock_directories
 from swarmlab.laboratory.ab.advice import with_advice
 from swarmlab.laboratory.ab.baselines import worst_verdict
 from swarmlab.laboratory.ab.existing_code import ExistingCodeTest
@@ -73,8 +74,9 @@ def _run_experiment(options: argparse.Namespace) -> Exit:
     workloads = swept_workloads(options)
     experiment, existing = create_plans(options, workloads)
     names = tuple(one.name or plan.setting.workload for one, plan in zip(workloads, experiment.plans, strict=True))
-    outputs = _prepare_outputs(options, experiment, names)
-    with use_frozen_sources(experiment.snapshot.sources):
+    with ExitStack() as stack:
+        outputs = _prepare_outputs(options, experiment, names, stack)
+        stack.enter_context(use_frozen_sources(experiment.snapshot.sources))
         trials, reports = _run_trials(experiment, options, outputs.folder)
         if existing and not _find_failure(reports):
             trials, reports = _test_existing_code(existing, trials, options) or (trials, reports)
@@ -96,8 +98,10 @@ def _test_existing_code(
     return trials, list(map(existing.explain, reports))
 
 
-def _prepare_outputs(options: argparse.Namespace, experiment: Experiment, names: Sequence[str]) -> _Outputs:
-    """Create the directories, and raise the errors of all outputs before a long run."""
+def _prepare_outputs(
+    options: argparse.Namespace, experiment: Experiment, names: Sequence[str], stack: ExitStack
+) -> _Outputs:
+    """Create the directories, lock them in `stack`, and raise the errors of all outputs before a long run."""
     directory = results_directory(options.results, TRIAL_COLUMNS)  # First, since reports may go there.
     files = {name: output_file(f"--{name}", getattr(options, name)) for name in FILES}
     paths = [(f"--{name}", path) for name, path in files.items() if path]
@@ -118,6 +122,7 @@ def _prepare_outputs(options: argparse.Namespace, experiment: Experiment, names:
     if options.grafana:
         prepare_folder()
     check_outputs([*paths, *experiment.list_outputs()], experiment.list_inputs)
+    stack.enter_context(lock_directories(directory, paper))
     if folder:
         folder.begin()
     return _Outputs(folder, files, paper, series_file)

@@ -16,6 +16,7 @@ from swarmlab.cli.output.formats import report_failures, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.formats.notation.errors import UsageError
+from swarmlab.framework.output_lock import lock_directories, make_output_directory
 from swarmlab.framework.process.resources import count_processors
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 
@@ -63,7 +64,7 @@ def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Ex
     outputs = Path(options.output) if options.output else None
     instances = challenge_jobs(folder)
     if outputs is not None:
-        outputs.mkdir(parents=True, exist_ok=True)
+        make_output_directory(outputs)
         check_outputs([("--output", outputs / initial.name) for _, initial in instances], lambda: chain(*instances))
     jobs = [_job(options, model, initial, outputs / initial.name if outputs else None) for model, initial in instances]
     best = best_known(folder)
@@ -76,7 +77,8 @@ def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Ex
             known = f", gap {relative_gap(one, best[one.instance]):.4f}" if one.instance in best else ""
             print(f"{one.instance}: {one.cost}{known}, {one.seconds:.1f} s", file=sys.stderr, flush=True)
 
-    found = reassign_all(jobs, options.jobs or 1, progress, done, 1 if options.jobs else _seeds(options))
+    with lock_directories(outputs):
+        found = reassign_all(jobs, options.jobs or 1, progress, done, 1 if options.jobs else _seeds(options))
     gaps = {one.instance: relative_gap(one, best[one.instance]) for one in found if one.instance in best}
     _show_all(found, best, options.format)
     large = {name: gap for name, gap in gaps.items() if tolerance is not None and gap > tolerance}

@@ -7,6 +7,7 @@ from swarmlab import api
 from swarmlab.cli.laboratory.grafana_folder import prepare_folder, write_compose_command
 from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
+from swarmlab.framework.output_files import write_output
 
 
 def examples(options: argparse.Namespace) -> None:
@@ -18,7 +19,7 @@ def examples(options: argparse.Namespace) -> None:
             path = folder / name.relative_to("examples")
             if not path.exists():
                 path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(data)
+                write_output(path, data, compress=False)
                 written += 1
             elif path.read_bytes() != data:
                 print_line(

@@ -13,6 +13,8 @@ from swarmlab.cli.laboratory.evolve.arguments import API_BASE, MODEL
 from swarmlab.cli.laboratory.evolve.evaluate import task_of
 from swarmlab.cli.output.formats import progress_bar, show_names
 from swarmlab.formats.notation.errors import CommandError
+from swarmlab.framework.output_files import write_together
+from swarmlab.framework.output_lock import lock_directories, make_output_directory
 from swarmlab.framework.process.resources import count_processors
 from swarmlab.laboratory.experiment.runs import Arm
 from swarmlab.studies import strategy_search
@@ -29,8 +31,7 @@ ALPHAEVOLVE_PROGRAM = "alphaevolve/initial_program.py"
 def new(options: argparse.Namespace) -> int:
     """Evaluate the first strategy, which also checks the task, and write the folder."""
     folder: Path = options.folder
-    if folder.exists() and not (folder.is_dir() and not any(folder.iterdir())):
-        raise CommandError(f"{folder} exists already, wanted: a new or empty directory", Exit.CONFLICT)
+    _require_empty(folder)
     task = task_of(options, default_queue=options.queue)
     with progress_bar("evaluating the first strategy", is_late=True) as progress:
         first = Arm(strategy=str(SEED), queue=options.queue or "")
@@ -56,14 +57,20 @@ def new(options: argparse.Namespace) -> int:
     }
     written = {path.name: _fill(path.read_text("utf-8"), words) for path in TEMPLATES.iterdir() if path.is_file()}
     written[ALPHAEVOLVE_PROGRAM] = written[SEED.name]
-    for name, text in sorted(written.items()):
-        path = folder / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        if has_login(text):
-            path.touch(0o600)
-        path.write_text(text, encoding="utf-8")
+    with lock_directories(folder), write_together() as files:
+        _require_empty(folder)  # Another command may have ended during the evaluation.
+        for name, text in sorted(written.items()):
+            make_output_directory((folder / name).parent)
+            files.write(folder / name, text.encode(), 0o600 if has_login(text) else None)
     show_names(str(folder / name) for name in sorted(written))
     return Exit.OK
+
+
+def _require_empty(folder: Path) -> None:
+    """Raise CommandError unless the folder is new, or has no more than a failed write leaves."""
+    leftover = (folder / ALPHAEVOLVE_PROGRAM).parent
+    if folder.exists() and (not folder.is_dir() or any(path != leftover for path in folder.rglob("*"))):
+        raise CommandError(f"{folder} exists already, wanted: a new or empty directory", Exit.CONFLICT)
 
 
 def _fill(text: str, words: Mapping[str, str | Sequence[str]]) -> str:

@@ -24,6 +24,8 @@ from swarmlab.cli.strategy.commands import user_at_host
 from swarmlab.formats.notation.errors import CommandError, InvalidInput
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.framework.file_presence import describe_missing, may_exist
+from swarmlab.framework.output_files import write_together
+from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 
 if TYPE_CHECKING:
@@ -109,9 +111,10 @@ def new(options: argparse.Namespace) -> None:
     for path in files:
         if Path(path).exists():
             raise CommandError(f"{path} exists already", Exit.CONFLICT)
-    for path, text in files.items():
-        Path(path).parent.mkdir(parents=True, exist_ok=True)
-        Path(path).write_text(text)
+    with write_together() as group:
+        for path, text in files.items():
+            make_output_directory(Path(path).parent)
+            group.write(Path(path), text.encode())
     show_names(files)
     if keeps_workload:
         print_line(f"Note: {workload} exists already, so no example of a workload was written", error=True)

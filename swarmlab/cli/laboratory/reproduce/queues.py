@@ -12,11 +12,10 @@ from swarmlab.cli.output.table import Column
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.framework.compressed_files import COMPRESSIONS, split_compression
 from swarmlab.framework.file_presence import describe_missing
+from swarmlab.framework.output_lock import lock_directories
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
-from swarmlab.laboratory.experiment.execution.results import make_results_directory
+from swarmlab.laboratory.experiment.execution.results import write_rows
 from swarmlab.laboratory.experiment.meters.measures import metric_info
-from swarmlab.laboratory.experiment.runs import RunResult
-from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
 from swarmlab.laboratory.traces.formats.detection import locate_trace
 from swarmlab.studies.reproduce.queue_experiment import (
     BATCH_RULES,
@@ -93,12 +92,10 @@ COLUMNS: tuple[Column[RuleResult], ...] = (
 def queues(options: argparse.Namespace) -> int:
     """Run the logs under the rules; exit code 1 if a job differs for another reason than ties."""
     cases = _own_cases(options) if options.log else _public_cases(options)
-    for case in cases:
-        if case.directory is not None:
-            make_results_directory(case.directory)
     inputs = [file for case in cases for file in (case.log, case.expected) if file]
-    check_outputs([("--output", case.directory / _JOBS) for case in cases if case.directory], lambda: inputs)
-    found = run_parallel(_run, cases, options, "queues").values()
+    with lock_directories(*(case.directory for case in cases)):
+        check_outputs([("--output", case.directory / _JOBS) for case in cases if case.directory], lambda: inputs)
+        found = run_parallel(_run, cases, options, "queues").values()
     show([row for row, _, _ in found], COLUMNS, output=options.output)
     for note in dict.fromkeys(note for _, notes, _ in found for note in notes):
         print_line(f"Note: {note}", error=True)
@@ -170,7 +167,7 @@ def _run(case: RuleCase) -> tuple[RuleResult, tuple[str, ...], str]:
     if metric not in result.metrics:
         raise api.InvalidSpec(f"{case.log}: no job fits on the machines")
     if case.directory is not None:
-        _write_jobs(result, case.directory / _JOBS)
+        write_rows(case.directory / _JOBS, result.jobs[0]._fields, result.jobs)
     compare = compare_gpu_jobs if case.nodes else compare_waits
     other = compare(result, case.expected, rule) if case.expected else None
     stays = [job.end_seconds - job.arrival_seconds for job in result.jobs if job.end_seconds is not None]
@@ -194,11 +191,3 @@ def _run(case: RuleCase) -> tuple[RuleResult, tuple[str, ...], str]:
     alone = f"{row.log}: single jobs are not compared; that needs another simulator's results in {row.log}.expected.csv"
     notes = (*result.notes, _OWN_RULE) if is_own else result.notes
     return row, (*notes, alone) if case.expected is None else notes, failure
-
-
-def _write_jobs(result: RunResult, path: Path) -> None:
-    try:
-        with path.open("w", newline="", encoding="utf-8") as file:
-            write_csv_rows(file, [result.jobs[0]._fields, *result.jobs])
-    except OSError as error:
-        raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error

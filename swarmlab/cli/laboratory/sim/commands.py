@@ -6,7 +6,6 @@ import gc
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,6 +22,8 @@ from swarmlab.formats.notation.errors import InvalidInput, UsageError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.formats.notation.terminal import map_texts
 from swarmlab.framework.file_presence import describe_missing
+from swarmlab.framework.output_files import OutputTarget, open_output
+from swarmlab.framework.output_lock import lock_directories, make_output_directory
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.players.player import RunObserver
@@ -51,14 +52,17 @@ def run(options: argparse.Namespace) -> int:
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
     _check_outputs(options, runs[0], directory)
     start, end_state = time.monotonic(), EndState(options.explain)
-    with ExitStack() as stack:
-        if directory is not None:
+    with lock_directories(directory):
+        if directory is None:
+            results, summaries = _simulate(runs, log, export, end_state, options)
+        else:
             from swarmlab.edges.scratch import scratch_directory  # A slow import.
 
-            log = stack.enter_context(scratch_directory()) / DECISIONS
-        results, summaries = _simulate(runs, log, export, end_state, options)
-        if directory is not None:
-            save(results[0], directory, log)
+            with scratch_directory() as scratch:
+                # The file is opened here, because the results of an interrupted run include its log.
+                with open_output(scratch / DECISIONS) as file:
+                    results, summaries = _simulate(runs, file, export, end_state, options)
+                save(results[0], directory, scratch / DECISIONS)
         if export is not None:
             export.write([result.log_sha256 for result in results], None if summaries else results[0])
     explanations = end_state.explanations
@@ -207,21 +211,21 @@ def _export(options: argparse.Namespace, runs: Sequence[Run]) -> MetricsExport |
 
 def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) -> Path | None:
     """Create the folder of --output for these tables before a long run, and return it; None without the flag."""
-    from swarmlab.laboratory.experiment.execution.results import make_results_directory, require_own_tables
+    from swarmlab.laboratory.experiment.execution.results import require_own_tables
 
     if not text:
         return None
     directory = Path(text)
     if directory.exists() and not directory.is_dir():
         raise InvalidInput(f"{directory}: a file, wanted: a directory, which may not exist yet")
-    make_results_directory(directory)
+    make_output_directory(directory)
     require_own_tables(directory, columns)
     return directory
 
 
 def _simulate(
     runs: Sequence[Run],
-    log: Path | None,
+    log: OutputTarget | None,
     export: MetricsExport | None,
     end_state: EndState,
     options: argparse.Namespace,

@@ -12,6 +12,7 @@ from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.output.formats import show_data
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.framework.file_presence import describe_missing
+from swarmlab.framework.output_files import write_output
 from swarmlab.sim import SeedResult, draw_manager_scenario, reproduce_command, run_operations, run_seed, write_scenario
 
 #: Default of --seeds.
@@ -89,5 +90,5 @@ def _print_failures(verdict: SeedResult, managers: int | None, folder: Path | No
     if folder is not None:
         scenario = draw_manager_scenario(verdict.seed, managers)
         path = folder / f"seed-{verdict.seed}.yml"
-        path.write_text(write_scenario(scenario), encoding="utf-8")
+        write_output(path, write_scenario(scenario).encode())
         print(f"Scenario: {reproduce_command(str(path), scenario.strategies[0], verdict.seed)}", file=sys.stderr)

@@ -6,6 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 
 from swarmlab import api
+from swarmlab.framework.output_files import is_stream
 
 #: The option of a built-in plugin that names an output file.
 _OUTPUT_OPTION = "decisions.path"
@@ -30,9 +31,8 @@ def check_outputs(outputs: Sequence[tuple[str, Path]], list_inputs: Callable[[],
     flags: dict[str, str] = {}
     for flag, path in outputs:
         _require_writable(flag, path)
-        is_stream = path.exists() and (not path.is_file() or path.is_relative_to("/dev"))
         other = flags.setdefault(os.path.realpath(path), flag)
-        if other != flag and not is_stream:
+        if other != flag and not is_stream(path):
             raise api.StateError(f"{flag}: {path}: {other} writes that file too, wanted: another name")
     existing = [(flag, path) for flag, path in outputs if path.is_file()]
     for file in filter(os.path.isfile, list_inputs() if existing else ()):

@@ -1,6 +1,6 @@
 """Stores the result of a run in a directory with these files.
 
-manifest.json        versions, settings of the run, hashes of its input files, notes, hash of the log
+manifest.json        versions, settings of the run, hashes of its input files, notes, hash of the log; written last
 metrics.csv          metric, value, better: "lower", "higher" or empty
 series.csv           a row for each sample: seconds, then each series
 heat.csv             a row for each sample: seconds, then the tasks on each node
@@ -14,6 +14,7 @@ decisions.jsonl[.gz] decision log, one JSON object per line
 
 import csv
 import hashlib
+import io
 import os
 import platform
 import re
@@ -33,8 +34,10 @@ from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.formats.notation.json_text import decode_names
 from swarmlab.formats.notation.terminal import map_texts
-from swarmlab.framework.compressed_files import COMPRESSIONS, open_output, split_compression
+from swarmlab.framework.compressed_files import COMPRESSIONS, split_compression
 from swarmlab.framework.file_presence import describe_missing
+from swarmlab.framework.output_files import OutputGroup, OutputTarget, open_output, write_together
+from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.files.text_files import expand_glob, is_glob
@@ -69,6 +72,9 @@ _LONGEST_CELL = 1 << 26
 #: Packages whose version may affect the results.
 PACKAGES = ("swarmlab", "numpy", "msgspec", "ortools")
 
+#: The head and the rows of a CSV file.
+type ResultTable = tuple[Sequence[str], Iterable[Sequence[Any]]]
+
 
 class Manifest(api.Value, frozen=True, kw_only=True):
     """Content of manifest.json."""
@@ -102,14 +108,6 @@ def _to_shared_fields(source: Manifest | RunResult) -> dict[str, Any]:
     return {name: getattr(source, name) for name in Manifest.__struct_fields__ if name in RunResult.__struct_fields__}
 
 
-def make_results_directory(directory: Path) -> None:
-    """Create a directory if it is missing. Call it before a long run. Raises `StateError` if this fails."""
-    try:
-        directory.mkdir(parents=True, exist_ok=True)
-    except OSError as error:
-        raise api.StateError(f"{directory}: cannot create the directory: {error.strerror}") from error
-
-
 def require_own_tables(directory: Path, columns: Mapping[str, Sequence[str]]) -> None:
     """Raise StateError if one of these files lacks its columns. It is then the user's, and results would replace it."""
     for name, wanted in columns.items():
@@ -125,49 +123,72 @@ def require_own_tables(directory: Path, columns: Mapping[str, Sequence[str]]) ->
             raise api.StateError(f"{path} is not a result of such a run and would be lost, wanted: another directory")
 
 
-def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
-    """Write the result of a run to `directory`, and move `log` there.
+def save(
+    outcome: RunResult, directory: Path, log: Path | None = None, more_tables: Mapping[str, ResultTable] | None = None
+) -> None:
+    """Write the result of a run to `directory`, with `more_tables` by their file names, and move `log` there.
+
+    Older results stay until all files are written. While they are replaced, the directory has no manifest.
 
     Raises:
         StateError: The files cannot be written.
     """
-    make_results_directory(directory)
+    make_output_directory(directory)
+    tables = {**_to_tables(outcome), **(more_tables or {})}
     try:
-        versions = {"python": platform.python_version(), **dict(list_versions())}
-        manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
-        # Include default values, for readers without this program.
-        manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
-        manifest_fields = map_texts(hide_logins, map_texts(decode_names, manifest_fields))
-        text = msgspec.json.format(msgspec.json.encode(manifest_fields), indent=2)
-        (directory / MANIFEST).write_bytes(text + b"\n")
-        rows = [(name, repr(value), outcome.describe(name).better) for name, value in sorted(outcome.metrics.items())]
-        write_rows(directory / METRICS, ("metric", "value", "better"), rows)
-        names = sorted(outcome.series)
-        columns = [outcome.at, *(outcome.series[name] for name in names)]
-        write_rows(
-            directory / SERIES, ("seconds", *names), zip(*(map(repr, column) for column in columns), strict=True)
-        )
-        nodes = outcome.heat_nodes or [f"node-{place}" for place in range(len(outcome.heat))]
-        write_rows(directory / HEAT, ("seconds", *nodes), zip(map(repr, outcome.at), *outcome.heat, strict=True))
-        for name, file, row_type in _TABLES:
-            (directory / file).unlink(missing_ok=True)
-            if table := getattr(outcome, name):
-                write_rows(directory / file, row_type._fields, table)
-        if log is not None:
-            _move_log(log, directory)
+        with write_together() as files:
+            files.remove(directory / MANIFEST)
+            for name, (head, rows) in tables.items():
+                with files.open(directory / name) as file:
+                    write_rows(file, head, rows)
+            for name in RUN_COLUMNS:
+                if name not in tables:
+                    files.remove(directory / name)
+            if log is not None:
+                _move_log(log, directory, files)
+            files.write(directory / MANIFEST, _to_manifest(outcome))
     except OSError as error:
-        raise api.StateError(f"{directory}: cannot write the results: {error}") from error
+        raise api.StateError(f"{directory}: cannot write the results: {error.strerror}") from error
+
+
+def _to_manifest(outcome: RunResult) -> bytes:
+    versions = {"python": platform.python_version(), **dict(list_versions())}
+    manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
+    # Include default values, for readers without this program.
+    fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
+    fields = map_texts(hide_logins, map_texts(decode_names, fields))
+    return msgspec.json.format(msgspec.json.encode(fields), indent=2) + b"\n"
+
+
+def _to_tables(outcome: RunResult) -> dict[str, ResultTable]:
+    """Return the tables of a result by their file names."""
+    metrics = [(name, repr(value), outcome.describe(name).better) for name, value in sorted(outcome.metrics.items())]
+    names = sorted(outcome.series)
+    columns = [outcome.at, *(outcome.series[name] for name in names)]
+    nodes = outcome.heat_nodes or [f"node-{place}" for place in range(len(outcome.heat))]
+    tables: dict[str, ResultTable] = {
+        METRICS: (("metric", "value", "better"), metrics),
+        SERIES: (("seconds", *names), zip(*(map(repr, column) for column in columns), strict=True)),
+        HEAT: (("seconds", *nodes), zip(map(repr, outcome.at), *outcome.heat, strict=True)),
+    }
+    for name, file, row_type in _TABLES:
+        if rows := getattr(outcome, name):
+            tables[file] = (row_type._fields, rows)
+    return tables
 
 
 def load(directory: PathArgument) -> RunResult:
     """Return the `RunResult` that `swarmlab sim run --output DIR` has written.
 
     Raises:
-        NotFound: The directory has no results.
+        NotFound: The directory has no results, or unfinished ones.
         InvalidSpec: A file is damaged, or has a later format.
     """
     directory = to_path(directory, "directory")
     if not (directory / MANIFEST).is_file():
+        if (directory / METRICS).is_file():
+            remedy = "repeat the command that was writing them"
+            raise api.NotFound(f"{directory}: the results are unfinished, since {MANIFEST} is missing; {remedy}")
         reason = describe_missing(directory / MANIFEST, "no results found")
         raise api.NotFound(f"{directory}: {reason}, wanted: a directory with {MANIFEST}")
     try:
@@ -291,25 +312,24 @@ def _list_files(text: str) -> list[Path]:
         return []
 
 
-def _move_log(log: Path, directory: Path) -> None:
+def _move_log(log: Path, directory: Path, files: OutputGroup) -> None:
     """Move the log to the directory, and compress it if it is large."""
     _, suffix = split_compression(log)
-    target = directory / (DECISIONS + suffix)
-    if log.absolute() != target.absolute():
-        shutil.move(log, target)
+    is_large = not suffix and log.stat().st_size > LARGE
+    target = directory / (DECISIONS + (".gz" if is_large else suffix))
+    files.remove(log)
     for name in _DECISION_FILES:
-        if name != target.name:
-            (directory / name).unlink(missing_ok=True)
-    if not suffix and target.stat().st_size > LARGE:
-        with target.open("rb") as plain, open_output(directory / f"{DECISIONS}.gz") as packed_file:
-            shutil.copyfileobj(plain, packed_file)
-        target.unlink()
+        files.remove(directory / name)
+    with log.open("rb") as source, files.open(target, compress=is_large) as file:
+        shutil.copyfileobj(source, file)
 
 
-def write_rows(path: Path, head: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
-    """Write a CSV file. Raises OSError."""
-    with path.open("w", newline="", encoding="utf-8", errors="backslashreplace") as file:
-        write_csv_rows(file, chain([head], rows))
+def write_rows(target: OutputTarget, head: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+    """Write a CSV file. Raises OutputError."""
+    with open_output(target) as file:
+        text = io.TextIOWrapper(file, "utf-8", "backslashreplace", newline="")
+        write_csv_rows(text, chain([head], rows))
+        text.detach()
 
 
 def read_rows(path: Path) -> list[list[str]]:

@@ -2,26 +2,22 @@
 
 import hashlib
 from collections.abc import Mapping
-from contextlib import ExitStack
-from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import ObstacleCounter
 from swarmlab.control_plane.virtual.proof_counts import ProofCounter
 from swarmlab.framework.component.virtual_time import encode_log_line
-from swarmlab.framework.compressed_files import open_output
 
 
 class DecisionLog:
-    """Collects decisions, and writes them to `path` if given, compressed as its suffix says."""
+    """Collects decisions, and writes them to `file` if given."""
 
-    def __init__(self, path: Path | None = None, warmup: int = 0) -> None:
+    def __init__(self, file: IO[bytes] | None = None, warmup: int = 0) -> None:
         self.obstacles = ObstacleCounter(warmup)
         self.proofs = ProofCounter()
         self._hash = hashlib.sha256()
-        self._stack = ExitStack()
-        self._file = None if path is None else self._stack.enter_context(open_output(path))
+        self._file = file
         #: The lines since `mark_end`; None before its first call.
         self._later: list[tuple[api.Duration, str, str, Mapping[str, Any]]] | None = None
 
@@ -53,7 +49,3 @@ class DecisionLog:
     def later_sha256(self) -> str:
         """Hash of the decisions after the end of the log."""
         return hashlib.sha256(b"".join(encode_log_line(*line) for line in self._later or ())).hexdigest()
-
-    def close(self) -> None:
-        """Close the file."""
-        self._stack.close()

@@ -17,7 +17,7 @@ from swarmlab import api
 from swarmlab.framework.file_presence import may_be_file
 from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
 from swarmlab.laboratory.traces.files.text_files import find_file
-from swarmlab.laboratory.traces.files.trace_files import write_trace_file
+from swarmlab.laboratory.traces.files.trace_files import write_trace_directory, write_trace_file
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.usage_format import to_usage_rows, with_usage_beside
 from swarmlab.laboratory.traces.job_logs.detail_columns import DETAIL_COLUMNS, detail_cells
@@ -187,12 +187,8 @@ TABLE_FILES = (*NEEDED, USAGE)
 
 def write_csv(trace: Trace, folder: Path) -> None:
     """Write a trace as CSV files into `folder`. Files without rows are not written."""
-    folder.mkdir(parents=True, exist_ok=True)
     found = _tables(trace)
-    for name in TABLE_FILES:
-        (folder / name).unlink(missing_ok=True)
-        if name in found:
-            write_trace_file(trace, folder / name, found[name].encode())
+    write_trace_directory(trace, folder, {name: found.get(name) for name in TABLE_FILES})
 
 
 def write_table(trace: Trace, path: Path) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab.api import GenericResource, InvalidSpec, NotFound, Resources, generic_amount
 from swarmlab.cli.laboratory.data_folder import find_data
-from swarmlab.framework.compressed_files import write_output
+from swarmlab.framework.output_files import write_output
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 from swarmlab.laboratory.traces.formats.docker_swarm import trace_from_api
 from swarmlab.laboratory.traces.formats.json_format import write_json
