@@ -89,6 +89,7 @@ INPUTS = {
     "nodes.conf": ("NodeName=c1 CPUs=4 Features=Zürich\n", read_include),
 }
 TABLES, SLURM = ("tasks.csv", "nodes.csv"), ("qos.txt", "nodes.conf")
+DEPLOYED = ("stack.yml", "web.env")
 
 
 @pytest.fixture(autouse=True)
@@ -104,12 +105,17 @@ def test_a_file_gives_the_same_result_in_each_form(name, form):
     wanted = read(name)
     assert WORD in repr(wanted)
     Path(name).write_bytes(FORMS[form](text))
-    assert read(name) == wanted
+    if form == "windows-1252" and name in DEPLOYED:
+        with pytest.raises(InvalidInput, match="iconv"):
+            read(name)
+    else:
+        assert read(name) == wanted
 
 
 @pytest.mark.parametrize("form", FORMS)
 def test_standard_input_is_decoded_like_a_file(form, monkeypatch):
-    for text, read in (INPUTS["stack.yml"], INPUTS["plan.json"]):
+    for name in ["plan.json"] if form == "windows-1252" else ["stack.yml", "plan.json"]:
+        text, read = INPUTS[name]
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(FORMS[form](text))))
         assert WORD in repr(read("-"))
 
@@ -158,10 +164,10 @@ def test_a_comment_in_slurm_conf_may_have_a_stray_byte():
 
 
 @pytest.mark.parametrize(("encoding", "warnings"), [("utf-8", 0), ("cp1251", 1)])
-def test_an_environment_file_in_a_code_page_gets_a_warning(caplog, encoding, warnings):
-    Path("app.env").write_text("PW=пароль", encoding=encoding)
-    environment_file(Path("app.env"))
-    assert caplog.text.count("app.env is not UTF-8, and is read as Windows-1252") == warnings
+def test_a_simulated_stack_in_a_code_page_gets_a_warning(caplog, encoding, warnings):
+    Path("app.yml").write_text("services:\n  web: {image: nginx}  # пароль\n", encoding=encoding)
+    read_tasks("app.yml")
+    assert caplog.text.count("app.yml is not UTF-8, and is read as Windows-1252") == warnings
 
 
 def test_a_table_with_a_stray_byte_is_read_with_a_note_unless_it_is_streamed():

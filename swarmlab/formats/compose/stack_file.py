@@ -203,20 +203,27 @@ def read_stack(
     The keys of the files in `overrides` are laid over it. Relative paths in all files start at the folder of the first.
 
     Raises:
-        InvalidInput: A value is invalid; the message begins with FILE:LINE: KEY. Or profiles skip all services.
+        InvalidInput: A value is invalid; the message begins with FILE:LINE: KEY. Or profiles skip all services,
+            or a file is not Unicode.
     """
-    found = parse_stack(load_document(file, variables, overrides), stack)
+    found = parse_stack(load_document(file, variables, overrides, may_guess=False), stack)
     if found.skipped and not found.services:
         raise InvalidInput("\n".join([f"{file}: no service has an active profile", *found.warnings]))
     return found
 
 
-def load_document(file: str, variables: Mapping[str, str] | None, overrides: Sequence[str]) -> YamlDocument:
-    """Return the merged content of the files. The arguments and errors are those of `read_stack`."""
+def load_document(
+    file: str, variables: Mapping[str, str] | None, overrides: Sequence[str], *, may_guess: bool = True
+) -> YamlDocument:
+    """Return the merged content of the files. The arguments and errors are those of `read_stack`.
+
+    `may_guess`: stack files that are not Unicode are read as Windows-1252, as in simulations.
+    """
     base = working_directory() if file == "-" else Path(absolute_path(file, working_directory())).parent
-    document = YamlDocument(*_name_and_text(file), base, os.environ if variables is None else variables)
+    read = partial(_name_and_text, may_guess=may_guess)
+    document = YamlDocument(*read(file), base, os.environ if variables is None else variables)
     for override in overrides:
-        document.merge(*_name_and_text(override), merge_files)
+        document.merge(*read(override), merge_files)
     return document
 
 
@@ -228,10 +235,10 @@ def stack_name(file: str) -> str:
     return re.sub(r"[^a-zA-Z0-9]+", "-", stem).strip("-") or "stack"
 
 
-def _name_and_text(file: str) -> tuple[str, str]:
+def _name_and_text(file: str, *, may_guess: bool) -> tuple[str, str]:
     if file == "-":
-        return "standard input", read_standard_input()
-    return file, read_text(file)
+        return "standard input", read_standard_input(may_guess=may_guess)
+    return file, read_text(file, may_guess=may_guess)
 
 
 def parse_stack(document: YamlDocument, stack: str) -> Stack:

@@ -161,7 +161,7 @@ class YamlDocument:
         """Remember the variables in `text` that are not set, although the file `.env` has them."""
         if self._dotenv is None:
             try:
-                names = _ASSIGNMENT.findall(read_text(self.base / ".env"))
+                names = _ASSIGNMENT.findall(read_text(self.base / ".env", may_guess=True))  # Only for a warning.
             except InvalidInput:
                 names = []
             self._dotenv = frozenset(names) - set(self.variables)

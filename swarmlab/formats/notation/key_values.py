@@ -4,6 +4,7 @@ import csv
 import logging
 import os
 import re
+import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
@@ -14,6 +15,7 @@ from swarmlab.formats.notation.errors import InvalidInput, UsageError, suggest_n
 from swarmlab.formats.notation.file_reads import report_read
 
 _log = logging.getLogger(__name__)
+_STANDARD_INPUT = "standard input"
 
 
 def read_bytes(path: str | Path, flag: str = "") -> bytes:
@@ -25,28 +27,49 @@ def read_bytes(path: str | Path, flag: str = "") -> bytes:
         raise InvalidInput(f"{flag}{path}: {error.strerror}") from error
 
 
-def read_text(path: str | Path) -> str:
-    """Return the text of a file. Raises InvalidInput if it cannot be read or decoded."""
-    return _decode(read_bytes(path), path)
+def read_text(path: str | Path, *, may_guess: bool = False) -> str:
+    """Return the text of a Unicode file. Raises InvalidInput if it cannot be read or decoded.
+
+    `may_guess`: read any other file as Windows-1252, with a warning. Never for a text that gets deployed.
+    """
+    return _decode(read_bytes(path), path, may_guess=may_guess)
 
 
-def read_standard_input() -> str:
-    """Return the text of standard input. Raises InvalidInput if it cannot be decoded."""
-    return _decode(sys.stdin.buffer.read(), "standard input")
+def read_standard_input(*, may_guess: bool = False) -> str:
+    """Return the text of standard input. The argument and errors are those of `read_text`."""
+    return _decode(sys.stdin.buffer.read(), _STANDARD_INPUT, may_guess=may_guess)
 
 
-def _decode(data: bytes, name: str | Path) -> str:
+def _decode(data: bytes, name: str | Path, *, may_guess: bool) -> str:
     # Help and completion import this module, and would be slow with the package `api`.
     from swarmlab.api.errors import InvalidSpec
     from swarmlab.api.text_encoding import decode_text, find_encoding
 
     try:
-        text = decode_text(data, name)
+        text = decode_text(data, name, strict=may_guess)
     except InvalidSpec as error:
         raise InvalidInput(str(error)) from error
-    if find_encoding(data) == "cp1252":
+    encoding = find_encoding(data)
+    if not may_guess:
+        _require_unicode(data, name, "utf_8" if encoding == "cp1252" else encoding)
+    elif encoding == "cp1252":
         _warn_of_guess(str(name))
     return text
+
+
+def _require_unicode(data: bytes, name: str | Path, encoding: str) -> None:
+    """Raise InvalidInput with the line of the first invalid byte, and the command that converts the file."""
+    try:
+        data.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        seen = f"{name}: byte 0x{error.object[error.start]:02x} in line {line} is invalid in {error.encoding}"
+        source = "FILE" if name == _STANDARD_INPUT else str(name)
+        raise InvalidInput(
+            f"{seen}, wanted: a file saved as UTF-8\n"
+            "Fix the line, or convert the file from its code page, such as WINDOWS-1252:\n"
+            f"iconv -f WINDOWS-1252 -t UTF-8 < {shlex.quote(source)} > {shlex.quote(source + '.utf8')}"
+        ) from error
 
 
 @cache  # An A/B test reads a stack for each run.
