@@ -60,6 +60,7 @@ def ps_arguments(parser: Parser) -> None:
 def inspect_arguments(parser: Parser) -> None:
     add_connection(parser)
     add_output(parser, "json")
+    parser.set_defaults(output=None)  # `inspect` tells -o json from its default.
     parser.switch("--pretty", "same as -o table")
     parser.value("-f, --format", "TEMPLATE", "format each object with a Go template, as in docker: '{{.Spec.Labels}}'")
     if _kind(parser) == "service":

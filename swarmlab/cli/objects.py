@@ -44,8 +44,10 @@ async def show_objects(
 
 async def inspect(options: argparse.Namespace) -> None:
     """Show all details of objects."""
-    if options.format is not None and (options.pretty or options.output != "json"):
+    if options.format is not None and (options.pretty or options.output):
         raise UsageError(f"--format cannot be combined with {'--pretty' if options.pretty else '-o'}")
+    if options.pretty and options.output not in (None, "table"):
+        raise UsageError(f"--pretty cannot be combined with -o {options.output}")
     async with connect(options) as client:
         found = await find_named(client, options)
         if kind_of(options) == "service" and options.defaults:
@@ -53,7 +55,7 @@ async def inspect(options: argparse.Namespace) -> None:
     if options.format is not None:
         print_documents(options.format, map(_docker_form, found))
         return
-    output = "table" if options.pretty and options.output != "name" else options.output
+    output = "table" if options.pretty else options.output or "json"
     if not show_data(map(api.name_of, found), found, output):
         show_pretty([(api.name_of(one), _with_text(one)) for one in found])
 

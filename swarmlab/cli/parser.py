@@ -239,11 +239,31 @@ def add_connection(parser: Parser) -> None:
 def add_output(parser: Parser, default: str = "table", flag: str = "--output", dest: str = "output") -> None:
     """Add -o, whose long name is `flag`, and --json unless the command has its own."""
     what = f"output format: {', '.join(FORMATS)} (default {default})"
-    parser.add_argument("-o", flag, dest=dest, choices=FORMATS, default=default, metavar="FORMAT", help=what)
+    action = parser.add_argument("-o", flag, dest=dest, choices=FORMATS, default=default, metavar="FORMAT", help=what)
     if "--json" not in parser.flags():
         parser.add_argument(
-            "--json", dest=dest, action="store_const", const="json", default=default, help="same as -o json"
+            "--json", dest=dest, action=_StoreJson, nargs=0, const=action, default=default, help="same as -o json"
         )
+
+
+class _StoreJson(argparse.Action):
+    """Passes `json` to the action of -o, which is its `const`."""
+
+    def __call__(
+        self, parser: argparse.ArgumentParser, options: argparse.Namespace, _: object, flag: str | None = None
+    ) -> None:
+        self.const(parser, options, "json", flag)
+
+
+def add_quiet_format(parser: Parser, what: str) -> None:
+    """Add a -q that chooses an output format of its own, and so excludes -o."""
+    parser.switch("-q, --quiet", what)
+    parser.checks.append(_check_quiet_format)
+
+
+def _check_quiet_format(options: argparse.Namespace) -> None:
+    if options.quiet and options.output != "table":
+        raise UsageError(f"-q cannot be combined with -o {options.output}; omit one of them")
 
 
 def output_path(text: str) -> str:
@@ -288,7 +308,7 @@ def add_listing(parser: Parser, filters: str) -> None:
     """Add the flags of a list: --socket, -o, --format, -q, --filter, --no-trunc. `filters`: keys of --filter."""
     add_query(parser)
     add_template(parser)
-    parser.switch("-q, --quiet", "print only ids, one per line")
+    add_quiet_format(parser, "print only ids, one per line")
     parser.many(
         "-f, --filter",
         "KEY=VALUE",

@@ -6,13 +6,14 @@ from swarmlab.cli.parser import (
     Parser,
     add_output,
     add_query,
+    add_quiet_format,
 )
 from swarmlab.formats.notation.errors import UsageError
 
 
 def ls_arguments(parser: Parser) -> None:
     add_output(parser)
-    parser.switch("-q, --quiet", "print only names, one per line")
+    add_quiet_format(parser, "print only names, one per line")
     parser.many("--plugin", "NAME|FILE", "include the strategies of this plugin; may be repeated")
 
 

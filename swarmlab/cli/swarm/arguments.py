@@ -1,7 +1,7 @@
 """Flags of `swarmlab daemon` and of the swarm commands, named as docker's."""
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.parser import Parser, add_connection, add_output, add_results
+from swarmlab.cli.parser import Parser, add_connection, add_output, add_quiet_format, add_results
 from swarmlab.cli.run.arguments import (
     EXECUTOR_TEXT,
     EXECUTORS,
@@ -86,7 +86,7 @@ def status_arguments(parser: Parser) -> None:
 def join_token_arguments(parser: Parser) -> None:
     add_connection(parser)
     parser.switch("--rotate", "replace the token; the old one becomes invalid")
-    parser.switch("-q, --quiet", "print only the token")
+    add_quiet_format(parser, "print only the token")
     add_output(parser)
     parser.add_argument(
         "role", metavar="{worker,manager}", choices=ROLES, help="role of the nodes that join with the token"
@@ -102,7 +102,7 @@ def update_arguments(parser: Parser) -> None:
 def unlock_key_arguments(parser: Parser) -> None:
     add_connection(parser)
     parser.switch("--rotate", "replace the key")
-    parser.switch("-q, --quiet", "print only the key")
+    add_quiet_format(parser, "print only the key")
     add_output(parser)
 
 

@@ -4,7 +4,7 @@ import argparse
 
 from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.parser import Parser, add_connection, add_limits, add_output, add_query
+from swarmlab.cli.parser import Parser, add_connection, add_limits, add_output, add_query, add_quiet_format
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import count, span
 
@@ -90,7 +90,7 @@ def ls_arguments(parser: Parser) -> None:
     """
     add_query(parser)
     add_kube(parser)
-    parser.switch("-q, --quiet", "print only names, one per line")
+    add_quiet_format(parser, "print only names, one per line")
 
 
 def reload_arguments(parser: Parser) -> None:
