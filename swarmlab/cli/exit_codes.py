@@ -1,5 +1,6 @@
 """Exit codes with their meaning, and the code of each error."""
 
+import re
 from collections.abc import Mapping
 from enum import IntEnum
 
@@ -37,7 +38,7 @@ MEANING: dict[int, str] = {
     Exit.UNREACHABLE: "the cluster is unreachable, or cannot write its state",
     Exit.INVALID: "a spec, stack file, scenario, strategy or plugin is invalid",
     Exit.REFUSED: "the cluster does not allow the command, either at all or in its present state",
-    Exit.STATE: "a file, state directory or socket path cannot be used",
+    Exit.STATE: 'a file, state directory or socket path cannot be used; also for "Permission denied" and a full disk',
     Exit.VIOLATED: "`violations` found tasks that violate a hard rule",
     Exit.INTERRUPTED: "stopped by Ctrl-C",
 }
@@ -55,6 +56,11 @@ PLAN_MEANING: dict[int, str] = {
 def exit_table(meaning: Mapping[int, str]) -> str:
     """Return exit codes with their meaning, one per line, for the end of a help text."""
     return "exit codes:\n" + "\n".join(f"  {int(code):<4} {text}" for code, text in sorted(meaning.items()))
+
+
+#: The reason in the message about a file that cannot be opened. Only the message crosses a process or a connection.
+#: The exception of a plugin's own code does not match: it has "[Errno 13]" before the reason.
+_DENIED = re.compile(r"(^|: |\()Permission denied")
 
 
 class Unreachable(CommandError):
@@ -76,4 +82,7 @@ def exit_of(error: BaseException) -> Exit:
         ((api.Precondition, api.Forbidden, api.Unsupported), Exit.REFUSED),
         (api.StateError, Exit.STATE),
     )
-    return next((code for kind, code in kinds if isinstance(error, kind)), Exit.ERROR)
+    code = next((code for kind, code in kinds if isinstance(error, kind)), Exit.ERROR)
+    if code in (Exit.NOT_FOUND, Exit.INVALID) and _DENIED.search(str(error)):
+        return Exit.STATE
+    return code

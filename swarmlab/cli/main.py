@@ -1,8 +1,8 @@
 """Entry point: finds the command, parses its flags, runs it and returns its exit code."""
 
+import errno
 import gc
 import io
-import os
 import re
 import shlex
 import signal
@@ -18,6 +18,7 @@ from swarmlab.cli.exit_codes import Exit, exit_of
 from swarmlab.cli.laboratory.ending_signals import interrupt_on_signals
 from swarmlab.cli.parser import Parser
 from swarmlab.formats.notation.errors import CommandError, UsageError, quote
+from swarmlab.framework.process.standard_streams import describe_lost_output, guard_standard_streams
 
 _ABOUT = """\
 usage: swarmlab [COMMAND] [flags]
@@ -35,22 +36,22 @@ _HINT = """\
 'swarmlab help topics' lists the pages of the manual."""
 #: The directory of the files that the manual uses.
 _EXAMPLES = "examples"
+#: Errors of a file system that accepts no more data.
+_CANNOT_WRITE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
+    guard_standard_streams()
     if arguments is None:
         gc.disable()  # Until the command is loaded: imports create many objects that stay.
         _replace_missing_letters()
     words = list(sys.argv[1:] if arguments is None else arguments)
-    try:
-        code = _exit_code(words, _prepare_program if arguments is None else None)
-        # Python writes the rest of the output after the program, where no handler catches an error.
-        sys.stdout.flush()
-    except BrokenPipeError:
-        # The reader of the output is gone. Without this, Python reports the error again when it flushes.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return Exit.OK
+    code = _exit_code(words, _prepare_program if arguments is None else None)
+    sys.stdout.flush()  # A short output is first written here.
+    if lost := describe_lost_output():
+        print(f"Error: {lost}; the output is incomplete", file=sys.stderr)
+        code = Exit.UNPLANNED if words[:1] == ["plan"] else Exit.STATE
     if arguments is None:
         gc.freeze()  # The process ends now. Its last garbage collections would read every object.
     return code
@@ -93,10 +94,8 @@ def _complain(error: Exception, words: list[str]) -> int:
     from swarmlab.formats.notation.terminal import printable_lines
 
     error = api.single_exception(error)
-    if isinstance(error, PermissionError) and error.filename:
-        error = api.StateError(f"{error.filename}: {error.strerror}")
     if not isinstance(error, CommandError | api.SwarmlabError):
-        raise error
+        error = _to_state_error(error)
     print(printable_lines(hide_logins(f"Error: {error}")), file=sys.stderr)
     if isinstance(error, api.PluginError):
         from swarmlab.plugin.hosting.calls.tracebacks import format_traceback
@@ -110,6 +109,17 @@ def _complain(error: Exception, words: list[str]) -> int:
     if not Path(_EXAMPLES).exists() and any(re.search(rf"(^|[=:])(\./)?{_EXAMPLES}/", word) for word in words):
         print(f"'swarmlab demo examples' creates the {_EXAMPLES}/ directory here.", file=sys.stderr)
     return exit_of(error)
+
+
+def _to_state_error(error: BaseException) -> Exception:
+    """Return the StateError for a denied permission or a full disk. Raises any other error again."""
+    from swarmlab import api
+
+    if isinstance(error, PermissionError) and error.filename:
+        return api.StateError(f"{error.filename}: {error.strerror}")
+    if isinstance(error, OSError) and error.errno in _CANNOT_WRITE:
+        return api.StateError(f"{error.filename or 'cannot write a file'}: {error.strerror}")
+    raise error
 
 
 def _run(words: list[str], on_loaded: Callable[[], None] | None) -> int:

@@ -5,17 +5,19 @@ import json
 import re
 import sys
 from collections.abc import Mapping
+from contextlib import aclosing
 from datetime import datetime
 from typing import Any
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, names_of
 from swarmlab.cli.output.filters import parse_filters
-from swarmlab.cli.output.formats import format_instant, print_line
+from swarmlab.cli.output.formats import format_instant, show_data
 from swarmlab.cli.output.table import on_terminal, uses_color
 from swarmlab.cli.service.logs import parse_since
 from swarmlab.formats.notation.json_text import format_json
 from swarmlab.formats.notation.terminal import printable
+from swarmlab.framework.process.standard_streams import STDOUT, has_write_error
 
 #: Number of earlier events that --follow shows first, unless --tail or --since chooses them.
 FOLLOW_TAIL = 10
@@ -40,10 +42,13 @@ async def events(options: argparse.Namespace) -> None:
         shown = _EventPrinter(client, options.output)
         for event in kept:
             await shown.show(event)
-        if options.follow:
-            async for event in client.events(last, follow=True):
-                if matches(event, wanted):
-                    await shown.show(event)
+        if options.follow and not has_write_error(STDOUT):
+            async with aclosing(client.events(last, follow=True)) as later:
+                async for event in later:
+                    if matches(event, wanted):
+                        await shown.show(event)
+                    if has_write_error(STDOUT):
+                        break
 
 
 def matches(event: api.LabEvent, wanted: dict[str, list[str]]) -> bool:
@@ -64,7 +69,10 @@ class _EventPrinter:
     async def show(self, event: api.LabEvent) -> None:
         """Print one event."""
         if self._output == "name":
-            print_line(f"{event.component}.{event.name}")
+            print(printable(f"{event.component}.{event.name}"), flush=True)
+        elif self._output == "yaml":
+            show_data((), [event_document(event)], "yaml")  # The items form one list.
+            sys.stdout.flush()
         elif self._output not in ("table", "wide"):
             print(format_json(event_document(event), sys.stdout), flush=True)
         elif on_terminal() and self._output == "table":

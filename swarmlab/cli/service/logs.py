@@ -5,7 +5,7 @@ import re
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_tasks
@@ -15,6 +15,7 @@ from swarmlab.formats.docker_json import parse_time
 from swarmlab.formats.notation.errors import UsageError
 from swarmlab.formats.notation.numbers import count
 from swarmlab.formats.notation.terminal import printable
+from swarmlab.framework.process.standard_streams import STDERR, STDOUT, has_write_error
 
 #: Colours of tasks on a terminal, as ANSI codes.
 _COLOURS = (36, 33, 32, 35, 34, 31, 96, 93, 92, 95, 94, 91)
@@ -31,8 +32,12 @@ async def logs(options: argparse.Namespace) -> None:
         selector = await _selector(client, options.source)
         printer = _Printer(client, options)
         try:
-            async for message in client.subscribe_logs(selector, wanted):
-                await printer.add(message)
+            async with aclosing(client.subscribe_logs(selector, wanted)) as messages:
+                async for message in messages:
+                    await printer.add(message)
+                    # Without --follow, standard output may be a file that must become complete.
+                    if has_write_error(STDOUT) or (has_write_error(STDERR) and wanted.follow):
+                        break
         finally:
             await printer.finish()
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from swarmlab import api
 from swarmlab.framework.process.resources import can_fork, count_processors
+from swarmlab.framework.process.standard_streams import guard_standard_streams
 from swarmlab.laboratory.experiment.execution.candidate_process import share_libraries
 from swarmlab.laboratory.experiment.execution.fixed_inputs import FixedInputs, require_inputs
 from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
@@ -122,6 +123,7 @@ def _prepare_process(progress: Synchronized[float]) -> None:
     """Ignore the signals that a terminal sends to all processes. The parent handles them, and ends this one."""
     global _pool_progress
     _pool_progress = progress
+    guard_standard_streams()
     gc.freeze()  # In a fork, a collection would write to all objects of the parent, and so copy its memory.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGHUP, signal.SIG_IGN)

@@ -27,6 +27,7 @@ import numpy as np
 
 from swarmlab.framework.process.message_socket import connect_owner
 from swarmlab.framework.process.resources import limit_memory
+from swarmlab.framework.process.standard_streams import guard_standard_streams
 from swarmlab.plugin import Group, NodeView, Placement, ServiceView, Strategy, TaskView
 from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.plugin.hosting.processes.confinement import confine, keep_apart, prepare_confinement
@@ -170,6 +171,7 @@ def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
 def _serve(request: ForkRequest, descriptors: Sequence[int]) -> NoReturn:
     """Become a plugin server, with the limits of the request."""
     try:
+        guard_standard_streams()  # Otherwise a plugin that prints would fail when the command's reader ends.
         _enter(request)
         limit_memory(request.memory)
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
