@@ -185,3 +185,9 @@ def test_another_error_of_the_system_is_no_success(number, monkeypatch):
 )
 def test_only_a_file_that_cannot_be_opened_gets_the_code_of_files(error, code):
     assert exit_of(error) == code
+
+
+@pytest.mark.slow
+def test_the_tests_of_a_plugin_pass_without_a_reader(closed):
+    Path("test_mine.py").write_text("def test_nothing():\n    pass\n")
+    assert run("plugin test .", closed, closed).returncode == Exit.OK

@@ -9,4 +9,5 @@ The program gets a socket as its standard input: messages of its owner come from
 when that connection ends, so it does not outlive an owner that is killed.
 
 `resources`, `connection_settings` and `system_calls` hide the differences between systems from all such programs.
+`standard_streams` lets a program finish when nobody reads its output.
 """

@@ -193,8 +193,13 @@ def test(options: argparse.Namespace) -> int:
         raise api.NotFound(f"pytest is not installed; run '{sys.executable} -m pip install pytest'")
     folder = Path(options.path)
     where, what = (folder, ".") if folder.is_dir() else (folder.parent, folder.name)
-    done = subprocess.run([sys.executable, "-m", "pytest", "-q", what], cwd=where, check=False)  # noqa: S603 - as asked
-    return Exit.OK if done.returncode == 0 else Exit.ERROR
+    words = [sys.executable, "-m", "pytest", "-q", what]
+    # pytest would fail if its output were a closed pipe, so this process relays it.
+    output = None if sys.stdout.isatty() else subprocess.PIPE
+    with subprocess.Popen(words, cwd=where, stdout=output, errors="replace") as process:  # noqa: S603 - as asked
+        for line in process.stdout or ():
+            print(line, end="", flush=True)
+    return Exit.OK if process.returncode == 0 else Exit.ERROR
 
 
 def trace(options: argparse.Namespace) -> None:
