@@ -20,10 +20,15 @@ def may_exist(path: Path) -> bool:
 
 
 def may_be_file(path: Path) -> bool:
-    """Return False only if no regular file is at the path. If it cannot be examined, opening it gives the reason."""
-    return path.is_file() or bool(find_stat_error(path))
+    """Return whether the path is a regular file, a link to nothing, or cannot be examined."""
+    return path.is_file() or bool(describe_missing(path, ""))
 
 
 def describe_missing(path: Path | str, missing: str = "no such file") -> str:
-    """Return why a file was not found: `missing`, unless the path cannot be examined."""
-    return find_stat_error(path) or missing
+    """Return why a file was not found: `missing`, unless the path cannot be examined, or is a link to nothing."""
+    if reason := find_stat_error(path):
+        return reason
+    file = Path(path)
+    if file.is_symlink() and not file.exists():
+        return f"a link to {file.readlink()}, which does not exist"
+    return missing

@@ -154,13 +154,6 @@ def test_a_missing_permission_is_named_without_a_traceback(command, name, tmp_pa
     assert re.match(f"Error: .*{name}.*Permission denied", done.stderr), done.stderr
 
 
-def test_a_link_to_nothing_is_no_manifest(tmp_path):
-    (tmp_path / "deployment.yml").write_text(DEPLOYMENT)
-    (tmp_path / "removed.yml").symlink_to("nothing.yml")
-    result = run_command(["sim", "run", "--workload", str(tmp_path), "--cluster", "2x4cpu/8GiB"])
-    assert result.code == Exit.OK, result.err
-
-
 def test_closed_instances_are_not_replaced_by_drawn_ones(tmp_path, monkeypatch):
     (tmp_path / "data").symlink_to("data")
     monkeypatch.setenv("SWARMLAB_DATA", str(tmp_path / "data"))

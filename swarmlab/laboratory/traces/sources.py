@@ -20,6 +20,13 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.notation.file_reads import report_read
 from swarmlab.framework.file_presence import describe_missing
+from swarmlab.laboratory.traces.files.directories import (
+    check_skip,
+    describe_unsearched,
+    is_glob,
+    skipping_files,
+    split_skip,
+)
 from swarmlab.laboratory.traces.files.trace_files import require_finished
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.laboratory.traces.generation.generators import GENERATORS, check_task_limit
@@ -55,6 +62,7 @@ SWARM = "swarm"
 
 _STEPS_WITH_NODES = ("machines", "labels", "failures", "services")
 _UNNAMED_STACK = re.compile(r"(?:stack:)?((?:[^?*\[]*/)?docker-stack\.ya?ml)(?:\?override=[^&]*)?")
+_KIND = re.compile("[A-Z][A-Za-z0-9]*")
 _JOINTS = re.compile(r"\s*(\|)\s*|\s+(\+)\s+")
 
 
@@ -289,14 +297,12 @@ def as_pool(workload: str) -> str:
 
     A log stays as it is if it has the setting `per`, further sources, or steps that need single machines.
     """
-    from swarmlab.laboratory.traces.formats.detection import locate_trace
-
     (_, source), *rest = split_workload(workload)
     if any(joint == "+" or piece.partition(":")[0] in _STEPS_WITH_NODES for joint, piece in rest):
         return workload
     file, _, settings = (source, "", "") if path_of(source) else source.partition("?")
     path = path_of(file) if file else None
-    is_log = locate_trace(path)[0] == "swf" if path else file.startswith("swf:")
+    is_log = _locate(source).form == "swf" if path else file.startswith("swf:")
     if not is_log or "?" in file or re.search(r"(^|&)\s*per\s*=", settings):
         return workload
     return " | ".join([f"{file}?{settings}{'&' if settings else ''}per=job", *(piece for _, piece in rest)])
@@ -396,22 +402,57 @@ def _read_source(
     if word in GENERATORS and not path:
         generator = GENERATORS[word]
         return generator.make(read_settings(rest, generator.settings, word), _derive_rng(seed, place, word))
-    from swarmlab.laboratory.traces.formats.detection import USAGE, read_file, read_format_settings
+    from swarmlab.laboratory.traces.formats.detection import KUBERNETES, STACK
 
-    name, path, settings = _locate(text)
+    name, path, settings, given = _locate(text)
+    patterns, others = _split_settings(given, settings)
+    if name == KUBERNETES:  # Its `skip` also has kinds, which may match no file.
+        patterns = [pattern for pattern in patterns if not _KIND.fullmatch(pattern)]
+    else:
+        check_skip(given, patterns)
+    source = _FileSource(name, path, settings if name in (KUBERNETES, STACK) else others, given)
+    rng = _derive_rng(seed, place, name)
+    with skipping_files(given, patterns):
+        return _read_files(text, source, rng, is_cluster=is_cluster, is_inspected=is_inspected)
+
+
+class _FileSource(NamedTuple):
+    """A source that is a file, folder or glob."""
+
+    form: str
+    #: What the format reads. A folder may have its trace in one file.
+    path: Path
+    settings: str
+    #: What the user has named.
+    given: Path
+
+
+def _split_settings(path: Path, settings: str) -> tuple[list[str], str]:
+    """Return the patterns of the files to skip in a folder or glob, and the other settings."""
+    return split_skip(settings) if path.is_dir() or is_glob(path) else ([], settings)
+
+
+def _read_files(
+    text: str, source: _FileSource, rng: PortableRandom, *, is_cluster: bool, is_inspected: bool
+) -> Trace | list[UsageSamples]:
+    from swarmlab.laboratory.traces.formats.detection import KUBERNETES, STACK, USAGE, read_file, read_format_settings
+
+    name, path, settings, given = source
     if path.is_file():
         report_read(path)
     if name == USAGE:
         from swarmlab.laboratory.traces.formats.usage_format import read_usage_files
 
         return read_usage_files(path, read_format_settings(path, name, settings))
-    if name == "planetlab" and word != name:
+    if name == "planetlab" and text.partition(":")[0] != name:
         from swarmlab.laboratory.traces.formats.planetlab import refuse_possible_list
 
         refuse_possible_list(path)
-    rng = _derive_rng(seed, place, name)
     trace = read_file(path, name, settings, rng, is_cluster=is_cluster, is_inspected=is_inspected)
-    if name != "stack" and (given := path_of(text)) and given.is_dir():
+    if name in (KUBERNETES, STACK) and not given.is_file():
+        for note in describe_unsearched(given):
+            trace = with_note(trace, note)
+    if name != STACK and path_of(text) and given.is_dir():
         from swarmlab.laboratory.traces.files.documents import find_stacks
 
         if find_stacks(given):
@@ -419,9 +460,8 @@ def _read_source(
     return trace
 
 
-def _locate(text: str) -> tuple[str, Path, str]:
+def _locate(text: str) -> _FileSource:
     """Return the format, the path and the settings of a source that is a file, folder or glob."""
-    from swarmlab.laboratory.traces.files.text_files import is_glob
     from swarmlab.laboratory.traces.formats.detection import FORMATS, GENERAL, USAGE, locate_trace
 
     path = path_of(text)
@@ -434,11 +474,12 @@ def _locate(text: str) -> tuple[str, Path, str]:
         path = None if named else Path(file) if is_glob(Path(file)) else path_of(file)
         rest = file
     if path or named:
-        path = path or Path(rest).expanduser()
-        require_finished(path)
-        name, path = (word, path) if named else locate_trace(path)
+        given = path or Path(rest).expanduser()
+        require_finished(given)
+        with skipping_files(given, _split_settings(given, settings)[0]):
+            name, path = (word, given) if named else locate_trace(given)
         has_tasks = name == USAGE and not named and re.search(r"(^|&)\s*(arrival|lifetime)\s*=", settings)
-        return GENERAL if has_tasks else name, path, settings
+        return _FileSource(GENERAL if has_tasks else name, path, settings, given)
     if "/" in word or "." in word or (not sign and "/" in text):
         reason = describe_missing(os.path.expanduser(rest), "no such file or directory")  # noqa: PTH111
         raise api.NotFound(f"{text}: {reason}")

@@ -160,7 +160,7 @@ def test_typos_drop_no_sparse_column_of_dependencies() -> None:
     [
         ((NODES, "a,4,8GiB", "b,4,N/A"), "memory is 'N/A', wanted: more than 0"),
         (("Name,Cores,Memory", "a,4,8GiB", "b,,8GiB"), "Cores is '', wanted: more than 0"),
-        ((SACCT, f"1|COMPLETED|{TIMES}|1|1G", f"2|FAILED|{TIMES[:-8]}INVALID|1|1G"), "Elapsed is 'INVALID'"),
+        ((SACCT, f"1|COMPLETED|{TIMES}|1|1G", f"2|FAILED|{TIMES[:-8]}long|1|1G"), "Elapsed is 'long'"),
         ((f"{PBS_END}1743440400", f"{PBS_END}soon"), "end is 'soon'"),
         ((f"{JOBS},priority", "a,0,5,1,1", "b,0,5,1,high"), "priority is 'high', wanted: a whole number. "),
     ],

@@ -40,7 +40,7 @@ from swarmlab.framework.output_files import OutputGroup, OutputTarget, open_outp
 from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
-from swarmlab.laboratory.traces.files.text_files import expand_glob, is_glob
+from swarmlab.laboratory.traces.files.directories import expand_glob, is_glob
 from swarmlab.laboratory.traces.notes import Note
 from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.plugin import JobPeriod, JobResult

@@ -1,7 +1,6 @@
 """Reads the JSON and YAML documents of inventories and manifests."""
 
 import json
-import os
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -11,12 +10,12 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.framework.file_presence import find_stat_error
+from swarmlab.framework.file_presence import may_be_file
+from swarmlab.laboratory.traces.files.directories import expand_glob, is_glob, list_directory, list_files
 from swarmlab.laboratory.traces.files.text_files import (
     MisnamedFile,
-    expand_glob,
     find_dumped_pods,
-    is_glob,
+    is_unrelated,
     plain_name,
     read_text,
 )
@@ -33,7 +32,8 @@ _CONTROLLER = re.compile(
 )
 #: Bytes of a file that show whether it is a manifest.
 _START = 1 << 16
-_ENDINGS = (".json", ".yaml", ".yml")
+YAML_ENDINGS = (".yaml", ".yml")
+DOCUMENT_ENDINGS = (".json", *YAML_ENDINGS)
 #: The settings of dashboards and proxies have `services`, too, but none of these keys.
 _SERVICE_KEY = re.compile(r"""(?<![\w.-])(image|build|deploy|extends|include)["']? *:""")
 _COMPOSE_NAME = re.compile(r"(docker-compose|compose|docker-stack)([._-].*)?\.ya?ml", re.IGNORECASE)
@@ -96,7 +96,7 @@ def has_service_keys(file: Path) -> bool:
 
 
 def _list_visible(path: Path) -> Iterable[Path]:
-    return expand_glob(path) if is_glob(path) else (file for file in _walk_documents(path) if file.name[0] != ".")
+    return list_files(path).files if is_glob(path) else (file for file in _walk_documents(path) if file.name[0] != ".")
 
 
 def _is_stack_file(file: Path) -> bool:
@@ -110,13 +110,7 @@ def _is_stack_file(file: Path) -> bool:
 
 
 def _walk_documents(folder: Path) -> Iterator[Path]:
-    for file in sorted(folder.iterdir()):
-        if file.is_dir():
-            # The data of a container often lies beside its stack, and belongs to another user.
-            if not (file.name.startswith(".") or file.is_symlink()) and os.access(file, os.R_OK | os.X_OK):
-                yield from _walk_documents(file)
-        elif _is_document(file) or (has_compose_name(file) and file.is_file()):
-            yield file
+    return (file for file in list_files(folder).files if _is_document(file) or has_compose_name(file))
 
 
 def has_pods(file: Path) -> bool:
@@ -142,30 +136,23 @@ def _read_start(file: Path, size: int = _START) -> str:
         return read_text(file, size)
     except MisnamedFile:
         raise  # It may be a part of the workload.
-    except api.NotFound:
-        if _is_closed_yaml(file):
-            raise
-        return ""
-    except api.InvalidSpec:
-        return ""  # Such as an empty or a binary file.
+    except api.InvalidSpec, api.NotFound:
+        return ""  # `require_readable` decides, once the format is known.
 
 
 def _is_document(file: Path) -> bool:
-    if not plain_name(file).endswith(_ENDINGS):
+    if not plain_name(file).endswith(DOCUMENT_ENDINGS) or not may_be_file(file):
         return False
-    return file.stat().st_size > 1 if file.is_file() else _is_closed_yaml(file)
-
-
-def _is_closed_yaml(file: Path) -> bool:
-    """Return whether a YAML file cannot be examined. Other such files, like a proxy's `acme.json`, are skipped."""
-    return file.suffix in (".yml", ".yaml") and bool(find_stat_error(file))
+    if is_unrelated(file):
+        return bool(_read_start(file))
+    return not file.is_file() or file.stat().st_size > 1
 
 
 def list_documents(path: Path) -> list[Path]:
     """Return the file itself, or the JSON and YAML files of a folder or glob."""
     if is_glob(path):
         return list(filter(_is_document, expand_glob(path)))
-    return [*filter(_is_document, sorted(path.iterdir())), *find_dumped_pods(path)] if path.is_dir() else [path]
+    return [*filter(_is_document, list_directory(path)), *find_dumped_pods(path)] if path.is_dir() else [path]
 
 
 def has_scenario_keys(start: str) -> bool:

@@ -1,14 +1,13 @@
 """Reads text files as people save and publish them: plain, compressed or alone in an archive."""
 
-import glob
 import io
-import os
 import re
 import shlex
 import tarfile
 import zipfile
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from itertools import repeat
 from pathlib import Path
 from typing import IO, NamedTuple
 
@@ -17,9 +16,20 @@ from swarmlab.api.text_encoding import decode_text, find_encoding
 from swarmlab.formats.notation.file_reads import report_read
 from swarmlab.framework.compressed_files import COMPRESSIONS, DECOMPRESSION_ERRORS
 from swarmlab.framework.file_presence import describe_missing, may_be_file
+from swarmlab.laboratory.traces.files.directories import (
+    MissingFile,
+    UnreadableFile,
+    is_hidden,
+    list_directory,
+    list_files,
+)
 
 
-class MisnamedFile(api.InvalidSpec):
+class EmptyFile(UnreadableFile):
+    """A file has nothing but white space."""
+
+
+class MisnamedFile(UnreadableFile):
     """The suffix of a file does not match its compression."""
 
 
@@ -55,6 +65,8 @@ _OTHER = {
 }
 #: Bytes that decide the encoding of a file that is read line by line.
 _ENCODING_BYTES = 1 << 16
+#: The byte order mark. Files that were joined have one each.
+_MARK = "\ufeff"
 #: Files that programs add to archives.
 _ADDED = ("__MACOSX/", "._", ".DS_Store", "Thumbs.db")
 
@@ -72,21 +84,25 @@ def read_text(path: Path, most: int = -1, *, note: Callable[[str], None] | None 
         InvalidSpec: The file is empty, truncated, misnamed or no text, or expands past the limit.
     """
     if not path.is_file():
-        raise api.NotFound(f"{path}: {'a directory, wanted a file' if path.is_dir() else describe_missing(path)}")
+        raise MissingFile(path, "a directory, wanted a file" if path.is_dir() else describe_missing(path))
     if most < 0:
         report_read(path)
     try:
         with open_content(path, is_whole=most < 0) as file:
             data = file.read() if most < 0 else _read_start(file, most)
     except (*DECOMPRESSION_ERRORS, tarfile.TarError, zipfile.BadZipFile) as error:
-        raise api.InvalidSpec(f"{path}: {_describe_failure(error)}") from error
+        raise UnreadableFile(path, _describe_failure(error)) from error
     if not data.strip():
-        raise api.InvalidSpec(f"{path}: the file is empty")
+        raise EmptyFile(path, "the file is empty")
     for magic, what in _OTHER.items():
         if data.startswith(magic):
-            raise api.InvalidSpec(f"{path}: {what}")
-    # A start only shows the format. The reader of the whole file decides about invalid bytes.
-    return decode_text(data, path, note=note, strict=most < 0)
+            raise UnreadableFile(path, what)
+    try:
+        # A start only shows the format. The reader of the whole file decides about invalid bytes.
+        text = decode_text(data, path, note=note, strict=most < 0)
+    except api.InvalidSpec as error:
+        raise UnreadableFile(path, str(error).removeprefix(f"{path}: ")) from error
+    return text.replace(f"\n{_MARK}", "\n")
 
 
 def open_lines(path: Path) -> Iterator[str]:
@@ -102,11 +118,11 @@ def open_lines(path: Path) -> Iterator[str]:
             decode_text(start, path)  # Its error names the line.
             file.seek(0)
             lines = io.TextIOWrapper(file, find_encoding(start), newline="")
-            yield from lines
+            yield from map(str.removeprefix, lines, repeat(_MARK))
     except UnicodeDecodeError as error:
         raise api.InvalidSpec(f"{path}: invalid {error.encoding}, wanted: a file saved as UTF-8") from error
     except DECOMPRESSION_ERRORS as error:
-        raise api.InvalidSpec(f"{path}: {_describe_failure(error)}") from error
+        raise UnreadableFile(path, _describe_failure(error)) from error
 
 
 def _describe_failure(error: Exception) -> str:
@@ -134,23 +150,9 @@ def _split_name(path: Path) -> tuple[str, list[str]]:
     return name, suffixes
 
 
-def is_glob(path: Path) -> bool:
-    """Return whether a path is a pattern with `*` or `[...]`. In a workload, `?` begins the settings."""
-    return ("*" in str(path) or "[" in str(path)) and not os.path.lexists(path)
-
-
-def expand_glob(path: Path) -> list[Path]:
-    """Return the sorted files that a pattern matches. Raises NotFound if there are none."""
-    # Unlike `Path.glob`, it takes absolute patterns, and skips hidden files as a shell does.
-    matches = map(Path, glob.glob(os.path.expanduser(path), recursive=True))  # noqa: PTH111, PTH207
-    if not (files := sorted({file for file in matches if may_be_file(file)})):
-        raise api.NotFound(f"{path}: {describe_missing(path, 'no file matches')}")
-    return files
-
-
 def find_file(folder: Path, *names: str) -> Path | None:
     """Return the first of these files in a folder, in any case, plain or compressed."""
-    files = {plain_name(file): file for file in sorted(folder.iterdir(), reverse=True) if may_be_file(file)}
+    files = {plain_name(file): file for file in reversed(list_directory(folder)) if may_be_file(file)}
     return next((files[name.lower()] for name in names if name.lower() in files), None)
 
 
@@ -211,7 +213,7 @@ def _check_suffix(path: Path, stream: IO[bytes], suffix: str, outer: Sequence[st
     )
     content = _PACKINGS[found].description if found else f"not {_PACKINGS[suffix].description}"
     name = "".join([_split_name(path)[0], inner, found, *reversed(outer)])
-    raise MisnamedFile(f"{path}: the file is misnamed, since its content is {content}; rename it to {name}")
+    raise MisnamedFile(path, f"the file is misnamed, since its content is {content}; rename it to {name}")
 
 
 def _find_packing(start: bytes) -> str:
@@ -257,4 +259,18 @@ def _read_start(file: IO[bytes], most: int) -> bytes:
 
 def find_dumped_pods(folder: Path) -> list[Path]:
     """Return the files with pods in the output of `kubectl cluster-info dump`: one in the folder of each namespace."""
-    return sorted(file for file in folder.glob("*/pods.*") if plain_name(file) in ("pods.json", "pods.yaml"))
+    files = (file for file in list_files(folder).files if file.parent.parent == folder)
+    return [file for file in files if plain_name(file) in ("pods.json", "pods.yaml")]
+
+
+def require_readable(files: Iterable[Path], endings: tuple[str, ...]) -> None:
+    """Raise InputFileError if a file with one of these endings cannot be read, since it may be part of the workload."""
+    for file in files:
+        if plain_name(file).endswith(endings) and not is_unrelated(file):
+            with suppress(EmptyFile):
+                read_text(file, _ENCODING_BYTES)
+
+
+def is_unrelated(file: Path) -> bool:
+    """Return whether a file need not be readable: a hidden one, or the private keys of a proxy beside its stack."""
+    return is_hidden(file) or plain_name(file) == "acme.json"

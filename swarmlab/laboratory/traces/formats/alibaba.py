@@ -15,6 +15,7 @@ from pathlib import Path
 import numpy as np
 
 from swarmlab import api
+from swarmlab.laboratory.traces.files.directories import list_directory
 from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.job_logs.log_times import note_unscheduled
@@ -174,7 +175,7 @@ def _file(path: Path, word: str) -> Path:
     """Return the path itself, or the first file in a folder whose name contains the word in any case."""
     if not path.is_dir():
         return path
-    return next((file for file in sorted(path.iterdir()) if word in file.name.lower()), path / f"{word}.csv")
+    return next((file for file in list_directory(path) if word in file.name.lower()), path / f"{word}.csv")
 
 
 READERS = {

@@ -14,6 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.laboratory.traces.files.directories import list_directory
 from swarmlab.laboratory.traces.files.text_files import plain_name, read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, table_hint
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom
@@ -90,7 +91,7 @@ def _files(path: Path) -> tuple[Path, Path | None]:
 def _list_matches(folder: Path, pattern: str) -> list[Path]:
     """Return the files whose `plain_name` matches a regular expression. Of a file and its compressed copy, the file."""
     matches: dict[str, Path] = {}
-    for file in sorted(folder.glob("*")):
+    for file in list_directory(folder) if folder.is_dir() else ():
         if re.fullmatch(pattern, plain_name(file)):
             matches.setdefault(plain_name(file), file)
     return list(matches.values())

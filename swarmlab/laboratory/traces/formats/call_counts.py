@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 
 from swarmlab import api
+from swarmlab.laboratory.traces.files.directories import list_directory
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom
 from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
@@ -76,7 +77,7 @@ def _table(path: Path) -> Path:
     """Return the only table of calls in a folder."""
     if not path.is_dir():
         return path
-    files = [file for file in sorted(path.iterdir()) if file.name.lower().startswith(CALLS)]
+    files = [file for file in list_directory(path) if file.name.lower().startswith(CALLS)]
     if len(files) != 1:
         seen = ", ".join(file.name for file in files[:5]) or "none"
         raise api.NotFound(f"{path}: tables {CALLS}*: {seen}; wanted: one, or name the file")
@@ -86,7 +87,8 @@ def _table(path: Path) -> Path:
 def _means(calls: Path, table: str, key: str, column: str, left_out: SkippedRows) -> dict[str, float]:
     """Return {key: mean} from the table of the same day, with a note if it is missing."""
     day = calls.name.partition(".")[2]
-    files = [file for file in sorted(calls.parent.glob(f"{table}*")) if file.name.partition(".")[2] == day]
+    files = [file for file in list_directory(calls.parent) if file.name.startswith(table)]
+    files = [file for file in files if file.name.partition(".")[2] == day]
     if not files or not calls.name.lower().startswith(CALLS):
         assumed = f"lasts {_SECONDS:g} s" if table == DURATIONS else f"needs {_MEGABYTES} MiB"
         left_out.note(f"{calls}: no table {table} beside it, so each call {assumed}")

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.file_presence import may_be_file
 from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
+from swarmlab.laboratory.traces.files.directories import list_directory
 from swarmlab.laboratory.traces.files.text_files import find_file
 from swarmlab.laboratory.traces.files.trace_files import write_trace_directory, write_trace_file
 from swarmlab.laboratory.traces.formats.detection import TraceReader
@@ -127,7 +128,7 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
         if doubt not in trace.about.get("doubts", ()):
             trace = with_doubt(trace, doubt)
     if path.is_dir() and (tasks := tables.get("tasks.csv")):
-        others = [file for file in path.iterdir() if may_be_file(file) and file not in files.values()]
+        others = [file for file in list_directory(path) if may_be_file(file) and file not in files.values()]
         return with_usage_beside(trace, others, [*tasks.peek("service"), *tasks.peek("kind")])
     return trace
 

@@ -11,7 +11,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.laboratory.traces.files.text_files import expand_glob, find_dumped_pods, is_glob, plain_name, read_text
+from swarmlab.framework.file_presence import may_be_file
+from swarmlab.laboratory.traces.files.directories import expand_glob, is_glob, list_directory, list_files
+from swarmlab.laboratory.traces.files.text_files import find_dumped_pods, plain_name, read_text, require_readable
 from swarmlab.laboratory.traces.generation.distributions import PortableRandom
 from swarmlab.laboratory.traces.job_logs.log_times import LATEST_START
 from swarmlab.laboratory.traces.notes import (
@@ -64,7 +66,8 @@ _WITHOUT_LOSSES = (KUBERNETES, STACK, USAGE, "docker", "planetlab", "slurm-conf"
 #: The year 1990 as Unix time.
 _EARLIEST_DATE = 20 * LATEST_START
 #: Endings of data files.
-_DATA = (".csv", ".txt", ".json", ".jsonl", ".tsv", ".parquet", ".xlsx", ".swf")
+_TEXTS = (".csv", ".txt", ".json", ".jsonl", ".tsv", ".swf")
+_DATA = (*_TEXTS, ".parquet", ".xlsx")
 #: Number of files in a folder that are opened to find its format.
 MOST_FILES = 20
 #: Bytes at the beginning of a file that determine its format.
@@ -128,7 +131,7 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     if by_name and path.is_file() and find_reader("swf").file(read_text(path, START)):
         return "swf", path
     if path.is_dir():
-        files = sorted(path.iterdir())
+        files = list_directory(path)
         # PBS names files by their days, and PlanetLab folders.
         names = {plain_name(file) for file in files if not (file.name.isdecimal() and file.is_dir())}
         if names & {"nodes.json", "nodes.yaml"} and find_dumped_pods(path):
@@ -136,7 +139,9 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         # Some publishers name the folder after the table, and its files by their numbers.
         whole = names | {path.resolve().name.lower()} if has_prefix(names, "part-", "0000") else names
         found = {name: path for name in FORMATS if name != STACK and find_reader(name).folder(whole)}
-        found = found or _with_manifests(_with_stacks(_formats_inside(files, path), path), path)
+        if not found:
+            found = _with_manifests(_with_stacks(_formats_inside(files, path), path), path)
+            _require_deciding_files(path, found)
         seen = ", ".join(file.name for file in files[:5]) or "nothing"
     else:
         from swarmlab.edges.recording_file import is_recording
@@ -162,6 +167,22 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     raise api.InvalidSpec(
         f"{path}: unknown format, seen: {seen}, wanted: one of {', '.join(FORMATS)}, or FORMAT:{path}{hint}"
     )
+
+
+def _require_deciding_files(folder: Path, found: dict[str, Path]) -> None:
+    """Raise InputFileError for an unreadable file that might have led to another format, or to further files."""
+    from swarmlab.laboratory.traces.files.documents import DOCUMENT_ENDINGS, YAML_ENDINGS
+
+    if found.keys() <= {USAGE}:
+        require_readable(list_files(folder).files, YAML_ENDINGS)
+    if not found:
+        require_readable(list_files(folder).files, _TEXTS)
+    for name, file in found.items():
+        if file != folder:
+            suffix = Path(plain_name(file)).suffix
+            endings = DOCUMENT_ENDINGS if name in (KUBERNETES, "docker") else (suffix or plain_name(file),)
+            files = list_files(folder).files if name == KUBERNETES else list_directory(file.parent)
+            require_readable(filter(may_be_file, files), endings)
 
 
 def _is_list(path: Path, start: str, formats: list[str]) -> bool:
@@ -258,9 +279,9 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
     found: dict[str, list[Path]] = {}
     for file in files[:MOST_FILES]:
         try:
-            first = next(filter(Path.is_file, sorted(file.iterdir())), file) if file.is_dir() else file
+            first = next(filter(Path.is_file, list_directory(file)), file) if file.is_dir() else file
             start = read_text(first, START)
-        except api.InvalidSpec, api.NotFound, PermissionError:
+        except api.InvalidSpec, api.NotFound:
             continue
         for name in _formats_of(start):
             if name != KUBERNETES or has_nodes_or_pods(start):
@@ -338,7 +359,7 @@ def unread_files(trace: Trace, path: Path) -> list[str]:
     if not path.is_dir():
         return []
     read = str(trace.about.get("file", ""))
-    names = [file.name for file in sorted(path.iterdir()) if plain_name(file).endswith(_DATA) and str(file) != read]
+    names = [file.name for file in list_directory(path) if plain_name(file).endswith(_DATA) and str(file) != read]
     return names[:10] if read != str(path) else []
 
 

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.framework.file_presence import may_be_file
+from swarmlab.laboratory.traces.files.directories import is_hidden, list_directory
 from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
 from swarmlab.laboratory.traces.nodes.machines import MachineRecord, machines_over_time
@@ -239,10 +240,12 @@ def _files(path: Path, form: GoogleFormat) -> dict[str, list[Path]]:
         if not table:
             raise api.InvalidSpec(f"{path}: unknown table, wanted: one of {', '.join(form.tables)} of {form.name}")
         return {table: [path]}
-    found = {}
+    found, entries = {}, list_directory(path) if path.is_dir() else []
     for table in form.tables:
-        inside = path.glob("*") if path.resolve().name == table else ()
-        files = {file for file in (*path.glob(f"{table}*"), *path.glob(f"{table}/*"), *inside) if may_be_file(file)}
+        files = {file for file in entries if file.name.startswith(table) or path.resolve().name == table}
+        if path / table in entries and (path / table).is_dir():
+            files.update(list_directory(path / table))
+        files = {file for file in files if may_be_file(file) and not is_hidden(file)}
         if files:
             found[table] = sorted(files)
     if not found:

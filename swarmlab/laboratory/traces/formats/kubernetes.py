@@ -49,7 +49,7 @@ from swarmlab.formats.kubernetes.workloads import (
 )
 from swarmlab.laboratory.traces.files.documents import is_kubernetes, read_documents
 from swarmlab.laboratory.traces.formats.detection import TraceReader
-from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, list_files, read_objects
+from swarmlab.laboratory.traces.formats.kubernetes_files import KubernetesObjects, read_objects, select_manifests
 from swarmlab.laboratory.traces.formats.kubernetes_lifecycles import LifecycleReader
 from swarmlab.laboratory.traces.formats.kubernetes_manifests import ControllerTable, list_declared_pods
 from swarmlab.laboratory.traces.formats.kubernetes_moves import with_move_rules
@@ -106,7 +106,7 @@ def read_kubernetes(path: Path, options: Mapping[str, str] | None = None) -> Tra
     default_spread = parse_switch(options.get("default-spread", "true"))
     if not isinstance(default_spread, bool):
         raise api.InvalidSpec(f"{path}: default-spread is {default_spread!r}, wanted: true or false")
-    documents = (pair for file in list_files(path, report) for pair in read_documents(file))
+    documents = (pair for file in select_manifests(path, report) for pair in read_documents(file))
     objects = read_objects(documents, path, report, options)
     trace = _to_trace(objects, str(path), report, default_spread=default_spread)
     if not len(trace) and not trace.machines and (notes := trace.about.get("notes")):

@@ -22,14 +22,16 @@ from swarmlab.formats.kubernetes.decoding import without_nulls
 from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
 from swarmlab.formats.kubernetes.pod_terms import SPEC_FIELDS
 from swarmlab.formats.kubernetes.workload_objects import DisruptionBudget, KubernetesService
+from swarmlab.laboratory.traces.files.directories import list_files
 from swarmlab.laboratory.traces.files.documents import (
+    DOCUMENT_ENDINGS,
     ObjectFilter,
     find_manifests,
     has_nodes,
     list_documents,
     read_documents,
 )
-from swarmlab.laboratory.traces.files.text_files import find_dumped_pods, plain_name
+from swarmlab.laboratory.traces.files.text_files import find_dumped_pods, plain_name, require_readable
 from swarmlab.laboratory.traces.trace import SkippedRows, join_names
 
 _AUTOSCALER = "HorizontalPodAutoscaler"
@@ -105,7 +107,7 @@ class _FileObject(NamedTuple):
             raise api.InvalidSpec(f"{self.file}: {self.title}: {error}") from error
 
 
-def list_files(path: Path, report: SkippedRows) -> list[Path]:
+def select_manifests(path: Path, report: SkippedRows) -> list[Path]:
     """Return the file, or the documents of a folder or glob.
 
     The manifests below a folder count, too, unless it is an inventory, or they have another form of its workloads.
@@ -114,7 +116,10 @@ def list_files(path: Path, report: SkippedRows) -> list[Path]:
         InvalidSpec: They are a chart or a kustomization. Only their tools can compute the objects.
     """
     files = list_documents(path)
+    require_readable(files, DOCUMENT_ENDINGS)
     if path.is_dir() and any(plain_name(file).startswith("nodes.") for file in files) and find_dumped_pods(path):
+        if closed := list_files(path).closed:  # Each subdirectory of a dump has the pods of a namespace.
+            raise closed[0]
         return files
     if path.is_dir():
         below = [file for file in find_manifests(path) if file.parent != path]
@@ -129,6 +134,7 @@ def list_files(path: Path, report: SkippedRows) -> list[Path]:
                 report.note(f"{path}: subdirectories are left out, as by kubectl apply -f; `+` adds one: {folders}")
                 return files
             report.note(f"{path}: subdirectories are included, unless the workload is '{path}/*': {folders}")
+        require_readable(list_files(path).files, DOCUMENT_ENDINGS)
         files += below
     if unrendered := list(filter(_needs_rendering, files)):
         raise api.InvalidSpec(_describe_rendering(path, unrendered))

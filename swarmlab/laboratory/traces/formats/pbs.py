@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.laboratory.traces.files.directories import is_hidden, list_directory
 from swarmlab.laboratory.traces.files.text_files import plain_name, read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.job_logs.job_columns import REQUEUED
@@ -109,7 +110,8 @@ def _read_records(path: Path, left_out: SkippedRows) -> Iterator[tuple[str, PbsR
     files = [path]
     if path.is_dir():
         # A day without jobs has an empty file.
-        files = [file for file in sorted(path.iterdir()) if _DAY.search(plain_name(file)) and file.stat().st_size]
+        days = [file for file in list_directory(path) if _DAY.search(plain_name(file)) and not is_hidden(file)]
+        files = [file for file in days if not file.exists() or file.stat().st_size]
     for file in files:
         for line, text in enumerate(io.StringIO(read_text(file, note=left_out.note), newline=None), 1):
             record = _RECORD.match(text.strip())

@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.laboratory.traces.files.directories import is_hidden, list_directory
 from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.trace import (
@@ -44,7 +45,7 @@ def read_planetlab(path: Path) -> Trace:
     tasks: list[list[int]] = []
     latest: dict[int, list[int]] = {}
     rows: list[NDArray[np.int64]] = []
-    for day in [one for one in _list_entries(path) if one.is_dir() and _DAY.fullmatch(one.name)] or [path]:
+    for day in [one for one in _list_entries(path) if not one.is_file() and _DAY.fullmatch(one.name)] or [path]:
         files = {file.name: _read_values(file, left_out) for file in _list_entries(day) if not file.is_dir()}
         files = {name: values for name, values in files.items() if len(values)}
         end = start + STEP * max(map(len, files.values()), default=0)
@@ -89,7 +90,7 @@ def refuse_possible_list(path: Path) -> None:
 
 
 def _list_entries(path: Path) -> list[Path]:
-    return sorted(one for one in path.iterdir() if not one.name.startswith(".")) if path.is_dir() else [path]
+    return [one for one in list_directory(path) if not is_hidden(one)] if path.is_dir() else [path]
 
 
 def _read_values(file: Path, left_out: SkippedRows) -> NDArray[np.int64]:

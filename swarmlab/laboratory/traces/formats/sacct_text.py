@@ -9,6 +9,10 @@ from swarmlab.laboratory.traces.tables.tables import TOP
 
 #: The line below the header of columns with a fixed width.
 _DASHES = re.compile(r"[ \t]*-+(?: +-+)+\s*")
+#: The command after a shell prompt. Its options look like a header.
+_COMMAND = re.compile(r"(?![0-9])([^,;|\t]* )?sacct -")
+#: A shell prompt such as `[ann@login ~]$` or `$`.
+_PROMPT = re.compile(r"(\(\S+\) )?(\[?[\w.-]+@[^|]*?[$#%>](\s|$)|[$%]\s*$)")
 #: Columns that users fill, also with "|" and line breaks.
 _FREE_TEXT = re.compile("jobname|submitline|constraints|licenses|(admin|system)?comment|extra|workdir")
 #: {pattern of headers: form of their cells}. These columns show where a free text ends.
@@ -28,7 +32,7 @@ _FORMS = {
 
 def to_table_lines(lines: Iterable[str]) -> Iterator[str]:
     """Yield a line of CSV for each line. Tables that `sacct` has not printed stay as they are."""
-    lines = iter(lines)
+    lines = ("$\n" if _COMMAND.match(line) else line for line in lines)
     top = list(islice(lines, TOP))
     if dashes := next(filter(_DASHES.fullmatch, top), None):
         spans = [match.span() for match in re.finditer("-+", dashes)]
@@ -69,7 +73,7 @@ def _join_broken_rows(lines: Iterable[str], width: int, free: Sequence[int]) -> 
             continues = separators >= free[0] and (is_short or not has_id)
         else:
             continues = free[-1] == width - 1 and is_short and not has_id
-        if parts and not continues:
+        if parts and (not continues or _PROMPT.match(line)):
             yield " ".join(parts), len(parts)
             parts, separators = [], 0
         parts.append(line.rstrip("\r\n"))

@@ -6,6 +6,7 @@ Each row is a job, apart from steps such as 101.batch, which are left out, and t
 import re
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
+from contextlib import suppress
 from itertools import compress
 from pathlib import Path
 
@@ -24,9 +25,10 @@ from swarmlab.laboratory.traces.job_logs.log_times import NOT_STARTED, set_first
 from swarmlab.laboratory.traces.jobs import NODES
 from swarmlab.laboratory.traces.tables.cells import parse_instant, parse_lifetime
 from swarmlab.laboratory.traces.tables.column_names import TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.tables.local_notation import rewrite_dates
 from swarmlab.laboratory.traces.tables.tables import TextTable, has_columns, read_table
 from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
-from swarmlab.laboratory.traces.trace import Trace
+from swarmlab.laboratory.traces.trace import BadRow, Trace
 
 #: Names of the arrival in users' tables, which Slurm does not write.
 _OTHER_ARRIVALS = ("arrival", *(name for name in TASK_NAMES["arrival"] if name != "submit" and "start" not in name))
@@ -71,6 +73,8 @@ COMMAND = (
 #: Cells that only Slurm writes: a step, or memory for each CPU or node.
 _OWN_CELL = re.compile(r"[0-9](\.batch|\.extern|[MGT][cn])\b")
 _PART = re.compile(r"([0-9]+)\+[0-9]+")
+#: What `sacct` prints for a negative time, as after a clock was set back.
+_INVALID = "INVALID"
 #: States of a run after which the job may run again.
 _INTERRUPTED = ("REQUEUE", "NODE_FAIL", "PREEMPTED", "RESIZING")
 
@@ -87,6 +91,7 @@ def read_slurm(path: Path, settings: TableSettings) -> Trace:
         else:
             table = read_table(path, ("jobid",), settings, rename=names, prepare=to_table_lines, keys=("jobid",))
             table.is_public = False
+        rewrite_dates(table)
         _add_arrival(table)
     except api.InvalidSpec as error:
         raise api.InvalidSpec(f"{error}; this command prints all that is needed: {COMMAND}") from error
@@ -99,6 +104,7 @@ def read_slurm(path: Path, settings: TableSettings) -> Trace:
     _leave_out_repeated(table)
     table.skip_chosen()
     keys = _add_jobs(table)
+    _replace_invalid_elapsed(table)
     _add_run_times(table)
     add_sizes(table)
     add_options(table)
@@ -242,6 +248,25 @@ def _add_jobs(table: TextTable) -> list[Hashable]:
         if table.settings.split in (None, NODES):
             table.add_column("max_replicas", ["1" if leader else "" for leader in leaders])
     return keys
+
+
+def _replace_invalid_elapsed(table: TextTable) -> None:
+    """Where `sacct` has printed INVALID, take the time from Start to End. Leave out the jobs that lack that, too."""
+    if _INVALID not in table.peek("elapsed"):
+        return
+    elapsed, starts, ends = list(table.texts("elapsed")), table.texts("start"), table.texts("end")
+    rows = [row for row in np.flatnonzero(table.good).tolist() if elapsed[row] == _INVALID]
+    for row in rows:
+        with suppress(ValueError, api.InvalidSpec):
+            # A job that still runs needs no time.
+            time = parse_instant(ends[row]) - parse_instant(starts[row]) if ends[row] or "end" not in table else 0
+            if time >= 0:
+                elapsed[row] = api.format_cpus(time)
+                table.remark(f"jobs whose Elapsed is {_INVALID} run from Start to End")
+    table.add_column("elapsed", elapsed)
+    why = f"Elapsed is {_INVALID}, and Start and End give no run time"
+    table.leave_out([cell == _INVALID for cell in elapsed], why)
+    table.doubt_skipped([BadRow(str(table.path), table.lines[row], why) for row in rows if not table.good[row]])
 
 
 def _add_run_times(table: TextTable) -> None:

@@ -19,8 +19,8 @@ from swarmlab.formats.compose.service import NETWORKS_LABEL
 from swarmlab.formats.compose.stack_file import Stack, load_document, parse_stack, stack_name
 from swarmlab.formats.compose.yaml_document import Section
 from swarmlab.formats.notation.errors import CommandError
+from swarmlab.laboratory.traces.files.directories import is_glob
 from swarmlab.laboratory.traces.files.documents import is_stack
-from swarmlab.laboratory.traces.files.text_files import is_glob
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.formats.stack_directory import (
     find_conflicts,
@@ -86,6 +86,8 @@ def _read_stacks(path: Path, options: Mapping[str, str], report: SkippedRows) ->
     has_many, skip = path.is_dir() or is_glob(path), options.get("skip", "")
     if skip and not has_many:
         raise api.InvalidSpec(f"{path}: skip={skip} on a single file, wanted: a directory or a glob")
+    if ":" in skip:  # It would select the rows of a table.
+        raise api.InvalidSpec(f"{path}: skip={skip}, wanted: names of files, with * for each colon")
     files = select_stacks(path, skip, report) if has_many else [path]
     if len(files) == 1:
         overrides = options["override"].split(",") if "override" in options else []

@@ -12,13 +12,16 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.formats.compose.stack_file import Stack, load_document, stack_name
 from swarmlab.formats.notation.errors import CommandError
+from swarmlab.laboratory.traces.files.directories import advise_skip, expand_glob, format_skip, is_glob, list_files
 from swarmlab.laboratory.traces.files.documents import (
+    YAML_ENDINGS,
     find_doubtful_stacks,
     find_stacks,
     has_compose_name,
     has_service_keys,
 )
-from swarmlab.laboratory.traces.trace import STACK_WORDS, SkippedRows, join_names
+from swarmlab.laboratory.traces.files.text_files import require_readable
+from swarmlab.laboratory.traces.trace import STACK_WORDS, SkippedRows
 
 _IMAGE_KEYS = frozenset({"image", "build", "extends"})
 #: Such an override is seldom deployed, so it counts as a variant, about which the user decides.
@@ -35,47 +38,24 @@ class StackConflict(NamedTuple):
 
 
 def select_stacks(path: Path, skip: str, report: SkippedRows) -> list[Path]:
-    """Return the stack files, without those that a pattern of the setting `skip` matches.
+    """Return the stack files that the setting `skip` has left.
 
     `report` gets the files that resemble a stack, but are none.
 
     Raises:
-        InvalidSpec: A pattern matches no file, or no file is left.
+        InvalidSpec: No file is left. Also InputFileError, for a YAML file that cannot be read.
     """
-    files, doubtful, skipped = find_stacks(path), find_doubtful_stacks(path), set[Path]()
-    for pattern in filter(None, map(str.strip, skip.split(","))):
-        if not (matches := [file for file in (*files, *doubtful) if _is_match(file, pattern)]):
-            raise api.InvalidSpec(
-                f"{path}: skip={pattern} matches no stack file, wanted: {join_names(map(str, files))}"
-            )
-        skipped.update(matches)
-    for file in doubtful:
-        if file not in skipped:
-            remedy = f"fix its keys, or merge it with FILE?override={file}"
-            if not _is_production(file, [file, *files]):
-                remedy += f"; if it is not deployed, add ?skip={format_skip([file], files)[0]}"
-            add = report.doubt if has_compose_name(file) and has_service_keys(file) else report.note
-            add(f"{file} is left out, wanted: the key `services`, with `image` or `deploy` below it; {remedy}")
-    if skipped.issuperset(files):
-        raise api.InvalidSpec(f"{path}: no stack file{' is left' if files else ''}, wanted: a YAML file with services")
-    return [file for file in files if file not in skipped]
-
-
-def _is_match(file: Path, pattern: str) -> bool:
-    """Return whether the pattern matches the end of the file's path, or of one of its directories."""
-    if pattern.startswith("./"):
-        return file.is_relative_to(pattern)
-    return bool(Path(pattern).parts) and any(each.match(pattern) for each in (file, *file.parents))
-
-
-def format_skip(files: Sequence[Path], others: Sequence[Path]) -> list[str]:
-    """Return for each file the shortest pattern of `skip` that matches none of the others."""
-    patterns = []
-    for file in files:
-        endings = (str(Path(*file.parts[-length:])) for length in range(1, len(file.parts) + 1))
-        unique = (ending for ending in endings if not any(_is_match(other, ending) for other in others))
-        patterns.append(next(unique, f"./{file}"))
-    return patterns
+    require_readable(expand_glob(path) if is_glob(path) else list_files(path).files, YAML_ENDINGS)
+    files = find_stacks(path)
+    for file in find_doubtful_stacks(path):
+        remedy = f"fix its keys, or merge it with FILE?override={file}"
+        if not _is_production(file, [file, *files]):
+            remedy += f"; if it is not deployed, add {advise_skip(file, path)}"
+        add = report.doubt if has_compose_name(file) and has_service_keys(file) else report.note
+        add(f"{file} is left out, wanted: the key `services`, with `image` or `deploy` below it; {remedy}")
+    if not files:
+        raise api.InvalidSpec(f"{path}: no stack file{' is left' if skip else ''}, wanted: a YAML file with services")
+    return files
 
 
 def name_stacks(files: Sequence[Path]) -> dict[Path, str]:

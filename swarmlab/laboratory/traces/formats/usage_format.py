@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.framework.file_presence import may_be_file
-from swarmlab.laboratory.traces.files.text_files import MisnamedFile, expand_glob, is_glob, plain_name, read_text
+from swarmlab.laboratory.traces.files.directories import expand_glob, is_glob, list_files
+from swarmlab.laboratory.traces.files.text_files import EmptyFile, MisnamedFile, is_unrelated, plain_name, read_text
 from swarmlab.laboratory.traces.formats.detection import MOST_FILES, START, TraceReader
 from swarmlab.laboratory.traces.tables.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
 from swarmlab.laboratory.traces.tables.tables import first_row, has_columns
@@ -54,9 +54,14 @@ def is_usage(start: str) -> bool:
 
 def read_usage_files(path: Path, settings: TableSettings) -> list[UsageSamples]:
     """Read a file or glob of usage, or all tables in a folder and below it. Raises the same as `read_samples`."""
-    if not path.is_dir():
-        return [read_samples(file, settings) for file in (expand_glob(path) if is_glob(path) else [path])]
-    files = [file for file in sorted(path.rglob("[!.]*")) if may_be_file(file) and plain_name(file).endswith(_TABLES)]
+    if not path.is_dir() and not is_glob(path):
+        return [read_samples(path, settings)]
+    files, closed, _ = list_files(path)
+    if closed:  # Unlike a stack, usage has a directory to itself.
+        raise closed[0]
+    if is_glob(path):
+        return [read_samples(file, settings) for file in expand_glob(path)]
+    files = [file for file in files if plain_name(file).endswith(_TABLES) and not is_unrelated(file)]
     if not files:
         raise api.NotFound(f"{path}: no file of usage, wanted: names that end in {', '.join(_TABLES)}")
     return [read_samples(file, settings) for file in files]
@@ -71,11 +76,9 @@ def with_usage_beside(trace: Trace, others: Sequence[Path], written: Sequence[st
             continue
         try:
             start = read_text(file, START)
-        except api.NotFound:  # It cannot be examined.
-            if is_named:
+        except (api.InvalidSpec, api.NotFound) as error:
+            if is_named and plain_name(file).endswith(_TABLES) and not isinstance(error, EmptyFile):
                 raise
-            continue
-        except api.InvalidSpec as error:
             trace = with_doubt(trace, str(error)) if is_named or isinstance(error, MisnamedFile) else trace
             continue
         if is_named and (is_usage(start) or has_usage_columns(start, "at", "service")):

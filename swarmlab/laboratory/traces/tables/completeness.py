@@ -17,12 +17,17 @@ from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, MOST_LOST, BadRow
 LONG_TABLE = 1000
 LONG_TABLE_LOSS = 0.01
 #: Labels of the rows below a table that are no tasks or machines.
-TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
+TOTALS = frozenset({
+    *("total", "totals", "sum", "average", "mean", "summe", "gesamt", "gesamtsumme", "gesamtergebnis", "insgesamt"),
+    *("totale", "totaal", "totalt", "total général", "razem", "celkem", "összesen", "yhteensä", "toplam"),
+    *("итого", "всего", "合計", "合计", "総計", "总计", "總計", "합계"),
+})  # fmt: skip
 #: Unlike `sum` or `mean`, this is not the name of a task in any row.
 _TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?( ?\(.*\):?| [0-9]+ [a-z]+)?", re.IGNORECASE)
 #: A line of another form: a total such as `Total: 30 jobs`, the footer of a database, or a mark of the end.
 _FOOTER = re.compile(
-    rf"((grand |sub)?totals?|({'|'.join(sorted(TOTALS))}):)( .*|:.*)?|\(?[0-9]+ rows?\b[^,;|]*|eof|end", re.IGNORECASE
+    rf"((grand |sub)?totals?|({'|'.join(sorted(TOTALS))}):)( .*|:.*)?|\(?[0-9]+ rows?\b[^,;|]*|eof|end|sep=.?",
+    re.IGNORECASE,
 )
 #: A remark on the origin of a table, in a row without other cells.
 _ORIGIN = re.compile(
@@ -34,6 +39,13 @@ _RULE = re.compile(r"[-=+_: \x1a]*")
 _COMMENT = re.compile(r"(?!#(N/A|[A-Z/0]+[!?]|#+)$)(#|//).*", re.DOTALL)
 #: The id of a step, in a row of `sacct` whose other cells are damaged.
 _STEP = re.compile(r"[0-9_+]+\.\w+")
+#: A task, machine or event has a cell in one of these columns.
+_ROW_COLUMNS = frozenset({
+    *("job", "jobid", "name", "service", "kind", "machine", "arrival", "at", "start", "end", "lifetime", "elapsed"),
+    *("cpus", "memory", "gpu", "generic", "count", "speed"),
+})  # fmt: skip
+#: A job id, a time, or the error of a spreadsheet in its place.
+_JOB_CELL = re.compile(r"[0-9][-0-9T:./_+\[\]%, ]*|#\S+")
 
 
 def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, is_csv: bool = True) -> None:
@@ -41,6 +53,7 @@ def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, i
 
     `counts` has the tasks or machines of each row; 0 if that is unknown.
     """
+    _refuse_other_order(table)
     settings, lost_rows = table.settings, list_lost_rows(table)
     losses = sorted([*lost_rows, *table.incomplete_rows], key=lambda row: (row.file, row.line))
     if settings.skips_invalid or not losses:
@@ -66,6 +79,19 @@ def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, i
     if not settings.is_inspected:
         raise api.InvalidSpec(text)
     table.left_out.note(f"a simulation refuses {text}")
+
+
+def _refuse_other_order(table: TextTable) -> None:
+    """Raise InvalidSpec if a joined export has its columns in another order, since its rows would be misread."""
+    titles = {column: title.lower() for column, title in table.titles.items() if column in table}
+    header = list(titles.values())
+    for row in table.invalid_rows:
+        cells = [table.peek(column)[row].lower() for column in titles]
+        if cells != header and sorted(cells) == sorted(header):
+            raise api.InvalidSpec(
+                f"{table.path}:{table.lines[row]}: a second header with another order of the columns, "
+                "wanted: one table in each file; join the files with +"
+            )
 
 
 def _describe_rows(table: TextTable, rows: Sequence[BadRow]) -> str:
@@ -95,14 +121,16 @@ def _find_harmless_lines(table: TextTable) -> set[int]:
     columns = [table.peek(column) for column in table.headers if column in table]
     invalid = {table.lines[row]: [cells[row] for cells in columns] for row in table.invalid_rows}
     titles = [title.lower() for column, title in table.titles.items() if column in table]
+    names = [column for column in table.headers if column in table]
     # Jobs may have names such as #1.
     has_comments = not columns or not any(map(_COMMENT.fullmatch, compress(columns[0], table.good.tolist())))
     for line, cells in (invalid | table.ragged_rows).items():
         is_comment = has_comments and any(map(_COMMENT.fullmatch, cells[:1]))
         is_header = table.has_header and [cell.lower() for cell in cells] == titles
         is_origin = not any(cells[1:]) and any(map(_ORIGIN.fullmatch, cells[:1]))
-        if is_comment or is_header or is_origin or all(map(_RULE.fullmatch, cells)):
+        if is_comment or is_header or is_origin or all(map(_RULE.fullmatch, cells)) or _is_remark(names, cells):
             lines.add(line)
+    lines.update(_find_lines_without_job(table))
     has_steps = next(iter(table.headers), "") == "jobid"
     for line, (first, *_) in table.ragged_rows.items():
         is_total = first.lower() in TOTALS and line > max(table.lines[-1:], default=0)
@@ -111,9 +139,25 @@ def _find_harmless_lines(table: TextTable) -> set[int]:
     totals, arrivals = find_totals(table), table.peek("arrival")
     for row in table.invalid_rows:
         # A task may have the name of a total, but no total arrives.
-        if (totals[row] or _is_sum(table, row)) and not arrivals[row][:1].isdecimal():
+        if not arrivals[row][:1].isdecimal() and (totals[row] or _is_sum(table, row)):
             lines.add(table.lines[row])
     return lines
+
+
+def _is_remark(columns: Sequence[str], cells: Sequence[str]) -> bool:
+    """Return whether a line has text only in spare columns."""
+    return len(cells) >= len(columns) and _ROW_COLUMNS.isdisjoint(compress(columns, cells))
+
+
+def _find_lines_without_job(table: TextTable) -> list[int]:
+    """Return the lines of `sacct` output that have neither a job id nor a time, such as shell prompts and warnings."""
+    ids = table.peek("jobid")
+    if "jobid" not in table or not all(job[:1].isdecimal() for job in compress(ids, table.good.tolist())):
+        return []
+    columns = ids, *map(table.peek, ("arrival", "start", "end"))
+    invalid = {table.lines[row]: [cells[row] for cells in columns] for row in table.invalid_rows}
+    rows = (invalid | table.ragged_rows).items()
+    return [line for line, cells in rows if not any(map(_JOB_CELL.fullmatch, cells))]
 
 
 def find_totals(table: TextTable) -> list[bool]:
@@ -130,16 +174,33 @@ def find_totals(table: TextTable) -> list[bool]:
 
 
 def _is_sum(table: TextTable, row: int) -> bool:
-    """Return whether a row is a total without a label: the last one, with the sum of the CPUs or run times above it."""
-    if row != len(table) - 1 or row < 2 or table.peek(next(iter(table.headers)))[row]:
+    """Return whether a row is a total with any label, or none: it has the sums of the valid rows above it."""
+    label = next(iter(table.headers))
+    if table.peek(label)[row] and not _lacks_arrival(table, label, row):
         return False
-    return any(ends_with_sum(table, column) for column in ("cpus", "lifetime"))
+    first = row
+    while first and table.good[first - 1]:
+        first -= 1
+    columns = [table.peek(column)[first : row + 1] for column in ("cpus", "lifetime") if column in table]
+    return row - first > 1 and any(_is_last_sum(table, cells) for cells in columns)
+
+
+def _lacks_arrival(table: TextTable, label: str, row: int) -> bool:
+    """Return whether the arrival of a row is empty, or its column is the one with the labels of totals."""
+    if "arrival" not in table:
+        return False
+    arrival = table.peek("arrival")[row]
+    return not arrival or (label == "arrival" and arrival[0].isalpha())
 
 
 def ends_with_sum(table: TextTable, column: str) -> bool:
     """Return whether the last cell of a column is the sum of the others."""
+    return _is_last_sum(table, table.peek(column))
+
+
+def _is_last_sum(table: TextTable, cells: Sequence[str]) -> bool:
     try:
-        *others, last = (float(table.plain(cell)) for cell in table.peek(column))
+        *others, last = (float(table.plain(cell)) for cell in cells)
     except ValueError:  # Only plain numbers are compared.
         return False
     return math.isclose(sum(others), last)

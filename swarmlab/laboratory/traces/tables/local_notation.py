@@ -4,6 +4,7 @@ import re
 from decimal import Decimal
 
 from swarmlab import api
+from swarmlab.laboratory.traces.tables.annotations import read_units
 from swarmlab.laboratory.traces.tables.tables import TextTable
 
 _INSTANTS = ("arrival", "start", "end", "eligible")
@@ -14,7 +15,9 @@ _GAP = re.compile("[ '\xa0\u202f\u2019]")
 _GAPS = re.compile(rf"[1-9][0-9]{{0,2}}({_GAP.pattern}[0-9]{{3}})+([.,][0-9]+)?")
 _DECIMAL_COMMA = re.compile(r"[0-9.]+,[0-9]+ ?[A-Za-z%]*")
 _PLAIN = re.compile(r"[0-9]{1,9}([.,][0-9]+)?")
-_SLASHES = re.compile(r"([0-9]{1,2})/([0-9]{1,2})/([0-9]{4})(?:,? ([0-9]{1,2})(:[0-9:.]+) ?([AP]M)?)?", re.IGNORECASE)
+_SLASHES = re.compile(
+    r"([0-9]{1,2})/([0-9]{1,2})/([0-9]{4}|[0-9]{2})(?:,? ([0-9]{1,2})(:[0-9:.]+)\s?([AP]M)?)?", re.IGNORECASE
+)
 #: The years 2009 to 2036 in the days of spreadsheets, and the first day of 1970.
 _SERIAL_DATE = re.compile(r"4[0-9]{4}([.,][0-9]+)?")
 _UNIX_DAY = 25_569
@@ -29,8 +32,37 @@ def rewrite_cells(table: TextTable, *, may_guess: bool) -> None:
         InvalidSpec: A comma may separate thousands or decimals, unless `may_guess`; or times may be days or seconds.
     """
     _rewrite_thousands(table, may_guess=may_guess)
-    _rewrite_slashes(table)
+    rewrite_dates(table)
     _rewrite_serial_dates(table)
+
+
+def use_unit_row(table: TextTable) -> None:
+    """If the row below the header has units, give them to the columns, and remove that row and its copies.
+
+    Raises:
+        InvalidSpec: A further row has other units.
+    """
+    columns = {column: table.peek(column) for column in table.headers}
+
+    def to_cells(row: int) -> dict[str, str]:
+        return {column: cells[row] for column, cells in columns.items()}
+
+    if not table.has_header or not len(table) or not (units := read_units(to_cells(0))):
+        return
+    for column, unit in units.items():
+        own, basis = table.units[column]
+        table.units[column] = own or unit, basis
+    # In joined exports, each header has such a row.
+    rows = {row for row, cell in enumerate(columns[next(iter(units))]) if not cell[:1].isdecimal()}
+    rows = {row for row in rows if read_units(to_cells(row))}
+    if others := [row for row in sorted(rows) if read_units(to_cells(row)) != units]:
+        raise api.InvalidSpec(
+            f"{table.path}:{table.lines[others[0]]}: other units than in line {table.lines[0]}, "
+            "wanted: one table in each file; join the files with +"
+        )
+    used = ", ".join(f"{table.titles[column]} in {table.units[column][0]}" for column in units)
+    table.remark(f"line {table.lines[0]} is a row of units; the table is read with {used}")
+    table.remove_rows(rows)
 
 
 def _find_cells(table: TextTable, columns: tuple[str, ...], signs: str) -> list[str]:
@@ -88,20 +120,31 @@ def _find_decimal_sign(table: TextTable, *, may_guess: bool) -> str:
     return ""
 
 
-def _rewrite_slashes(table: TextTable) -> None:
-    """Rewrite dates with slashes, if a day after the 12th shows their order."""
-    dates = list(filter(None, map(_SLASHES.fullmatch, _find_cells(table, _INSTANTS, "/"))))
-    days = [place for place in (1, 2) if any(int(date[place]) > 12 for date in dates)]
-    if len(days) != 1:
-        return
-    day, month = days[0], 3 - days[0]
+def rewrite_dates(table: TextTable) -> None:
+    """Rewrite dates with slashes, unless the order of day and month is unknown for one of them.
+
+    A day after the 12th shows the order of its own date, and of all others if no date contradicts it.
+    """
+    columns = (*_INSTANTS, "at")
+    dates = list(filter(None, map(_SLASHES.fullmatch, _find_cells(table, columns, "/"))))
+    is_month_first = {int(date[2]) > 12 for date in dates if max(int(date[1]), int(date[2])) > 12}
     rewritten = {}
     for date in dates:
+        first, second = int(date[1]), int(date[2])
+        if len(date[3]) == 2 and first > 12:
+            return  # The first number may be the year.
+        if max(first, second) > 12 or first == second:
+            month, day = sorted((first, second))
+        elif len(is_month_first) == 1:
+            month, day = (first, second) if True in is_month_first else (second, first)
+        else:
+            return
+        year = f"20{date[3]}"[-4:]
         hour = int(date[4] or 0)
         if date[6]:
             hour = hour % 12 + (12 if date[6].upper() == "PM" else 0)
-        rewritten[date[0]] = f"{date[3]}-{date[month]}-{date[day]} {hour:02}{date[5] or ':00'}"
-    table.replace_cells(_INSTANTS, rewritten)
+        rewritten[date[0]] = f"{year}-{month:02}-{day:02} {hour:02}{date[5] or ':00'}"
+    table.replace_cells(columns, rewritten)
 
 
 def _rewrite_serial_dates(table: TextTable) -> None:

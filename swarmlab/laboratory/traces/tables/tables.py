@@ -24,6 +24,7 @@ from swarmlab.laboratory.traces.files.text_files import open_lines, read_text
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
+from swarmlab.laboratory.traces.tables.annotations import cut_annotations
 from swarmlab.laboratory.traces.tables.cells import EMPTY, CellError, parse_seconds
 from swarmlab.laboratory.traces.tables.column_names import NO_SETTINGS, TableSettings, squeeze
 from swarmlab.laboratory.traces.tables.table_layout import LINE_BREAK, TableLayout, find_merged_rows
@@ -133,6 +134,13 @@ class TextTable:
         for column in columns:
             if cells and column in self:
                 self._columns[column] = [cells.get(cell, cell) for cell in self.peek(column)]
+
+    def remove_rows(self, rows: Container[int]) -> None:
+        """Remove rows from a table of which no column was parsed yet."""
+        is_kept = [row not in rows for row in range(len(self))]
+        self._columns = {column: list(itertools.compress(cells, is_kept)) for column, cells in self._columns.items()}
+        self._lines = list(itertools.compress(self._lines, is_kept))
+        self.good, self.is_unwanted = self.good[is_kept], self.is_unwanted[is_kept]
 
     def name_column(self, column: str) -> str:
         """Return what a setting calls a column of the file: its header, otherwise its number."""
@@ -466,6 +474,7 @@ def read_table(
         start = int(layout.has_header)
     cells: list[list[str]] = [[] for _ in columns]
     kept: list[int] = []
+    remarked: list[int] = []
     ragged: dict[int, list[str]] = {}
     may_be_escaped = share < 1 or "'" in text
     may_be_quoted = share < 1 or '"' in text
@@ -476,9 +485,12 @@ def read_table(
                 left_out.add(path, line, why)
                 ragged[line] = row
         if any(len(row) != len(columns) for row in some):
-            for row, line in zip(some, numbers, strict=True):
+            for row in some:
                 if layout and len(row) == layout.width and not "".join(row[len(columns) :]).strip():
                     row[:] = (row + [""] * len(columns))[: len(columns)]
+            if start:
+                remarked += (numbers[place] for place in cut_annotations(some, rows[start - 1]))
+            for row, line in zip(some, numbers, strict=True):
                 if len(row) != len(columns):
                     left_out.add(path, line, f"{len(row)} cells, wanted: {len(columns)}")
                     ragged[line] = [cell.strip() for cell in row]
@@ -499,6 +511,8 @@ def read_table(
     found = dict(zip(unique, cells, strict=True))
     table = TextTable(path, found, kept, left_out, settings, headers=headers, comma=comma, clean=not spaces)
     table.has_header, table.ragged_rows = start > 0, ragged
+    if remarked:
+        table.remark(f"cells after the last column are not read; the first in line {remarked[0]}")
     if start and len(rows[start - 1]) == len(unique):
         table.titles = dict(zip(unique, map(str.strip, rows[start - 1]), strict=True))
     return table

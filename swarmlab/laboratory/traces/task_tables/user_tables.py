@@ -19,7 +19,7 @@ from swarmlab.laboratory.traces.tables.column_names import (
     find_upper_bound,
     squeeze,
 )
-from swarmlab.laboratory.traces.tables.local_notation import rewrite_cells
+from swarmlab.laboratory.traces.tables.local_notation import rewrite_cells, use_unit_row
 from swarmlab.laboratory.traces.tables.table_layout import NUMERIC, TableLayout, find_layout, split_line
 from swarmlab.laboratory.traces.tables.tables import START, TextTable, has_columns, read_table
 from swarmlab.laboratory.traces.task_tables.task_lists import ROW_ID, leave_out_count
@@ -109,6 +109,7 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
         is_bound = find_upper_bound(header, table.headers.values())
         table.units[column] = names.unit(column, "" if is_bound else header)
     table.is_public = False
+    use_unit_row(table)
     if has_needed or detect_table(start):
         _drop_namesakes(table)
     if layout:

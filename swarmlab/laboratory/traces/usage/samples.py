@@ -25,6 +25,7 @@ from swarmlab.laboratory.traces.tables.cells import (
     parse_time,
 )
 from swarmlab.laboratory.traces.tables.column_names import NO_SETTINGS, ColumnNames, TableSettings, squeeze
+from swarmlab.laboratory.traces.tables.local_notation import rewrite_dates
 from swarmlab.laboratory.traces.tables.tables import START, TextTable, has_columns, read_table
 from swarmlab.laboratory.traces.task_tables.task_table import TIME_WANTED
 from swarmlab.laboratory.traces.trace import SkippedRows, factorize, join_names
@@ -165,6 +166,7 @@ def read_samples(path: Path, settings: TableSettings = NO_SETTINGS) -> UsageSamp
     log = CommandLog(partial(_is_header, settings))
     table = _open_table(path, settings, log)
     _check_columns(table)
+    rewrite_dates(table)
     table.skip_chosen()
     table.leave_out((name == "--" for name in table.texts("service")), "their containers have no name yet")
     numbers = table.numbers("task", 0, empty=0, whole=True).astype(np.int64).tolist()

@@ -120,9 +120,10 @@ def test_stacks_may_share_a_host_port():
 @pytest.mark.parametrize(
     ("workload", "message"),
     [
-        ("lab?skip=c.yml", "skip=c.yml matches no stack file"),
-        ("lab?skip=.", "matches no stack file"),
-        ("lab?skip=*", "no stack file is left"),
+        ("lab?skip=c.yml", "skip=c.yml matches no file"),
+        ("lab?skip=.", "matches no file"),
+        ("stack:lab?skip=*", "no stack file is left"),
+        ("lab?skip=a:b", "with . for each colon"),
         ("lab?name=x", "2 stacks, wanted: one for the setting name"),
         ("lab/a.yml?skip=x", "wanted: a directory or a glob"),
     ],
@@ -252,7 +253,6 @@ def test_a_file_that_resembles_a_stack_is_named(name, text, kind):
 def test_an_override_that_is_named_so_needs_no_image_or_deploy_key(base, override):
     write({base: WEB, override: "services: {web: {scale: 4}}"})
     write(dict.fromkeys(["homer.yml", "homer.eu.yml", "lone.eu.yml"], "services: [{name: a}]"))
-    Path("lab/compose.old.yml").symlink_to("gone")
     assert len(open_trace("lab")) == 4
 
 
