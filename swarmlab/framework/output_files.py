@@ -84,7 +84,7 @@ class OutputGroup:
             mode = stat.S_IMODE(older.st_mode) if mode is None else mode
         prefix = f".{target.name[:_NAME_LENGTH]}."
         folder = target.parent
-        is_beside = older is None or os.access(folder, os.W_OK, effective_ids=True)
+        is_beside = older is None or os.access(folder, os.W_OK)
         if not is_beside:
             folder = Path(self._cleanup.enter_context(tempfile.TemporaryDirectory()))
         _remove_abandoned_drafts(folder, prefix)

@@ -167,7 +167,7 @@ def test_standard_output_may_be_closed_but_not_full(monkeypatch):
 @pytest.mark.parametrize("number", [errno.EBUSY, errno.EPERM, None])
 def test_a_file_that_cannot_be_replaced_is_overwritten(number, monkeypatch):
     if number is None:  # The directory is closed.
-        monkeypatch.setattr(os, "access", lambda *_, **__: False)
+        monkeypatch.setattr(os, "access", lambda *_: False)
     else:
         monkeypatch.setattr(os, "replace", failing(number))
     inode = FILE.stat().st_ino

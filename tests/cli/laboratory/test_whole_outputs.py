@@ -255,6 +255,21 @@ def test_a_second_command_is_refused_and_writes_nothing(name, directory):
     assert not list(Path(directory).iterdir())
 
 
+@pytest.mark.parametrize(
+    ("command", "file"),
+    [
+        ("trace import site1 day.json", "day.json"),
+        pytest.param("sim soak --seeds 1 --start 26 --managers 3 --stories .", "seed-26.yml", marks=pytest.mark.slow),
+    ],
+)
+def test_a_full_device_is_an_error_that_names_the_file(command, file, monkeypatch):
+    monkeypatch.setattr("swarmlab.sim.scenarios.scenario_runner.failed_expectations", lambda *_: ["the sky is green"])
+    Path(file).symlink_to("/dev/full")
+    result = run(command)
+    assert result.code == Exit.STATE
+    assert result.err.endswith(f"Error: {file}: cannot write the file: No space left on device\n")
+
+
 def test_compare_is_refused_too():
     with lock_directories(Path("study")), pytest.raises(api.StateError, match="another command"):
         compare("poisson:tasks=5", "2x4cpu/8GiB", candidate="binpack", output="study")

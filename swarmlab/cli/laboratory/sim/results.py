@@ -190,5 +190,5 @@ def _draw(runs: Mapping[str, RunResult], folder: Path, picture: str) -> list[Pat
         for path, figure in zip(found, figures.values(), strict=True):
             plots.save_figure(figure, path)
     except OSError as error:
-        raise api.StateError(f"{folder}: the plots cannot be written: {error}") from error
+        raise api.StateError(f"{folder}: the plots cannot be written: {error.strerror}") from error
     return found

@@ -235,10 +235,7 @@ def _write(options: argparse.Namespace, strict: bool) -> int:
     _report(trace, notes)
     if strict and number:
         raise InvalidInput(f"rows that cannot be read: {number:,}; nothing was written because of --strict")
-    try:
-        write(trace, path)
-    except OSError as error:
-        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from error
+    write(trace, path)
     print(f"{path}: tasks {len(trace):,}, kinds {len(trace.kinds):,}, machines {len(trace.machines):,}")
     return Exit.OK
 
