@@ -2,6 +2,7 @@
 
 import ipaddress
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 
 import numpy as np
 import numpy.typing as npt
@@ -124,12 +125,19 @@ class Constraints(api.Value, frozen=True):
         return result
 
 
+@lru_cache(maxsize=1024)
+def drop_invalid(stored: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the stored constraints of a service; none if one is invalid, as in SwarmKit. Requests refuse those."""
+    try:
+        Constraints.parse(stored)
+    except api.InvalidSpec:
+        return ()
+    return stored
+
+
 def unmet_constraints(constraints: Sequence[str], node: api.Node) -> list[Constraint]:
     """Return the expressions that do not hold on the node."""
-    try:
-        items = Constraints.parse(constraints).items
-    except api.InvalidSpec:
-        return []
+    items = Constraints.parse(drop_invalid(tuple(constraints))).items
     return [item for item in items if not Constraints((item,)).match(node)]
 
 
@@ -164,7 +172,4 @@ def meets_constraints(spec: api.TaskSpec, node: api.Node) -> bool:
     """Return whether the node meets the constraints of the spec. Invalid ones exclude no node."""
     if spec.placement is None:
         return True
-    try:
-        return Constraints.parse(spec.placement.constraints).match(node)
-    except api.InvalidSpec:
-        return True
+    return Constraints.parse(drop_invalid(tuple(spec.placement.constraints))).match(node)

@@ -29,6 +29,7 @@ from swarmlab.plugin import (
     Reservation,
     family_asked,
 )
+from swarmlab.scheduling.facts.constraint import drop_invalid
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL, priority_of
 from swarmlab.scheduling.facts.task_states import host_ports, reservations
 
@@ -207,7 +208,7 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
         spec_version=first.spec_version.index if first.spec_version is not None else 0,
         count=count,
         reservation=reservation_of(first.spec),
-        constraints=placement.constraints,
+        constraints=drop_invalid(tuple(placement.constraints)) if placement.constraints else (),
         preferences=api.spread_descriptors(placement) if placement.preferences else (),
         platforms=tuple(map(_PLATFORM_PAIR, placement.platforms)),
         max_replicas=placement.max_replicas,

@@ -27,6 +27,7 @@ from swarmlab.plugin import (
     read_only,
 )
 from swarmlab.plugin.decisions import ScoreKind, TermScores
+from swarmlab.scheduling.facts.constraint import drop_invalid
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.rules import filters
@@ -437,7 +438,7 @@ def _of_service(
     violated = [
         (text, mask)
         for text in (placement.constraints if placement is not None else ())
-        if (here & (mask := filters.constraint_violations((text,), table))).any()
+        if (here & (mask := filters.constraint_violations(drop_invalid((text,)), table))).any()
     ]
     terms = [
         resolved for resolved in own_terms if resolved.term.hard and (here & ~keep_mask_any(resolved, table)).any()

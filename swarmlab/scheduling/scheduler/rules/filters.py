@@ -339,15 +339,11 @@ def lacks_driver(drivers: Iterable[tuple[str, str]], reported: str) -> bool:
 
 
 def constraint_violations(constraints: tuple[str, ...], table: BranchNodeTable) -> Flags:
-    """Return the nodes where at least one of the expressions does not hold."""
+    """Return the nodes where at least one of the expressions does not hold. Raises InvalidSpec."""
     base = table.base
 
     def compute() -> Flags:
-        try:
-            return read_only(~Constraints.parse(constraints).mask(base.n, base.attribute))
-        except api.InvalidSpec:
-            # Requests with such constraints are refused. If one is stored all the same, it excludes no node.
-            return read_only(np.zeros(base.n, np.bool_))
+        return read_only(~Constraints.parse(constraints).mask(base.n, base.attribute))
 
     return base.cached((CONSTRAINTS, constraints), compute)
 

@@ -513,6 +513,8 @@ class PlacementRules(StoreReads):
         return (*find_pod_violations(self.table, self.node_of),) if self._root.base.pod_services else ()
 
     def holds(self, term: Term) -> Flags:
+        for choice in term.otherwise:
+            self.holds(choice)  # It raises the error of an invalid fallback.
         mask = condition_mask(term, self._root.base)
         return affinity.node_term_mask(term, self.table) if mask is None else mask
 
