@@ -1,16 +1,30 @@
 """Records the state of a strategy or plugin, and restores it in place, so that every object keeps its identity.
 
 Objects of libraries are left alone, since their attributes may have to match a file, a socket or a solver's memory.
+A forked copy of the process is no alternative: it waits forever for the plugin's pools, and corrupts the compressed
+files and TLS connections that it shares with the original.
 """
 
 import operator
+import random
 import sys
+import threading
+import traceback
 from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import tee
 from random import Random
-from types import BuiltinMethodType, MemberDescriptorType, MethodType, ModuleType
+from types import (
+    BuiltinMethodType,
+    CellType,
+    FunctionType,
+    MemberDescriptorType,
+    MethodType,
+    MethodWrapperType,
+    ModuleType,
+)
 from typing import Any
 
 import numpy as np
@@ -26,17 +40,45 @@ _BASE_PACKAGES = frozenset({"abc", "builtins", "collections", "msgspec", "types"
 _PRODUCT = ("swarmlab", *SHIPPED)
 _CONTAINERS = (OrderedDict, dict, list, deque, set, tuple, frozenset)
 _ATOMS = frozenset({bool, bytes, float, int, str, type(None)})
+#: Modules whose iterators are replayed. Those of other libraries may be files or cursors.
+_ITERATOR_MODULES = frozenset({"builtins", "collections", "itertools"})
 #: The value of a slot that is not set.
 _EMPTY = object()
+_CELL_CONTENTS = vars(CellType)["cell_contents"]
+
+
+class ReplayingIterator:
+    """Takes the place of an iterator, which cannot be rewound. It repeats the values that a dry run has taken."""
+
+    def __init__(self, source: Iterator[object]) -> None:
+        self._source = self._values = source
+
+    def __iter__(self) -> Iterator[object]:
+        return self
+
+    def __next__(self) -> object:
+        return next(self._values)
+
+    def __getattr__(self, name: str) -> object:
+        """Return a method of the iterator, such as `send` of a generator."""
+        return getattr(object.__getattribute__(self, "_source"), name)
+
+    def mark(self) -> Callable[[], None]:
+        """Return a function that rewinds the iterator to its present position."""
+        self._values, marked = tee(self._values)
+        return partial(self._rewind, marked)
+
+    def _rewind(self, marked: Iterator[object]) -> None:
+        (self._values,) = tee(marked, 1)
 
 
 class StateRecord:
-    """The contents of all that the attributes of `owner` lead to, the nearest first. A module has none.
+    """The contents of all that the attributes and the code of `owner` lead to, the nearest first.
 
     A container that would exceed `MOST_VALUES` is left out, with all that it holds.
     """
 
-    def __init__(self, owner: object) -> None:
+    def __init__(self, owner: object, thread_globals: dict[int, set[str]] | None = None) -> None:
         self._owner = owner
         self._room = MOST_VALUES
         self._undo: list[Callable[[], object]] = []
@@ -44,7 +86,18 @@ class StateRecord:
         self._refills: list[Callable[[], object]] = []
         #: {id: an object of a library that is no mere value, such as a file or a thread}
         self._resources: dict[int, object] = {}
-        self._own_classes: dict[type, bool] = {}
+        self._own_packages: dict[str, bool] = {}
+        self._package = _to_package(owner.__name__ if isinstance(owner, ModuleType) else type(owner).__module__)
+        #: {id of an iterator: its replacement}
+        self._iterators: dict[int, ReplayingIterator] = {}
+        #: Ids of the globals of the recorded modules.
+        self._namespaces: set[int] = set()
+        self._thread_globals = _find_thread_globals() if thread_globals is None else thread_globals
+        self._threads = set(threading.enumerate())
+        #: These give the globals their values back.
+        self._bindings: list[Callable[[], object]] = []
+        self._undo.append(partial(random.setstate, random.getstate()))
+        self._undo.append(partial(np.random.set_state, np.random.get_state(legacy=False)))
         # It holds the objects, so that no id is used twice.
         seen = {id(owner): owner}
         waiting = deque([owner])
@@ -53,15 +106,22 @@ class StateRecord:
                 if type(value) not in _ATOMS and id(value) not in seen:
                     seen[id(value)] = value
                     waiting.append(value)
+        if self._iterators:  # The record has their replacements.
+            self._apply()
 
     def restore(self) -> None:
         """Give each recorded object its contents back, unless the owner has acquired a resource meanwhile.
 
         A server that it has started cannot be undone, and the owner must not forget it.
         """
-        if StateRecord(self._owner)._resources.keys() - self._resources.keys():
+        if StateRecord(self._owner, self._thread_globals)._resources.keys() - self._resources.keys():
             return
-        for undo in self._undo + self._refills:
+        if set(threading.enumerate()) - self._threads:  # A global such as `is_started` prevents a second thread.
+            self._bindings.clear()
+        self._apply()
+
+    def _apply(self) -> None:
+        for undo in self._bindings + self._undo + self._refills:
             undo()
 
     def _reserve(self, values: int) -> bool:
@@ -77,7 +137,11 @@ class StateRecord:
         if kind in _CONTAINERS:
             return self._record_container(value, kind)
         if issubclass(kind, ModuleType):
-            return ()
+            return self._record_globals(object.__getattribute__(value, "__dict__"))
+        if kind is FunctionType:
+            return self._record_function(value)
+        if kind in (classmethod, staticmethod):
+            return (value.__func__,)
         if issubclass(kind, type):
             return self._record_class(value)
         if kind in (MethodType, BuiltinMethodType):
@@ -86,7 +150,11 @@ class StateRecord:
             return value.func, value.args, value.keywords
         if kind is np.random.Generator:
             return (value.bit_generator,)
-        if issubclass(kind, np.random.BitGenerator):
+        if kind is ReplayingIterator:
+            self._undo.append(value.mark())
+        elif kind is CellType:
+            return self._record_slot(value, _CELL_CONTENTS)
+        elif issubclass(kind, np.random.BitGenerator):
             if self._reserve(_RANDOM_VALUES):
                 self._undo.append(partial(setattr, value, "state", value.state))
         elif kind is np.random.RandomState:
@@ -104,18 +172,47 @@ class StateRecord:
             self._resources[id(value)] = value
         return ()
 
+    def _to_replaying(self, value: Any) -> Any:
+        """Return the replacement of an iterator or of its `__next__`, and any other value itself."""
+        kind = type(value)
+        if kind is MethodWrapperType and value.__name__ == "__next__":
+            return self._to_replaying(value.__self__).__next__
+        if kind.__module__ in _ITERATOR_MODULES and "__next__" in vars(kind):
+            return self._iterators.setdefault(id(value), ReplayingIterator(value))
+        return value
+
+    def _record_function(self, function: FunctionType) -> Iterator[object]:
+        """A library's decorator leads only to the function that it wraps."""
+        if self._is_own_module(function.__globals__.get("__name__")):
+            yield from self._record_globals(function.__globals__)
+            yield from (function.__defaults__, function.__kwdefaults__, function.__closure__, vars(function))
+        else:
+            yield vars(function).get("__wrapped__")
+
+    def _record_globals(self, namespace: dict[str, object]) -> Iterable[object]:
+        """Leave out the globals that another thread uses, since its updates would be lost."""
+        if id(namespace) in self._namespaces or not self._is_own_module(namespace.get("__name__")):
+            return ()
+        self._namespaces.add(id(namespace))
+        shared = self._thread_globals.get(id(namespace), set())
+        variables = {name: self._to_replaying(value) for name, value in _read_globals(namespace, shared).items()}
+        self._bindings.append(partial(_restore_globals, namespace, shared, variables))
+        return variables.values()
+
     def _record_container(self, value: Any, base: Any) -> Iterable[object]:
         """Use the methods of `base`, since those of a subclass may have effects."""
         if not self._reserve(base.__len__(value)):
             return ()
         if issubclass(base, dict):
-            items = dict(base.items(value))
+            items = {key: self._to_replaying(item) for key, item in list(base.items(value))}
             if self._has_own_keys(items):
                 self._refills.append(partial(_refill, value, base, items))
             else:
                 self._undo.append(partial(_restore_dict, value, base, items))
             return [*items, *items.values()]
         members = list(base.__iter__(value))
+        if base in (list, deque):
+            members = list(map(self._to_replaying, members))
         if base is set and self._has_own_keys(members):
             self._refills.append(partial(_refill, value, base, members))
         elif base not in (tuple, frozenset):
@@ -133,35 +230,42 @@ class StateRecord:
         with suppress(AttributeError):  # It has only slots.
             yield object.__getattribute__(value, "__dict__")
         for slot in slots:
-            yield (content := _read_slot(value, slot))
-            self._undo.append(partial(_restore_slot, value, slot, content))
+            yield from self._record_slot(value, slot)
         if base := next((cls for cls in classes if cls in _CONTAINERS), None):
             yield from self._record_container(value, base)
         yield from classes
 
+    def _record_slot(self, value: object, slot: MemberDescriptorType) -> Iterable[object]:
+        content = self._to_replaying(_read_slot(value, slot))
+        self._undo.append(partial(_restore_slot, value, slot, content))
+        return (content,)
+
     def _record_class(self, cls: type) -> Iterable[object]:
         if not self._is_own(cls):
             return ()
-        attributes = _read_class(cls)
+        attributes = {name: self._to_replaying(value) for name, value in _read_class(cls).items()}
         self._undo.append(partial(_restore_class, cls, attributes))
         return attributes.values()
 
     def _is_restorable(self, cls: type) -> bool:
-        return _to_package(cls) in _BASE_PACKAGES or self._is_own(cls)
+        return _to_package(cls.__module__) in _BASE_PACKAGES or self._is_own(cls)
 
     def _is_own(self, cls: type) -> bool:
-        """Return whether the class is from the owner's package, or from a file that is not installed."""
-        if cls not in self._own_classes:
-            self._own_classes[cls] = _to_package(cls) == _to_package(type(self._owner)) or not _is_installed(cls)
-        return self._own_classes[cls]
+        return self._is_own_module(cls.__module__)
+
+    def _is_own_module(self, name: object) -> bool:
+        """Return whether the module is in the owner's package, or is a file that is not installed."""
+        package = _to_package(name)
+        if package not in self._own_packages:
+            self._own_packages[package] = package == self._package or not _is_installed(package)
+        return self._own_packages[package]
 
 
-def _to_package(cls: type) -> str:
-    return str(cls.__module__).partition(".")[0]
+def _to_package(module: object) -> str:
+    return str(module).partition(".")[0]
 
 
-def _is_installed(cls: type) -> bool:
-    package = _to_package(cls)
+def _is_installed(package: str) -> bool:
     file = str(getattr(sys.modules.get(package), "__file__", None) or getattr(sys.modules.get(package), "__path__", ""))
     return package in sys.stdlib_module_names or package in _PRODUCT or "-packages/" in file
 
@@ -169,7 +273,7 @@ def _is_installed(cls: type) -> bool:
 def _is_resource(cls: type) -> bool:
     """Return whether objects of this class are compared by identity. A date or a path is not."""
     is_compared_by_value = any("__eq__" in vars(base) for base in cls.__mro__[:-1])
-    return not is_compared_by_value and _to_package(cls) not in _PRODUCT
+    return not is_compared_by_value and _to_package(cls.__module__) not in _PRODUCT
 
 
 def _are_same(these: Collection[object], those: Collection[object]) -> bool:
@@ -213,7 +317,7 @@ def _list_slots(cls: type) -> list[MemberDescriptorType]:
 def _read_slot(value: object, slot: MemberDescriptorType) -> object:
     try:
         return slot.__get__(value)
-    except AttributeError:
+    except AttributeError, ValueError:  # An empty cell raises the latter.
         return _EMPTY
 
 
@@ -235,3 +339,31 @@ def _restore_class(cls: type, attributes: dict[str, object]) -> None:
     for name, value in attributes.items():
         if present.get(name, _EMPTY) is not value:
             type.__setattr__(cls, name, value)
+
+
+def _read_globals(namespace: dict[str, object], shared: Collection[str]) -> dict[str, object]:
+    return {name: value for name, value in list(namespace.items()) if not name.startswith("__") and name not in shared}
+
+
+def _restore_globals(namespace: dict[str, object], shared: Collection[str], variables: dict[str, object]) -> None:
+    """Keep new modules: Python adds a submodule to its package only at the first import."""
+    for name, value in _read_globals(namespace, shared).items():
+        if name not in variables and type(value) is not ModuleType:
+            del namespace[name]
+    namespace.update(variables)
+
+
+def _find_thread_globals() -> dict[int, set[str]]:
+    """Return {id of a module's globals: names} for the code of other threads, and for the functions that it names."""
+    frames = sys._current_frames()
+    del frames[threading.get_ident()]
+    waiting = [(frame.f_code, frame.f_globals) for top in frames.values() for frame, _ in traceback.walk_stack(top)]
+    found: dict[int, set[str]] = {}
+    while waiting:
+        code, namespace = waiting.pop()
+        names = found.setdefault(id(namespace), set())
+        for name in set(code.co_names) - names:
+            names.add(name)
+            if type(function := namespace.get(name)) is FunctionType:
+                waiting.append((function.__code__, function.__globals__))
+    return found

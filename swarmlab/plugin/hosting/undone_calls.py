@@ -1,4 +1,4 @@
-"""Calls of the strategies and plugins that move tasks, which leave their attributes as they were."""
+"""Calls of the strategies and plugins that move tasks, which leave their state as they were."""
 
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -24,7 +24,7 @@ class DryRunProcess(Protocol):
 
 @contextmanager
 def undo_calls(host: Host, proposers: Iterable[MoveProposer]) -> Iterator[None]:
-    """Undo at the end what the calls have done to the attributes of the proposers.
+    """Undo at the end what the calls have done to the state of the proposers.
 
     Shipped ones are left alone: they keep only caches and searches that are under way.
 

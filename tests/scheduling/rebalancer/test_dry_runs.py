@@ -55,6 +55,19 @@ class Mine{base}:
 FORMS = {
     "strategy": CODE.format(base="(Strategy)", mark="", hook="rebalance"),
     "plugin": CODE.format(base="", mark="@hookimpl", hook="swarmlab_rebalance"),
+    "module": """
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+from swarmlab.plugin import hookimpl
+
+moved, calls, pool = set(), itertools.count(1), ThreadPoolExecutor(1)
+
+@hookimpl
+def swarmlab_rebalance(cluster):
+    task = next(task for task in cluster.movable_tasks if task.id not in moved)
+    moved.add(task.id)
+    return task.move_to(task.targets[0], pool.submit(str, f"call {next(calls)} drew nothing").result())
+""",
 }
 
 
@@ -73,7 +86,7 @@ def start_plans(host):
 @pytest.mark.parametrize("place", ["here", "process", "process without deadlines"])
 def test_dry_runs_leave_the_next_plan_unchanged(tmp_path, form, place):
     (tmp_path / "mine.py").write_text(FORMS[form])
-    spec = f"{tmp_path}/mine.py:Mine"
+    spec = f"{tmp_path}/mine.py" + ("" if form == "module" else ":Mine")
     with closing(PluginProcess(time.monotonic_ns)) as process:
         strategy, plugins = (spec, []) if form == "strategy" else ("spread", [spec])
         catalog = load_installed(None if place == "here" else process)
@@ -168,8 +181,8 @@ def test_a_state_is_restored_in_place(name):
         assert seen == advance(state) == advance(untouched)
 
 
-def test_libraries_and_modules_are_left_alone(tmp_path):
-    module, frozen, resized = ModuleType("mine"), np.broadcast_to(1, 3), np.zeros(2)
+def test_libraries_and_their_modules_are_left_alone(tmp_path):
+    module, frozen, resized = ModuleType("json"), np.broadcast_to(1, 3), np.zeros(2)
     with gzip.open(tmp_path / "log", "wb") as log:
         record = StateRecord(Slots([module, log, frozen, resized, random.SystemRandom(), Slots.__new__(Slots)]))
         log.write(b"plan")
@@ -297,3 +310,102 @@ def test_a_key_whose_hash_has_changed_is_found_again(create):
     owner.keys.update(create([key, Key(5)]))
     record.restore()
     assert (key in owner.keys, list(owner.keys)) == (True, [Key(0)])
+
+
+#: {name: (statements of a module, expression that changes its state)}
+MODULES = {
+    "set": ("moved = set()", "moved.add(len(moved)) or len(moved)"),
+    "rebound": ("n = 0\ndef f():\n global n\n n += 1\n return n", "f()"),
+    "new global": ("", "globals().update(n=globals().get('n', 0) + 1) or n"),
+    "default": ("def f(seen=[], *, more=[]): seen.append(1); more.append(1); return len(seen), len(more)", "f()"),
+    "attribute": ("def f(): f.n += 1; return f.n\nf.n = 0", "f()"),
+    "closure": ("def g(n=0):\n def f(): nonlocal n; n += 1; return n\n return f\nf = g()", "f()"),
+    "empty cell": ("def g():\n def f(): return n\n return f\n n = 0\nf = g()", "0"),
+    "decorated": ("@contextlib.contextmanager\ndef f(a=[]): a.append(1); yield len(a)", "f().__enter__()"),
+    "static method": ("class C:\n @staticmethod\n def f(a=[]): a.append(1); return len(a)", "C.f()"),
+    "count": ("ids = itertools.count()", "next(ids)"),
+    "alias": ("ids = same = itertools.cycle('abcdefg')", "next(ids), next(same)"),
+    "generator": ("ids = (n * n for n in range(99))", "next(ids)"),
+    "exhausted": ("ids = iter([1, 2])", "list(ids)"),
+    "bound": ("f = itertools.count().__next__", "f()"),
+    "in a dict": ("ids = {'a': itertools.count()}", "next(ids['a'])"),
+    "in a list": ("ids = [itertools.count()]", "next(ids[0])"),
+    "in a class": ("class C: ids = itertools.count()", "next(C.ids)"),
+    "in a slot": ("class C: __slots__ = 'ids',\nc = C(); c.ids = itertools.count()", "next(c.ids)"),
+    "send": ("def g():\n while True: yield 1\nf = g(); next(f)", "f.send(2)"),
+}
+
+
+def create_module(statements, expression):
+    module = ModuleType("mine")
+    exec(f"import contextlib, itertools\n{statements}\ndef advance(): return {expression}", vars(module))
+    return module
+
+
+@pytest.mark.parametrize("name", MODULES)
+@pytest.mark.parametrize("form", ["module", "class"])
+def test_globals_and_iterators_are_restored(name, form):
+    module, untouched = create_module(*MODULES[name]), create_module(*MODULES[name])
+    owner = module if form == "module" else type("Mine", (), {"__module__": "mine", "advance": module.advance})()
+    for _ in range(3):
+        seen = []
+        for _ in range(2):
+            record = StateRecord(owner)
+            seen.append(module.advance())
+            record.restore()
+        assert seen == [module.advance()] * 2 == [untouched.advance()] * 2
+
+
+@pytest.mark.parametrize("draw", [random.random, np.random.random])
+def test_the_shared_random_generators_are_restored(draw):
+    record = StateRecord(Slots())
+    seen = draw()
+    record.restore()
+    assert draw() == seen
+
+
+def test_imports_and_the_globals_of_python_are_kept():
+    module = create_module("", "0")
+    record = StateRecord(module)
+    module.part, module.__warningregistry__ = io, {}
+    record.restore()
+    assert (module.part, module.__warningregistry__) == (io, {})
+
+
+POLLER = """
+import threading
+prices, moved, step = {}, set(), threading.Barrier(2, timeout=30)
+
+def refresh():
+    global latest
+    latest = prices["n1"] = 2
+
+def poll():
+    step.wait()
+    step.wait()
+    refresh()
+"""
+
+
+def test_what_a_thread_stores_in_globals_during_a_dry_run_is_kept():
+    module = create_module(POLLER, "moved.add(1)")
+    (thread := threading.Thread(target=module.poll)).start()
+    module.step.wait()
+    record = StateRecord(module)
+    module.advance()
+    module.step.wait()
+    thread.join()
+    record.restore()
+    assert (module.prices, module.latest, module.moved) == ({"n1": 2}, 2, set())
+
+
+def test_a_global_that_marks_a_new_thread_is_kept():
+    module, done = create_module("is_started, moved = False, set()", "moved.add(1)"), threading.Event()
+    record = StateRecord(module)
+    (thread := threading.Thread(target=done.wait)).start()
+    module.is_started = True
+    module.advance()
+    record.restore()
+    done.set()
+    thread.join()
+    assert (module.is_started, module.moved) == (True, set())
