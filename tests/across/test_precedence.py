@@ -747,3 +747,30 @@ until: 5m
 """)
     [note] = run_scenario("s.yml", "spread", plugins=["./gather.py"]).held_back.to_notes()
     assert "but the target is less preferred, by affinity: service!=self" in note
+
+
+#: Zone a has two racks, and zone b one.
+UNEQUAL_RACKS = ("a1x", "a2x", "b1x", "b1y")
+LIKES_ZONE_B = {"p": plugin("swarmlab_score", lambda node: node.labels["zone"] == "b")}
+
+
+@pytest.mark.parametrize("name", ["spread", "binpack", "rebalance", "optimal", *NAIVE])
+def test_a_score_breaks_the_tie_of_two_zones_whatever_their_racks_hold(tmp_path, name):
+    host = Host(load(tmp_path, name).strategy, LIKES_ZONE_B, strict=True)
+    nodes = [to_node(node, cpus=6) for node in UNEQUAL_RACKS]
+    for replicas in (3, 5):
+        web = a_service("web", cpus=1, preferences=[ZONE, RACK])
+        harness = SchedulerHarness(nodes, web, tasks_of(web, replicas), host=host)
+        assert count_zones(harness) == {"a": replicas // 2, "b": replicas // 2 + 1}
+
+
+@pytest.mark.parametrize(("cpus", "best"), [(1, ["b1x"]), (2, ["b2x"])])
+def test_the_best_rank_is_that_of_the_next_task(cpus, best):
+    """If the empty rack of zone b is too small, its other rack still wins the tie with zone a."""
+    web = a_service("web", cpus=1, preferences=[ZONE, RACK])
+    nodes = [to_node("a1x"), to_node("a2x"), to_node("b1x"), to_node("b2x", cpus - 1)]
+    host = Host(Tight(), LIKES_ZONE_B, strict=True)
+    view = SchedulerHarness(nodes, web, run_on(web, ["a1x", "b1x"]), host=host).seen()
+    group = view.group_of("web")
+    is_best = (view.deciding_ranks(group) == 0) & (view.capacity(group) > 0)
+    assert [node for node, wins in zip(view.nodes.ids, is_best, strict=True) if wins] == best

@@ -248,7 +248,7 @@ class StepwisePlanner:
         # A plan has passed the check of the service's rules. So its nodes are narrowed only if a score decides.
         planned = room & (wanted > 0)
         is_planned = planned.any()
-        keys = view._list_deciding_keys(group) if is_planned else view._list_keys(group, room)
+        keys = view._list_deciding_keys(group, room) if is_planned else view._list_keys(group, room)
         if self._traits.follows_order and view.is_unrelated(group):
             return self._examine(group, view, capacity, self._place_by_order(one, step, capacity, keys))
 
@@ -476,7 +476,7 @@ def _list_offers(group: Group, view: ClusterView, room: Flags, best: Flags) -> I
     left = room
     while left.any():
         domain = keep_best(left, view._list_keys(group, left, has_scores=False))
-        scored = keep_best(domain, view._list_deciding_keys(group))
+        scored = keep_best(domain, view._list_deciding_keys(group, left))
         for nodes in (scored, domain) if (scored != domain).any() else (domain,):
             if (nodes != best).any() and (nodes != room).any():
                 yield nodes

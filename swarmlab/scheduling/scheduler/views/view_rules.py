@@ -29,6 +29,7 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.decisions import TermScores
 from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
+from swarmlab.plugin.precedence import has_nested_preferences
 from swarmlab.scheduling.scheduler.pods.group_rules import NO_RULES, GroupRules, condition_mask, rules_of
 from swarmlab.scheduling.scheduler.pods.pod_batches import split_batch
 from swarmlab.scheduling.scheduler.rules import affinity, filters
@@ -429,7 +430,9 @@ class PlacementRules(StoreReads):
     def _may_decide(self, group: Group) -> bool:
         return bool(self._root.host.hooks.scorers) or any(each.term.decides for each in self.binding_terms(group))
 
-    def _list_deciding_keys(self, group: Group) -> list[Floats]:
+    def _list_deciding_keys(self, group: Group, room: Ints | Flags | None = None) -> list[Floats]:
+        if has_nested_preferences(group):
+            return super()._list_deciding_keys(group, room)
         cached = self._cache_of(group)
         if cached.keys is None:
             cached.keys = super()._list_deciding_keys(group)
