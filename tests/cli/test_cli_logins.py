@@ -1,9 +1,12 @@
 """The login of a URL reaches its plugin, and no output."""
 
+import json
 import logging
+import shlex
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.logins import has_login, hide_logins
@@ -11,6 +14,7 @@ from swarmlab.cli.main import main
 from swarmlab.control_plane.recording import PluginHostConfig, Redactor
 from swarmlab.edges.log_output import ConsoleFormatter, JsonFormatter
 from swarmlab.serving.event_log import EventLog
+from swarmlab.testing import a_service, a_task
 
 URL = "https://ann:plum@example.org/a"
 PLUGIN = """
@@ -35,6 +39,8 @@ REPORTS = [f"--{kind}=report.{kind}" for kind in ("markdown", "html", "junit", "
         (URL, "https://***@example.org/a"),
         ("at http://token@h:1, twice redis://:pw@h", "at http://***@h:1, twice redis://***@h"),
         ("http://ann:a/b@c@h/d", "http://***@h/d"),
+        (shlex.quote("url=http://ann:pl'um@h"), "'url=http://***@h'"),
+        (json.dumps(shlex.quote("url=http://ann:pl'um@h")), "\"'url=http://***@h'\""),
         ("ssh://ann:plum@h", "ssh://***@h"),
         ("ssh://ann@h", None),
         ("http://h:80/@team", None),
@@ -105,3 +111,13 @@ def test_a_recording_hides_logins_but_a_shadow_gets_them():
     assert Redactor(b"salt").redact_config(config).options == {"mine.url": hide_logins(URL), "mine.every": 3}
     assert Redactor(b"salt").redact_config(config).parameters == {"url": hide_logins(URL)}
     assert Redactor(None).redact_config(config) == config
+
+
+def test_a_recording_hides_the_login_of_a_chosen_strategy():
+    labels = {"swarmlab.strategy": f"priced url={URL}"}
+    web = a_service("web", labels=labels)
+    cluster = api.Cluster(spec=api.ClusterSpec(annotations=api.Annotations("default", labels)))
+    for stored in (cluster, replace(web, previous_spec=web.spec), a_task("t", web)):
+        recorded = repr(Redactor(b"salt").redact_object(stored))
+        assert ("plum" in recorded, "priced url=https://***@example.org/a" in recorded) == (False, True)
+        assert "plum" in repr(Redactor(None).redact_object(stored))  # A shadow scheduler needs it.

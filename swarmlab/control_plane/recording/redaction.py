@@ -7,7 +7,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.logins import hide_logins
+from swarmlab.control_plane.manager.controlapi.clusters import hide_choice_logins
 from swarmlab.control_plane.recording.frames import PluginHostConfig
+from swarmlab.plugin import STRATEGY_LABEL
 from swarmlab.scheduling.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
 from swarmlab.scheduling.facts.mounts import redact_mount
 from swarmlab.scheduling.facts.replica_data import DATA_KIND
@@ -67,6 +69,8 @@ class Redactor:
                         for each in original.networks
                     )
                     redacted = replace(original, spec=spec, log_driver=log_driver, networks=networks)
+                if STRATEGY_LABEL in original.service_annotations.labels:
+                    redacted = replace(redacted, service_annotations=self._hide_logins(original.service_annotations))
             case api.Service():
                 redacted = replace(
                     original,
@@ -80,9 +84,9 @@ class Redactor:
                     original, certificate=api.Certificate(role=original.certificate.role), attachments=()
                 )
             case api.Cluster():
-                redacted = api.Cluster(
-                    id=original.id, meta=original.meta, spec=replace(original.spec, ca_config=api.CAConfig())
-                )
+                annotations = self._hide_logins(original.spec.annotations)
+                settings = replace(original.spec, annotations=annotations, ca_config=api.CAConfig())
+                redacted = api.Cluster(id=original.id, meta=original.meta, spec=settings)
             case api.Secret():
                 redacted = replace(
                     original, spec=replace(original.spec, data=b"", driver=_without_options(original.spec.driver))
@@ -113,7 +117,10 @@ class Redactor:
         return redacted
 
     def _redact_service(self, spec: api.ServiceSpec) -> api.ServiceSpec:
-        return replace(spec, task=self._redact_task(spec.task))
+        return replace(spec, annotations=self._hide_logins(spec.annotations), task=self._redact_task(spec.task))
+
+    def _hide_logins(self, annotations: api.Annotations) -> api.Annotations:
+        return annotations if self._salt is None else hide_choice_logins(annotations)
 
     def _redact_task(self, spec: api.TaskSpec) -> api.TaskSpec:
         return replace(

@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.defaults import ADDRESS_POOL, CLUSTER_NAME, SUBNET_SIZE, VXLAN_UDP_PORT
+from swarmlab.api.logins import has_login, hide_logins
 from swarmlab.api.validation import check_cluster_spec
 from swarmlab.control_plane.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, get_object_at
 from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import by_label, choices_of, parse_choice, with_choice
+from swarmlab.plugin import STRATEGY_LABEL, by_label, choices_of, parse_choice, with_choice
 from swarmlab.plugin.hosting.discovery.registry import upgrade_choice
 
 _POOL = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
@@ -50,6 +51,7 @@ def update_cluster(
     _check_spec(spec)
     check_cluster_spec(spec, cluster.spec)
     spec = replace(spec, ca_config=_with_known_key(spec.ca_config, cluster.spec.ca_config))
+    spec = replace(spec, annotations=_with_known_logins(spec.annotations, cluster.spec.annotations))
     spec = replace(spec, annotations=_without_stale_choosers(spec.annotations, cluster.spec.annotations))
     _check_trust(cluster, spec.ca_config, now)
     updated = replace(
@@ -69,13 +71,14 @@ def choose_strategy(
 
     `choice` is "NAME KEY=VALUE ..."; empty, it removes the earlier one. The strategy need not exist.
 
-    Raises InvalidSpec also if the name of the pool has characters that labels do not allow.
+    Raises InvalidSpec also if the name of the pool has characters that labels do not allow, or a URL has a login.
     """
     cluster = view.cluster()
     if cluster is None:
         raise api.NotFound("cluster not found")
     if pool and not _POOL.fullmatch(pool):
         raise api.InvalidSpec(f"pool {pool!r}, wanted: letters, digits, '.', '-' and '_'")
+    _refuse_login(choice)
     text = parse_choice(choice).text if choice else ""
     if (kept := upgrade_choice(text)) != text:  # Later checks read the label, which drops such a parameter.
         raise api.InvalidSpec(f"strategy {text!r} has a parameter that was removed, wanted: {kept!r}")
@@ -83,6 +86,35 @@ def choose_strategy(
     labels = with_choice(annotations.labels, pool, text, f"{by or 'somebody'} {_format_time(now)}")
     updated = replace(cluster, spec=replace(cluster.spec, annotations=replace(annotations, labels=labels)))
     return api.Changes.atomic(api.Update(updated)), redact_cluster(updated)
+
+
+def _refuse_login(choice: str) -> None:
+    if has_login(choice):
+        raise api.InvalidSpec(
+            f"strategy {hide_logins(choice)!r} has a login in a URL, wanted: none, since the cluster stores this "
+            "choice as a label; start each manager with '--strategy NAME --set KEY=URL' instead"
+        )
+
+
+def hide_choice_logins(annotations: api.Annotations) -> api.Annotations:
+    """Return the annotations without the logins of URLs in the labels that select a strategy."""
+    hidden = {
+        key: hide_logins(text)
+        for key, text in annotations.labels.items()
+        if key.startswith(STRATEGY_LABEL) and has_login(text)
+    }
+    return replace(annotations, labels={**annotations.labels, **hidden}) if hidden else annotations
+
+
+def _with_known_logins(requested: api.Annotations, present: api.Annotations) -> api.Annotations:
+    """Add the logins that an earlier release has stored, since clients send them back hidden. Refuse a new login."""
+    shown, labels = hide_choice_logins(present).labels, dict(requested.labels)
+    for key, text in requested.labels.items():
+        if text in (shown.get(key), present.labels.get(key)):
+            labels[key] = present.labels[key]
+        elif key.startswith(STRATEGY_LABEL):
+            _refuse_login(text)
+    return replace(requested, labels=labels)
 
 
 def _format_time(now: api.Instant) -> str:
@@ -98,7 +130,11 @@ def redact_cluster(cluster: api.Cluster) -> api.Cluster:
     return api.Cluster(
         id=cluster.id,
         meta=cluster.meta,
-        spec=replace(spec, ca_config=replace(spec.ca_config, signing_ca_key=b"")),
+        spec=replace(
+            spec,
+            annotations=hide_choice_logins(spec.annotations),
+            ca_config=replace(spec.ca_config, signing_ca_key=b""),
+        ),
         root_ca=api.RootCA(
             ca_cert=cluster.root_ca.ca_cert,
             ca_cert_hash=cluster.root_ca.ca_cert_hash,

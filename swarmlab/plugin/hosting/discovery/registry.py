@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from msgspec import field
 
 from swarmlab import api
+from swarmlab.api.logins import hide_logins
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.discovery.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
 from swarmlab.plugin.hosting.discovery.uncalled_hooks import find_real_inputs, inspect_hooks, merge_uncalled
@@ -469,7 +470,7 @@ class PluginRegistry:
             except api.PluginError as error:
                 known = error
             except api.InvalidSpec as error:
-                known = api.PluginError(text, "", str(error))
+                known = api.PluginError(hide_logins(text), "", str(error))
             self._created[text] = known
             if isinstance(known, api.PluginError):
                 self._report(known)

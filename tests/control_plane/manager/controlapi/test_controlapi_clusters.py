@@ -36,7 +36,7 @@ from swarmlab.api import (
     Update,
 )
 from swarmlab.api.defaults import CLUSTER
-from swarmlab.control_plane.manager.controlapi import get_cluster, list_clusters, update_cluster
+from swarmlab.control_plane.manager.controlapi import choose_strategy, get_cluster, list_clusters, update_cluster
 from swarmlab.edges.tls.x509 import cross_sign, make_root
 
 PLAIN = cluster().spec
@@ -249,3 +249,31 @@ def test_an_update_drops_black_list_entries_whose_time_is_over(harness: ApiHarne
     )
     harness.commit((Changes.atomic(Update(harness.view.cluster())), None))
     assert sorted(updated(harness, PLAIN).blacklisted_certificates) == ["for good", "new"]
+
+
+CHOICE, HIDDEN = "priced url=https://bob:plum@example.org", "priced url=https://***@example.org"
+
+
+def with_labels(labels: dict[str, str]) -> ClusterSpec:
+    return replace(PLAIN, annotations=Annotations("default", labels))
+
+
+@pytest.mark.parametrize(("pool", "label"), [("", "swarmlab.strategy"), ("fast", "swarmlab.strategy.pool.fast")])
+def test_a_choice_with_a_login_is_refused(harness: ApiHarness, pool: str, label: str) -> None:
+    harness.put(cluster())
+    message = r"'priced url=https://\*\*\*@example.org' has a login in a URL.*--strategy NAME --set KEY=URL"
+    with pytest.raises(InvalidSpec, match=message):
+        choose_strategy(harness.view, pool, CHOICE, "ann", harness.now)
+    with pytest.raises(InvalidSpec, match=message):
+        updated(harness, with_labels({label: CHOICE}))
+
+
+@pytest.mark.parametrize("label", ["swarmlab.strategy", "swarmlab.strategy.pool.fast"])
+def test_a_stored_login_is_hidden_and_survives_an_update(harness: ApiHarness, label: str) -> None:
+    harness.put(replace(cluster(), spec=with_labels({label: CHOICE, "own": CHOICE})))
+    (shown,) = list_clusters(harness.view)
+    assert shown.spec.annotations.labels == {label: HIDDEN, "own": CHOICE}
+    for text in (HIDDEN, CHOICE):
+        stored = updated(harness, with_labels({label: text, "new": CHOICE}))
+        assert stored.spec.annotations.labels == {label: CHOICE, "new": CHOICE}
+    assert updated(harness, with_labels({label: "spread"})).spec.annotations.labels == {label: "spread"}
