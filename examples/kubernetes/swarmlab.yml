@@ -31,7 +31,8 @@ subjects:
   - {kind: ServiceAccount, name: swarmlab-reader, namespace: swarmlab}
   - {kind: ServiceAccount, name: swarmlab, namespace: swarmlab}
 ---
-# The Lease shows whether an instance acts, and which. The ConfigMap stores settings, pauses and halts.
+# The Lease shows whether an instance acts, and which. The ConfigMap stores settings, pauses and halts, and the
+# workloads for which a plugin refuses nodes.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: swarmlab-read-lease, namespace: kube-system}
@@ -224,17 +225,42 @@ spec:
                 done
               }
 
+              # Prints the plugin, as JSON, that has refused nodes for a workload. $1: NAMESPACE/KIND/NAME of a pod's
+              # controller. $2: the pod's template hash. All revisions of a Deployment, or Jobs of a CronJob, share a name.
+              find_plugin() {
+                workload=${1%"-$2"}
+                case $workload in */Job/*) workload=${workload%-[0-9][0-9][0-9][0-9][0-9][0-9][0-9][0-9]} ;; esac
+                case $restricted in *"$workload "*) ;; *) return ;; esac
+                printf '%s\n' "$restricted" | while read -r entry plugin; do
+                  [ "$entry" != "$workload" ] || printf '%s' "$plugin"
+                done
+              }
+
               # A pod with a further gate keeps both: swarmlab may be back when that one opens.
               # A pod with swarmlab.io/held-by stays, since kube-scheduler might choose a node that a plugin refuses.
+              # A new pod of a restricted workload gets that mark, once: swarmlab.io/held stays when a user removes it.
               open_gates() {
+                restricted=$(kubectl get configmap swarmlab-state --namespace kube-system --ignore-not-found \
+                  -o jsonpath='{.data.restricted}') || return
                 list_pods '{{with .spec.schedulingGates}}{{if and (eq (len .) 1) (eq (index . 0).name "'$gate'")}}
-                  {{- $more = "waits"}}{{range $key, $_ := $pod.metadata.annotations}}
+                  {{- $owner := print "Pod/" $pod.metadata.name}}{{range $pod.metadata.ownerReferences}}
+                  {{- if .controller}}{{$owner = print (urlquery .kind) "/" (urlquery .name)}}{{end}}{{end}}
+                  {{- $more = print "new " $owner}}{{range $key, $hash := $pod.metadata.labels}}
+                  {{- if eq $key "pod-template-hash"}}{{$more = print $more " " $hash}}{{end}}{{end}}
+                  {{- range $key, $_ := $pod.metadata.annotations}}
                   {{- if eq $key "swarmlab.io/held"}}{{$more = "held"}}{{end}}
                   {{- if eq $key "swarmlab.io/held-by"}}{{$more = ""}}{{break}}{{end}}
                   {{- end}}{{end}}{{end}}' --field-selector spec.nodeName= |
-                while read -r uid version namespace name state; do
-                  # Many gates take minutes. A swarmlab that has returned holds back gangs and queues on purpose.
-                  [ "$state" != held ] || is_still_gone || continue
+                while read -r uid version namespace name state owner hash; do
+                  if [ "$state" = held ]; then
+                    # Many gates take minutes. A swarmlab that has returned holds back gangs and queues on purpose.
+                    is_still_gone || continue
+                  elif plugin=$(find_plugin "$namespace/$owner" "$hash"); [ -n "$plugin" ]; then
+                    kubectl patch pod "$name" --namespace "$namespace" --patch '{"metadata": {
+                      "uid": "'"$uid"'", "resourceVersion": "'"$version"'", "annotations": {"swarmlab.io/held-by": '"$plugin"',
+                      "swarmlab.io/held": "swarmlab is down, and a plugin has refused nodes for this workload"}}}'
+                    continue
+                  fi
                   # With the version, the patch fails if swarmlab has marked the pod since the list.
                   kubectl patch pod "$name" --namespace "$namespace" --patch '{"metadata": {
                     "uid": "'"$uid"'", "resourceVersion": "'"$version"'", "annotations": {"swarmlab.io/held": null}},

@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 import yaml
+from attached.kubernetes.placer_harness import owned
 from support.kubernetes.plane import API_SERVER, GATE, MANIFEST, deployment, is_ready, node, pod
 from support.waiting import wait_until
 
@@ -18,8 +19,9 @@ from swarmlab.attached.kubernetes import rights
 from swarmlab.attached.kubernetes.messages import hint_request, open_gate_request, patch_request
 from swarmlab.attached.kubernetes.pod_mover import PodMover
 from swarmlab.attached.kubernetes.released_pods import DELETION_COST, HASH, SURPLUS, ReleaseNote, release_request
+from swarmlab.attached.kubernetes.restricted_workloads import KEY
 from swarmlab.formats.kubernetes.objects import Pod
-from swarmlab.formats.kubernetes.watchdog import HELD_BY, REMOVE_MARKS
+from swarmlab.formats.kubernetes.watchdog import HELD_BY, REMOVE_MARKS, to_workload_path
 
 OBJECTS = list(yaml.safe_load_all(MANIFEST.read_text()))
 HELD = {"swarmlab.io/held": "its gang is not complete"}
@@ -180,6 +182,50 @@ def test_the_watchdog_skips_marked_pods_until_their_marks_are_removed(kubernetes
     assert "swarmlab.io/held" not in json.dumps(
         [each["metadata"].get("annotations") for each in kubernetes.list("pods")]
     )
+
+
+def test_the_watchdog_marks_the_new_pods_of_restricted_workloads_once(kubernetes, tmp_path):
+    def replica(name, kind, owner, template="", **fields):
+        labels = {HASH: template} if template else {}
+        made = owned(pod(name, gated=True, labels=labels, **fields), kind, owner)
+        made["metadata"]["ownerReferences"][0]["apiVersion"] = "example.com/v1"  # so that the pod is never collected
+        return made
+
+    earlier = (
+        replica("a", "ReplicaSet", "web-1a", "1a"),
+        replica("b", "Job", "night-29990000"),
+        replica("c", "Odd", "* $x"),
+        pod("single", gated=True),
+    )
+    record = "".join(f'{to_workload_path(msgspec.convert(each, Pod))} "region"\n' for each in earlier)
+    kept = ["next-revision", "next-job", "odd", "single"]
+    kubernetes.create_namespace("fault")  # "default" ends with it.
+    kubernetes.create(
+        replica("next-revision", "ReplicaSet", "web-2b", "2b"),
+        replica("next-job", "Job", "night-29991440"),
+        replica("odd", "Odd", "* $x"),
+        pod("single", gated=True),
+        replica("other-name", "ReplicaSet", "we-2b", "2b"),
+        replica("other-kind", "StatefulSet", "web"),
+        replica("other-job", "Job", "night-2"),
+        replica("other-namespace", "ReplicaSet", "web-2b", "2b", namespace="fault"),
+    )
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        kubernetes.patch("configmaps", "swarmlab-state", {"data": {KEY: record}}, "kube-system")
+        assert watchdog.advance(75) == {name: [GATE] for name in kept}, watchdog.output
+        marks = [each["metadata"].get("annotations", {}).get(HELD_BY) for each in kubernetes.list("pods")]
+        assert [*filter(None, marks)] == ["region"] * len(kept)
+        kubernetes.kubectl(*shlex.split(REMOVE_MARKS)[1:])
+        assert watchdog.advance(15) == {}, watchdog.output
+
+
+def test_the_watchdog_opens_no_gate_without_the_record(kubernetes, tmp_path):
+    kubernetes.create(pod("new", gated=True))
+    real = kubernetes.programs / "kubectl"
+    (tmp_path / "kubectl").write_text(f'#!/bin/sh\n[ "$2" != configmap ] && exec {real} "$@"\n')
+    (tmp_path / "kubectl").chmod(0o755)
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        assert watchdog.advance(60) == {"new": [GATE]}, watchdog.output
 
 
 def test_the_watchdog_leaves_a_pod_that_is_marked_after_its_list(kubernetes, tmp_path):

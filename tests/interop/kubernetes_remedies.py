@@ -212,7 +212,7 @@ def swarmlab_filter(node):
 
 
 def the_remedies_for_held_pods_start_them(plane: KubernetesPlane) -> None:
-    """A filter refuses the only node with room. The pods outlast their deadline, `attach` and the watchdog."""
+    """A filter refuses the only node with room. Old and new pods outlast their deadline, `attach` and the watchdog."""
     (file := plane.directory / "region.py").write_text(_REGION)
     alone = plane.environment() | {"XDG_RUNTIME_DIR": str(plane.directory)}
 
@@ -239,10 +239,11 @@ def the_remedies_for_held_pods_start_them(plane: KubernetesPlane) -> None:
         attach.kill()
     with watchdog(plane, MANIFEST, seconds=4):
         plane.create(pod("plain", gated=True, cpu=1))
-        wait_for_places(home1=1, home2=1, region=2, abroad=1)
+        plane.patch("deployments", "records", {"spec": {"replicas": 5}})
+        wait_for_places(home1=1, home2=1, region=3, abroad=1)
         remedies = wait_for_remedies(alone, "gate", "held")
         type_first_command(plane, alone, remedies.partition("held: ")[2])
-        wait_for_places(home1=1, home2=1, abroad=3)
+        wait_for_places(home1=1, home2=1, abroad=4)
     wait_for_remedies(alone)
 
 

@@ -9,7 +9,13 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached.kubernetes.asking_pod import PlacingStep
 from swarmlab.attached.kubernetes.hint_reclaimer import HintReclaimer
-from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswer, KubernetesRequest, PodsSeen
+from swarmlab.attached.kubernetes.messages import (
+    ActingChanged,
+    KubernetesAnswer,
+    KubernetesRequest,
+    PodsSeen,
+    WorkloadChecked,
+)
 from swarmlab.attached.kubernetes.mirror import KubernetesMirror, age_key, pod_name
 from swarmlab.attached.kubernetes.placer import PodPlacer, RefreshPods
 from swarmlab.attached.kubernetes.pod_mover import PodMover
@@ -52,6 +58,8 @@ class KubernetesPorts(NamedTuple):
     send: Callable[[str, KubernetesRequest], None]
     #: Called when `follow` has work, even if Kubernetes reports nothing.
     request_commit: Callable[[], None]
+    #: Receives the result of each check of a gated pod's rules.
+    on_check: Callable[[WorkloadChecked], None]
     #: Whether the process writes at all.
     acts: bool = True
 
@@ -91,7 +99,11 @@ class KubernetesCore(AttachedCore):
         self.is_acting = False
         #: Why it does not act, with the remedy.
         self.why_not_acting = ""
-        handlers = effect_handler(KubernetesRequest, kubernetes.send), effect_handler(RefreshPods, self._refresh)
+        handlers = (
+            effect_handler(KubernetesRequest, kubernetes.send),
+            effect_handler(RefreshPods, self._refresh),
+            effect_handler(WorkloadChecked, lambda _, check: kubernetes.on_check(check)),
+        )
         super().__init__(seed, host, ports, handlers, self._pod_mover, places=True)
         self._mirror = KubernetesMirror(self.store, cluster_id, self._placer.role_of, default_spread=default_spread)
 

@@ -39,6 +39,14 @@ class KubernetesAnswer(Event, frozen=True):
     error: str = ""
 
 
+class WorkloadChecked(Effect, frozen=True):
+    """The rules were called for a gated pod of this workload."""
+
+    workload: str
+    #: The plugin that refuses a node; empty if all nodes are allowed.
+    plugin: str
+
+
 class PodsSeen(Event, frozen=True):
     """Pods are new or have changed, and others have ended or are gone. The commit that has them follows.
 

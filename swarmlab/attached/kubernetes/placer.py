@@ -12,6 +12,8 @@ and those of the next paragraph.
 gate without a hint first calls `_update_mark`. If a plugin refuses any present node, the pod stays, and gets a mark for
 the watchdog. Only the request that opens the gate removes that mark, or the check of all held pods: a rule may begin or
 cease to apply while the pending reason stays the same, since a round calls no filter for a pod that fits nowhere.
+A pod that is created while no instance runs has no mark. So each check of a pod, also of one that gets a hint, is
+reported for `RestrictedWorkloads`.
 
 **Why no binding overfills a node.** Nothing checks a binding, so the store has to. An assigned task holds its room
 until the watch shows the pod, also while the result of its request is unknown. A decision that is not sent yet is taken
@@ -21,6 +23,8 @@ back if its node changes, if another scheduler puts a pod there, or if this inst
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+
+import numpy as np
 
 from swarmlab import api
 from swarmlab.attached.kubernetes.admission import PodAdmission, find_label_fault, gang_of
@@ -32,7 +36,13 @@ from swarmlab.attached.kubernetes.asking_pod import (
     was_rejected,
     way_of,
 )
-from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswer, KubernetesRequest, PodsSeen
+from swarmlab.attached.kubernetes.messages import (
+    ActingChanged,
+    KubernetesAnswer,
+    KubernetesRequest,
+    PodsSeen,
+    WorkloadChecked,
+)
 from swarmlab.attached.kubernetes.mirror import PodRole, age_key, pod_name
 from swarmlab.attached.kubernetes.placing_writes import (
     PendingNote,
@@ -45,7 +55,7 @@ from swarmlab.attached.kubernetes.write_queue import PodWrite, WriteQueue, is_re
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.formats.kubernetes.resources import find_unlisted
 from swarmlab.formats.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
-from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG, HELD
+from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG, HELD, to_workload_path
 from swarmlab.formats.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
 from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
@@ -55,6 +65,7 @@ from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.rounds.gangs import GANG
 from swarmlab.scheduling.scheduler.scheduler import fault_records
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 WAITING, OFFERED, DECIDED, OPENING, WRITTEN, CLAIMED, REFUSED, PAUSED = PlacingStep
 _TIMER = "due"
@@ -255,6 +266,7 @@ class PodPlacer:
         for uid in admitted:
             self.pods[uid].step = OFFERED
         for uid in incomplete:
+            self._update_mark(self.pods[uid], now)
             self._hold(self.pods[uid], PendingNote("Waiting", self._admission.incomplete[uid]))
         self._new_roles += (*admitted, *incomplete)
 
@@ -310,6 +322,8 @@ class PodPlacer:
             self._writes.add(PodWrite("hint" if asking.way == BY_HINT else "bind", task.id))
             if asking.way == BY_BINDING:
                 self._binding[task.id] = None
+            else:
+                self._check_rules(asking.pod, now)
             return
         why = task.status.err
         if not why:
@@ -377,12 +391,18 @@ class PodPlacer:
         uid = asking.pod.metadata.uid
         if not needs_hint(asking.pod):
             return False
-        old, rule = asking.rule, self._find_rule(api.TaskId(uid), now)
+        old, rule = asking.rule, self._check_rules(asking.pod, now)
         asking.rule = rule
         has_other_reason = _NUMBERS.sub("", str(old)) != _NUMBERS.sub("", str(rule))
         if has_other_reason or asking.mark != (rule.plugin if rule else ""):
             self._writes.add(PodWrite("hold", uid))
         return rule is not None
+
+    def _check_rules(self, pod: Pod, now: api.Instant) -> RefusingRule | None:
+        """Return the rule that refuses a present node for the pod, and report the result for its workload."""
+        rule = self._find_rule(api.TaskId(pod.metadata.uid), now)
+        self._records.append(WorkloadChecked(to_workload_path(pod), rule.plugin if rule else ""))
+        return rule
 
     def _find_rule(self, uid: api.TaskId, now: api.Instant) -> RefusingRule | None:
         task = self._view.task(uid)
@@ -391,11 +411,21 @@ class PodPlacer:
         if key not in self._rules:
             # The pods of a service may differ in what a filter reads, such as their images.
             group = to_group(f"gate:{uid}", task, self._view.service(task.service_id), 1)
-            refusals = self._scheduler.current_view(self._view, now).plugin_refusals(group)
+            refusals = self._to_ready_view(now).plugin_refusals(group)
             # A used-up limit only delays a pod, as a queue does. The watchdog ends that wait.
             rules = (RefusingRule(each.plugin, each.reason) for each in refusals if each.kind != "count")
             self._rules[key] = next(rules, None)
         return self._rules[key]
+
+    def _to_ready_view(self, now: api.Instant) -> SchedulerView:
+        """Return the cluster as if all nodes were ready. A filter skips the others, but they may return."""
+        view = self._scheduler.current_view(self._view, now)
+        if view.nodes.ready.all():
+            return view
+        # Affinity plugins may have read the first view, while it brought their terms up to date.
+        view = self._scheduler.current_view(self._view, now)
+        view.table.base.assume_ready(np.ones(len(view.nodes), np.bool_))
+        return view
 
     def _check_holds(self, now: api.Instant) -> None:
         """Update the marks of the held pods. Offer those again whose rule has gone, or whose write has failed."""

@@ -1,6 +1,13 @@
 """The watchdog, which opens scheduling gates while swarmlab is down: its name, its states, and the texts about it."""
 
+import re
+from typing import TYPE_CHECKING
+from urllib.parse import quote_plus
+
 from swarmlab import api
+
+if TYPE_CHECKING:  # slow to import
+    from swarmlab.formats.kubernetes.objects import Pod
 
 #: The name of its Deployment.
 WATCHDOG = "swarmlab-watchdog"
@@ -26,6 +33,22 @@ NOTES = {
     MISSING: "the watchdog is not installed; add the gate to no workload until it is ready",
     "": "the watchdog was not checked: that needs the RBAC permissions to list and watch deployments and replicasets",
 }
+#: A CronJob appends the scheduled time in minutes to the names of its Jobs.
+_SCHEDULED_TIME = re.compile(r"-[0-9]{8}$")
+
+
+def to_workload_path(pod: Pod) -> str:
+    """Return `NAMESPACE/KIND/NAME`, which all revisions of a Deployment share, and all Jobs of a CronJob.
+
+    The script in examples/kubernetes/swarmlab.yml derives the same path.
+    """
+    metadata, owner = pod.metadata, pod.owner
+    if not owner.name:
+        return f"{metadata.namespace}/Pod/{metadata.name}"
+    name = quote_plus(owner.name).removesuffix(f"-{metadata.labels.get('pod-template-hash', '')}")
+    if owner.kind == "Job":
+        name = _SCHEDULED_TIME.sub("", name)
+    return f"{metadata.namespace}/{quote_plus(owner.kind)}/{name}"
 
 
 def describe_risk(status: api.KubernetesStatus) -> str:

@@ -56,7 +56,7 @@ class SwarmlabProcess:
         self._wants_commit = False
         self._watches = ClusterWatches(lambda: None)
         ports = Ports(lambda: model.now, self._create_timers, print, lambda _, *record: self.records.append(record))
-        own = KubernetesPorts(self._send, lambda: setattr(self, "_wants_commit", True))
+        own = KubernetesPorts(self._send, lambda: setattr(self, "_wants_commit", True), lambda _: None)
         self.core = KubernetesCore(0, _load_host(plugins), ports, own, "cluster", api.seconds(30))
         lists = self._to_changes([event for kind in ("Node", "Pod") for event in self._list(kind)])
         self.core.load(lists)

@@ -40,7 +40,7 @@ class PlacerHarness:
         self.requests, self.answered = deque(), []
         #: {kind of write: the status with which it fails}
         self.failing = {}
-        self.records = []
+        self.records, self.checks = [], []
         #: {uid: the node of the last hint}; and the pods that kube-scheduler refuses without clearing their hints.
         self.hints, self.refused = {}, set()
         self._changes, self._numbers = ClusterChanges({}, {}), itertools.count(1)
@@ -52,7 +52,7 @@ class PlacerHarness:
             send=None,
             record=lambda _, name, fields: self.records.append((name, fields)),
         )
-        own = KubernetesPorts(lambda *request: self.requests.append(request), self._request_commit)
+        own = KubernetesPorts(lambda *request: self.requests.append(request), self._request_commit, self.checks.append)
         self.core = KubernetesCore(
             1, host, ports, own, "cluster", DEADLINE, keeps_holds=keeps_holds, default_spread=default_spread
         )

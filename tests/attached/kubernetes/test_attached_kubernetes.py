@@ -56,6 +56,34 @@ async def test_one_of_two_instances_places_in_both_ways_and_the_other_takes_over
         assert (third.status.is_acting, load_state(third.core.view).paused) == (True, "")
 
 
+async def test_attach_stores_the_restricted_workloads_until_their_plugin_is_disabled(kubernetes, tmp_path):
+    """The only refused node is not ready, and the allowed one has capacity for one pod."""
+    (plugin := tmp_path / "region.py").write_text(
+        "from swarmlab.plugin import hookimpl\n@hookimpl\n"
+        "def swarmlab_filter(task, node): return task.service != 'records' or node.name == 'home'"
+    )
+
+    def read_record():
+        return kubernetes.get("configmaps", "swarmlab-state", "kube-system").get("data", {}).get("restricted")
+
+    kubernetes.apply_manifest()
+    kubernetes.create(node("home", cpu=2), node("abroad"))
+    down = '{"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}'
+    kubernetes.kubectl("patch", "node", "abroad", "--subresource=status", f"--patch={down}")
+    async with attached(tmp_path, plugins=(str(plugin),), state_dir=tmp_path / "state") as cluster:
+        kubernetes.create(deployment("records", 1, cpu=1, gated=True), deployment("web", 1, cpu=1, gated=True))
+        assert await placed(kubernetes, 2) == ["home", "home"]
+        await until(read_record)
+        kubernetes.patch("deployments", "records", {"spec": {"replicas": 2}})
+        await until(lambda: cluster.status.held_count == 1)
+        assert read_record() == 'default/ReplicaSet/records "region"\n'
+        kubernetes.patch("deployments", "records", {"spec": {"replicas": 1}})  # Then no check removes the entry.
+        await until(lambda: not cluster.status.gated_count)
+        disable = [*SWARMLAB, "plugin", "disable", "region", f"--socket={tmp_path / 'control.sock'}"]
+        await asyncio.to_thread(subprocess.run, disable, check=True)
+        await until(lambda: not read_record())
+
+
 async def test_a_new_pod_has_what_commands_on_another_machine_have_set(kubernetes, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
 

@@ -117,6 +117,43 @@ def test_a_refused_node_counts_while_it_takes_no_pods(region, fields):
     assert marks(cluster) == {"db": "region"}
 
 
+def set_ready(cluster, name, status):
+    cluster.nodes[name]["status"]["conditions"] = [{"type": "Ready", "status": status}]
+    cluster.touch(cluster.nodes[name])
+
+
+@pytest.mark.parametrize("acting", [ACTING, WITHOUT_LEASE], ids=["no room", "deadline"])
+@pytest.mark.parametrize(("label", "wanted"), [("abroad", ["db"]), ("home", [])])
+def test_the_filter_is_called_for_a_node_that_is_not_ready(start, acting, label, wanted):
+    cluster = start(acting=acting)
+    set_region(cluster, "abroad", label)
+    set_ready(cluster, "abroad", "Unknown")
+    cluster.create(gated())
+    cluster.settle(40)
+    assert cluster.gated() == wanted
+
+
+def test_a_filter_that_fails_for_a_node_that_is_not_ready_leaves_the_others_usable(tmp_path):
+    rule = write_filter(tmp_path, "node.labels['region'] > ''")
+    cluster = PlacerHarness(node("new"), plugins=[rule])
+    set_ready(cluster, "new", "False")
+    cluster.create(gated())
+    cluster.settle(40)
+    assert marks(cluster) == {"db": "mine"}
+    cluster.create(node("second", labels=ABROAD))
+    cluster.settle(20)
+    assert cluster.per_node() == {"second": 1}
+
+
+@pytest.mark.parametrize("home", [8, 0], ids=["hinted", "no room"])
+def test_each_gated_pod_reports_whether_its_workload_is_restricted(start, home):
+    bound = pod("bound", 1, schedulerName="swarmlab")
+    cluster = start(gated(), gated("small", "100m"), bound, home=home, abroad=0)
+    cluster.settle()
+    checks = {check.workload: check.plugin for check in cluster.checks}
+    assert checks == {"default/Pod/db": "region", "default/Pod/small": ""}
+
+
 def test_only_the_pods_that_the_filter_refuses_are_held(start):
     """They belong to one service."""
     small, large = (owned(gated(name, cpu), "ReplicaSet", "db") for name, cpu in (("small", "100m"), ("large", 1)))
@@ -215,6 +252,16 @@ HOLDS = {
     "queue": (owned(gated(cpu=9), "Job", "db"), {"queue": "fcfs"}),
     "quota": (gated(labels={"swarmlab.team": "a"}), QUOTA),
 }
+
+
+@pytest.mark.parametrize("hold", HOLDS)
+def test_a_pod_that_is_held_anyway_is_marked_at_once(start, hold):
+    """The watchdog would take a reason without a mark for a released pod."""
+    waiting, options = HOLDS[hold]
+    cluster = start(waiting, home=8, **options)
+    cluster.deliver()
+    cluster.answer()
+    assert marks(cluster) == {"db": "region"}
 
 
 @pytest.mark.parametrize("hold", HOLDS)
