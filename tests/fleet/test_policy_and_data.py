@@ -87,7 +87,7 @@ def test_a_database_keeps_its_rows_beside_emptier_nodes(upgraded):
 
 def test_each_leader_keeps_the_rule_and_refills_a_node(upgraded):
     hosts, cluster, *_ = upgraded
-    cluster.cli("rebalance", "set", "cooldown=1s", "stable=1s")
+    cluster.cli("rebalance", "set", "cooldown=1s", "stable=1s", "allow=unpinned-image")
     led = set()
     while len(led) < len(NODES):
         if (leader := cluster.leader().name) not in led:

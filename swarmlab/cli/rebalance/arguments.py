@@ -13,7 +13,7 @@ def add_allowances(parser: Parser) -> None:
         "WHAT",
         "one-replica: also move single-replica services, with brief downtime unless their update order is "
         "start-first; unknown-image: move tasks whose image cannot be inspected, losing the data of any volume that "
-        "it declares; unpinned-image: on a Docker Swarm, move tasks whose image has no digest, although the target may "
+        "it declares; unpinned-image: move tasks whose image has no digest to another Docker Engine, although it may "
         "have another version under that tag; may be repeated",
     )
     parser.many(
@@ -141,8 +141,8 @@ def set_arguments(parser: Parser) -> None:
       allow           exceptions for all services. one-replica moves single-replica services, with brief downtime unless
                       their update order is start-first; with the label swarmlab.rebalance.allow=one-replica instead,
                       the new task starts first unless it can write to shared storage. unknown-image moves tasks whose
-                      image cannot be inspected, and unpinned-image those on a Docker Swarm whose image has no digest
-                      (none)
+                      image cannot be inspected, and unpinned-image those whose image has no digest, so that another
+                      Docker Engine may have another version (none)
       shared          directories and volumes on storage that all nodes share, such as /mnt/nfs (none)
       return-wait     delay before automatic moves use a node that has joined or rejoined (empty);
                       if empty, 10m for a new Kubernetes node, and otherwise 0s

@@ -147,7 +147,11 @@ async def _request_digests(
     if requests and (await client.status()).workers:
         pinned = [_to_request(spec) for spec in specs if _has_digest(spec)]
         requests = [each for each in requests if each in pinned or images.registry_of(each.image) != images.DOCKER_HUB]
-    if not requests or not (engines := _count_engines(await client.list_nodes())):
+    if not requests:
+        return {}
+    from swarmlab.scheduling.allocator.carriers import count_engines  # slow to import
+
+    if not (engines := count_engines(await client.list_nodes())):
         return {}
     from swarmlab.own_cluster.docker_api.digests import request_digests  # slow to import
 
@@ -197,17 +201,6 @@ def _to_request(spec: api.ServiceSpec) -> images.DigestRequest | None:
         return None  # The manager refuses it, and says why.
     credentials = container.pull_options.registry_auth if container.pull_options is not None else ""
     return images.DigestRequest(images.familiar_image(images.without_digest(container.image)), credentials)
-
-
-def _count_engines(nodes: Sequence[api.Node]) -> int:
-    """Return the number of Engines, also of those that are drained or down. Several nodes may share one."""
-    from swarmlab.scheduling.allocator.carriers import runs_containers  # slow to import
-
-    engines = set()
-    for node in filter(runs_containers, nodes):
-        plugins = node.description.engine.plugins if node.description and node.description.engine else ()
-        engines.add(next((each.name for each in plugins if each.name.startswith(api.LOCAL_DRIVER)), node.id))
-    return len(engines)
 
 
 def _pull_label(spec: api.ServiceSpec) -> str:

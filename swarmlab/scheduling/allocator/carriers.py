@@ -121,6 +121,18 @@ def runs_containers(node: api.Node) -> bool:
     return any(name == OVERLAY or (name.startswith(LOCAL_DRIVER) and name != PROCESS_NETWORK) for name in drivers)
 
 
+def count_engines(nodes: Iterable[api.Node]) -> int:
+    """Return the number of Engines, also of those that are drained or down.
+
+    Several nodes may share one Engine. Copied Engines have the same id, but are on different machines.
+    """
+    engines, machines = set[str](), set[str]()
+    for node in filter(runs_containers, nodes):
+        engines.add(next((each.name for each in _plugins(node) if each.name.startswith(LOCAL_DRIVER)), node.id))
+        machines.add(api.node_network(node).machine)
+    return max(len(engines), len(machines - {""}))
+
+
 def is_stock_engine(node: api.Node | None) -> bool:
     """Return whether the node is a Docker Engine that joined by itself."""
     return carrier_of(node) == OVERLAY and api.RAFT_PLUGIN not in _plugins(node)

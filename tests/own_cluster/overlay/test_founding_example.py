@@ -32,6 +32,7 @@ def cluster() -> Iterator[NodeCluster]:
             host.run("sh", str(COINS / "build.sh"), env={"PYTHON": sys.executable})
         made = NodeCluster(hosts)
         made.create("--dispatcher-heartbeat", "3s")
+        made.cli("rebalance", "set", "allow=unpinned-image")  # as in the README of the example
         yield made
 
 

@@ -58,6 +58,7 @@ def started() -> Iterator[NodeCluster]:
             host.run("sh", str(BUILD), env={"PYTHON": sys.executable})
         cluster = NodeCluster(hosts, managers=3, flags=("--tick", "400"))
         cluster.create("--dispatcher-heartbeat", "3s")
+        cluster.cli("rebalance", "set", "allow=unpinned-image")  # Each host has imported its own images.
         cluster.cli("network", "create", "--driver", "overlay", "net")
         create = ("service", "create", "--network", "net", "--restart-delay", "1s")
         pinned = ("--constraint", f"node.hostname=={CLIENT}")

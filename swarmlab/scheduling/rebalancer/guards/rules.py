@@ -26,8 +26,10 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.images import is_pinned
 from swarmlab.api.quantities import format_duration
 from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.framework.store import Snapshot
@@ -44,6 +46,7 @@ from swarmlab.plugin.move_rules import (
     VOLUMES,
     split_list,
 )
+from swarmlab.scheduling.allocator.carriers import count_engines
 from swarmlab.scheduling.facts.mounts import find_engine_socket, find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.node_availability import read_traits
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, ended_at, has_stopped, tasks_at
@@ -209,6 +212,7 @@ class SlotRules(MoveRules):
         #: All that `_checks_of` reads, besides the store.
         self._scope = state.settings, state.failures, context.services, context.emptied, context.finds_spare
         view = context.snapshot
+        self._shares_images = self._facts.get("shares images", partial(_shares_images, view), view.table(api.Node))
         self._services: dict[api.ServiceId, _ServiceChecks] = self._facts.get("service checks", dict, view, self._scope)
         #: Caches of what the mover's writes would disturb: any write of a node, its pause, a service's move from it.
         self._nodes: dict[api.NodeId, _NodeChecks] = self._facts.get("node checks", dict, view)
@@ -226,6 +230,8 @@ class SlotRules(MoveRules):
             promise = (context.finds_spare and promise.if_opted_in) or promise
             tasks = view.tasks_of(service) if promise.refused_orders else ()  # Only such an objection names a volume.
             found = view.service(service)
+            if not self._shares_images and _has_tag_only(found):
+                promise = replace(promise, has_unpinned_image=True)
 
             def create() -> _ServiceChecks:
                 return _ServiceChecks(promise, to_service_view(found) if found else None, {}, {})
@@ -590,6 +596,17 @@ def runs_containers(node: api.Node | None) -> bool:
     engine = node.description.engine if node is not None and node.description is not None else None
     version = engine.engine_version if engine is not None else ""
     return version not in ("", "sim") and not version.startswith(api.PROCESS_ENGINE)
+
+
+def _shares_images(view: Snapshot) -> bool:
+    """Return whether a tag names the same image on all nodes, since they have at most one Engine."""
+    return count_engines(filter(runs_containers, view.nodes())) <= 1
+
+
+def _has_tag_only(service: api.Service | None) -> bool:
+    """Return whether the service has an image, and names it neither by a digest nor by its id."""
+    container = service.spec.task.container if service else None
+    return container is not None and not is_pinned(container.image)
 
 
 def find_image(task: api.Task) -> api.ImageFacts | None:
