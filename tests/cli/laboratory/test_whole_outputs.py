@@ -149,9 +149,8 @@ def test_a_fault_leaves_no_part_of_an_output(name, faults, tmp_path, monkeypatch
     size = max(len(data) for path, data in read_files().items() if data != older.get(path))
     new, new_set = outline_files(), outline_files("out")
     for fault in faults:
-        monkeypatch.chdir(shutil.copytree(tmp_path / "older", tmp_path / fault))
-        for variable in ("XDG_DATA_HOME", "XDG_STATE_HOME"):
-            monkeypatch.setenv(variable, str(tmp_path / fault / ".home"))
+        shutil.rmtree(tmp_path / "work")  # Some outputs contain the name of the directory.
+        monkeypatch.chdir(shutil.copytree(tmp_path / "older", tmp_path / "work"))
         number = chance.randrange(size // 2 + 1) if fault.startswith("limit") else chance.randint(1, steps)
         result = run_with_fault(writer, fault, number)
         where = f"{fault} {number}: exit code {result.returncode}: {result.stderr}"

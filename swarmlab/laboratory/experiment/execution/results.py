@@ -151,9 +151,14 @@ def save(
         raise api.StateError(f"{directory}: cannot write the results: {error.strerror}") from error
 
 
+@cache
+def _read_versions() -> dict[str, str]:
+    """Return the versions for a manifest. Cached, since an A/B test writes one for each run."""
+    return {"python": platform.python_version(), **dict(list_versions())}
+
+
 def _to_manifest(outcome: RunResult) -> bytes:
-    versions = {"python": platform.python_version(), **dict(list_versions())}
-    manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
+    manifest = Manifest(versions=_read_versions(), inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
     # Include default values, for readers without this program.
     fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
     fields = map_texts(hide_logins, map_texts(decode_names, fields))
