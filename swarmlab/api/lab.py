@@ -292,6 +292,8 @@ class PluginInfo(Value, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     #: Who has run `plugin disable`; empty if it is enabled.
     disabled_by: str = ""
+    #: Where its filters can end without True or False.
+    missing_results: tuple[str, ...] = ()
 
 
 class ChosenStrategy(Value, frozen=True, kw_only=True):

@@ -83,6 +83,7 @@ def swarmlab_filter(
     """Reject the nodes that must not run a task. Called before each task is placed.
 
     Object API: `True` to allow the node, or `False` to reject it. The first line of the docstring is the reason.
+    `None` is an error, except in a function whose only other result is `return False`: there it allows the node.
 
     Vectorized API: One `Refusals` for each reason. `group.count` is the number of tasks that are still to be placed.
 

@@ -216,6 +216,7 @@ class _Suite:
 
         first = load()
         first.fresh()
+        self.warnings += [f"{name}: {text}" for name, text in first.host().registry.missing_results]
         self.calls = _describe_calls(load(), tried)
         repeatable = tried
         for name in self._results:

@@ -301,6 +301,7 @@ def test_tasks_without_a_service_have_the_name_of_their_kind():
     @hookimpl
     def swarmlab_filter(task, node):
         names.update(str(each.service) for each in (task, *node.tasks))
+        return True
 
     run_workload("poisson:tasks=5,cpu=1,memory=1GiB", cluster="2x8cpu/32GiB", plugins=[swarmlab_filter])
     assert [bool(name) for name in names] == [True]

@@ -29,7 +29,7 @@ def read_view(host, nodes=NODES, *others):
 def read_from(function, *others, nodes=NODES):
     """Return what a function of `task` and `cluster` returns during a placement."""
     found = []
-    host = a_host(filter=lambda task, cluster: found.append(function(task, cluster)))
+    host = a_host(filter=lambda task, cluster: found.append(function(task, cluster)) or True)
     view, group = read_view(host, nodes, *others)
     host.filter(group, view)
     return found[0]
@@ -153,12 +153,6 @@ def test_a_score_that_fails_counts_as_the_lowest_only_on_refused_nodes():
         host.score(group, view)
 
 
-def test_a_live_cluster_keeps_the_refusals_of_a_filter_that_mixes_none_and_true():
-    host = a_host(filter=lambda node: {"n0": False, "n1": True}.get(node.id))
-    harness = SchedulerHarness(NODES, WEB, tasks_of(WEB, 4), host=host, hurried=True)
-    assert counts(harness) == [0, 2, 2]
-
-
 def test_the_first_line_of_the_docstring_is_the_reason():
     def refuse(node):
         """Needs a disk.
@@ -210,7 +204,9 @@ def test_the_score_of_a_strategy_only_breaks_the_ties_of_a_plugin():
 def test_devices_count_in_whole_ones():
     gpu = a_service("gpu", 2, generic="gpu_any=250")
     seen = []
-    host = a_host(filter=lambda task, node: seen.append((node.total("gpu"), node.free("gpu"), task.needs("gpu"))))
+    host = a_host(
+        filter=lambda task, node: seen.append((node.total("gpu"), node.free("gpu"), task.needs("gpu"))) or True
+    )
     place(host, [a_node("n0", generic="gpu_0=1000,gpu_1=1000")], gpu)
     assert list(dict.fromkeys(seen)) == [(2, 2, 0.25), (2, 1.75, 0.25)]
 

@@ -322,7 +322,8 @@ class Host(HookCalls):
         for row in list_plugins(own.catalog, initial, used, own.hooks.plugins, self.caller.breakers):
             own_notes = tuple(text for name, text in notes if row.in_use and name == row.name)
             error = self.unloaded_rules.get(row.name, "") if row.kind == "plugin" else row.error
-            rows.append(replace(row, notes=own_notes, error=error))
+            missing = tuple(text for name, text in own.missing_results if name == row.name)
+            rows.append(replace(row, notes=own_notes, error=error, missing_results=missing))
         return tuple(rows)
 
     def list_aims(self) -> list[str]:

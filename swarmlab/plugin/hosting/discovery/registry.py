@@ -254,6 +254,11 @@ class PluginRegistry:
         return merge_uncalled([*self._plugin_usages, *self.strategy_usages])
 
     @property
+    def missing_results(self) -> list[tuple[str, str]]:
+        """(plugin, warning) for each filter that can end without a valid result."""
+        return [(name, text) for name, usage in self._plugin_usages for text in usage.missing_results]
+
+    @property
     def real_inputs(self) -> list[tuple[str, str]]:
         """(strategy or plugin, note) for each result of `find_real_inputs`."""
         subjects = (*self.hooks.plugins.items(), *((one.name, type(one)) for one, _ in self.started_strategies))

@@ -10,7 +10,9 @@ from typing import Any, NamedTuple
 from swarmlab.plugin.hosting.discovery.file_import import find_import
 from swarmlab.plugin.hosting.discovery.loading import split_spec
 from swarmlab.plugin.hosting.hooks.hook_implementations import HOOK_SPECS, is_shipped
+from swarmlab.plugin.hosting.inspection.filter_returns import describe_missing_result
 from swarmlab.plugin.hosting.inspection.named_values import list_real_inputs
+from swarmlab.plugin.hosting.plain.plain_form import is_plain, list_arguments
 from swarmlab.plugin.sorting_strategy import SortingStrategy
 from swarmlab.plugin.strategy import Strategy
 
@@ -34,6 +36,8 @@ class HookUsage(NamedTuple):
     #: Keys of those that it uses.
     called: tuple[str, ...] = ()
     uncalled: tuple[UncalledHook, ...] = ()
+    #: The results of `describe_missing_result` for its filters.
+    missing_results: tuple[str, ...] = ()
 
 
 def inspect_hooks(subject: Any, spec: str = "") -> HookUsage:
@@ -114,7 +118,13 @@ class _HookInspector:
                 )
         marked = [_to_key(function) for _, _, function, is_marked in _list_hooks(subject) if is_marked]
         called = [key] if self._is_strategy else marked
-        return HookUsage(tuple(called), tuple(one for one in uncalled if one.key not in called))
+        unused = tuple(one for one in uncalled if one.key not in called)
+        return HookUsage(tuple(called), unused, tuple(filter(None, self._describe_filters())))
+
+    def _describe_filters(self) -> Iterator[str]:
+        for _, hook, function, is_marked in _list_hooks(self._subject):
+            if is_marked and hook == "swarmlab_filter" and is_plain(hook, {*list_arguments(function)} - {"self"}):
+                yield describe_missing_result(function)
 
     def _describe_members(self, owner: Any) -> Iterator[UncalledHook]:
         is_module = owner is self._module

@@ -10,7 +10,6 @@ from swarmlab.plugin.decisions import Flags, Floats, Refusals, Scores
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.calls.result_forms import fill_undefined, find_refused, raise_apart
 from swarmlab.plugin.hosting.formulas.formula import (
-    NO_VERDICT,
     Block,
     Constant,
     Doubt,
@@ -112,15 +111,12 @@ def _has_any(flags: Flags) -> bool:
 
 def _to_refusals(leaves: Sequence[_Leaf], size: int, reason: str) -> Refusals | None:
     refused = np.zeros(size, np.bool_)
-    has_true = has_none = False
     for end, nodes, values in leaves:
         if isinstance(end, Failure):
             return None
         verdicts = np.asarray(values[end.operands[0]])
         refused |= _intersect(nodes, verdicts == 0)
-        has_true |= _has_any(_intersect(nodes, verdicts == 1))
-        has_none |= _has_any(_intersect(nodes, verdicts == NO_VERDICT))
-    return None if has_true and has_none else Refusals(refused, reason)  # Beside True, None may be an error.
+    return Refusals(refused, reason)
 
 
 def _to_scores(leaves: Sequence[_Leaf], size: int, group: Group, view: StepwiseView) -> Scores | None:

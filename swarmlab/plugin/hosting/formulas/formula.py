@@ -21,8 +21,6 @@ from swarmlab.plugin.names import NameKind
 
 #: Limits of a formula. The cost is that of `Operator`. Its product with the nodes bounds the manager's time and memory.
 MOST_BYTES, MOST_FACTS, MOST_COST, MOST_NODE_COST = 1 << 21, 100, 20_000, 40_000_000
-#: The result of a filter that returns None.
-NO_VERDICT = -1
 InputName = Literal[
     "cpus",
     "free_cpus",

@@ -23,7 +23,6 @@ from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.formulas.arguments import TracedNode, TracedTask
 from swarmlab.plugin.hosting.formulas.formula import (
-    NO_VERDICT,
     Block,
     Doubt,
     Fact,
@@ -190,11 +189,13 @@ class _Trace:
             raise _NewAttempt
         return run.doubt or replace(end, names=tuple(sorted(names)))
 
-    def _to_result(self, run: TraceRun, result: Any) -> Result:
+    def _to_result(self, run: TraceRun, result: Any) -> Result | Failure:
         if self._is_filter:
-            if result is not None and type(result) is not bool:
+            if result is None:
+                return Result((run.to_symbol(True).number,)) if self._calls.allows_by_none else Failure()
+            if type(result) is not bool:
                 run.end("returns something else than True or False")
-            return Result((run.to_symbol(NO_VERDICT if result is None else result).number,))
+            return Result((run.to_symbol(result).number,))
         if (
             type(result) is tuple
             and result
