@@ -227,6 +227,8 @@ def swarmlab_affinity(group: Group, view: ClusterView, options: Mapping[str, Any
 
     Hard terms reject nodes, and soft terms score them. Because terms are symmetric, the hook is also called for running
     services. The result must depend only on the service or group and on `options`, never on where tasks run.
+    If all terms are soft, set `has_only_soft_terms = True` in the plugin's module or class (since API 1.8). Tasks then
+    start even if the hook fails, and a hard term is an error.
     """
 
 

@@ -29,7 +29,6 @@ _SERVICE_LABELS = "service.labels."
 _NODE_LABELS = ("node.labels.", "engine.labels.")
 _OPTIONS = ("domain", "max", "weight", "symmetric", "decides")
 _TOKEN = re.compile(r'\s*(?:(?P<text>"[^"]*")|(?P<sign>==|!=|=)|(?P<word>[^\s=!"]+)|(?P<bad>\S))')
-_SOFT_OPTION = re.compile(r'\s(weight\s*=(?!=)|decides\s*=\s*"?yes)')
 _UNQUOTED = re.compile(r'[^\s=!"]+')
 
 
@@ -74,15 +73,6 @@ def to_node_key(text: str) -> str:
 def parse_term(text: str) -> Term:
     """Parse a term from its label syntax. Raises InvalidSpec with the position of the first error."""
     return _Reader(text).term()
-
-
-def is_hard(term: Term | str) -> bool:
-    """Return whether a term is hard. A text need not be valid: it is hard unless it has an option of soft terms."""
-    if isinstance(term, Term):
-        return term.hard
-    if "=" not in term:  # Without an operator, it states no rule.
-        return False
-    return not _SOFT_OPTION.search(term)
 
 
 def format_term(term: Term) -> str:

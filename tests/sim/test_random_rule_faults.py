@@ -1,4 +1,4 @@
-"""Hooks of two plugins raise, hang and crash at random, while leaders change. The oracle is the rules themselves."""
+"""Hooks fail at random from their first call on, while leaders change. The oracle is the rules themselves."""
 
 import random
 from collections import Counter
@@ -14,8 +14,12 @@ from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.testing import a_node, a_service
 
 NODES = [f"w{number}" for number in range(10)]
-HOOKS = ("filter", "limit", "affinity", "gang", "score")
-KINDS = ("raise", "hang", "crash")
+#: {hook: the ways in which it fails}. "plain" is a filter of the object API.
+KINDS = dict.fromkeys(("limit", "gang", "score"), ("raise", "hang", "crash")) | {
+    "plain": ("none", "none", "raise", "hang"),
+    "filter": ("invalid", "raise", "hang", "crash"),
+    "affinity": ("invalid", "raise", "hang", "crash"),
+}
 #: The most tasks of `capped` on one node.
 CAP = 2
 GANG = ("chief", "crew")
@@ -57,10 +61,9 @@ class FaultyCluster(SimCluster):
     def __init__(self, seed):
         self.chance = rng = random.Random(seed)
         self.strategy = rng.choice(("spread", "binpack", "rebalance", "random", "least-allocated"))
-        #: {service: the nodes that the filter refuses}
-        self.refused = {
-            name: rng.sample(NODES[1:], 3) for name in ("db", "cache", "web", "capped", "agent", "pinned", *GANG)
-        }
+        #: {service: the nodes that the filters refuse}. The plain one refuses the first of them.
+        self.refused = {name: rng.sample(NODES[1:-1], 3) for name in ("db", "web", "capped", "agent", "pinned", *GANG)}
+        self.refused["cache"] = [*rng.sample(NODES[1:-1], 2), NODES[-1]]  # `db` fits, whichever starts first.
         #: {(hook, service or "" for all): (probability, kinds)}
         self.faults = {}
         self.had_gang = False
@@ -81,17 +84,31 @@ class FaultyCluster(SimCluster):
         cluster = self
 
         def may_fail(hook, service):
+            """Raise, or return whether the hook must give a wrong answer."""
             for key in (hook, service), (hook, ""):
                 probability, kinds = self.faults.get(key, (0, ()))
                 if self.chance.random() < probability:
-                    calls.fail(self.chance.choice(kinds))
+                    kind = self.chance.choice(kinds)
+                    return kind in ("none", "invalid") or calls.fail(kind)
+            return False
+
+        class Licences:
+            @hookimpl
+            def swarmlab_filter(self, task, node):
+                name = str(task.service)
+                if not may_fail("plain", name):
+                    return node.name != cluster.refused[name][0]
+                return None
 
         class Trust:
             @hookimpl
-            def swarmlab_filter(self, group, nodes):
-                may_fail("filter", group.service_name)
-                refused = cluster.refused[group.service_name]
-                return Refusals(np.array([node.hostname in refused for node in nodes]), "not trusted")
+            def swarmlab_filter(self, group, view):
+                operator = "=!" if may_fail("filter", group.service_name) else "!="
+                terms = [
+                    Term(node=f"node.hostname{operator}{name}", avoid=False)
+                    for name in cluster.refused[group.service_name][1:]
+                ]
+                return [Refusals(~view.holds(term), "not trusted") for term in terms]
 
             @hookimpl
             def swarmlab_limit(self, group, nodes):
@@ -104,7 +121,10 @@ class FaultyCluster(SimCluster):
             @hookimpl
             def swarmlab_affinity(self, group):
                 name = group.service_name
-                may_fail("affinity", name)
+                if may_fail("affinity", name):
+                    invalid = Term(node="node.hostname=w0", avoid=False)
+                    fallback = Term(node="node.hostname==gone", avoid=False, otherwise=(invalid,))
+                    return cluster.chance.choice((invalid, fallback, "node.hostname=w0"))
                 if name == "pinned":
                     return Term(node="node.hostname==w0", avoid=False)
                 return apart(name, APART[name]) if name in APART else None
@@ -118,7 +138,7 @@ class FaultyCluster(SimCluster):
             def swarmlab_score(self, group):
                 may_fail("score", group.service_name)
 
-        return {"trust": Trust(), "teams": Teams()}
+        return {"licences": Licences(), "trust": Trust(), "teams": Teams()}
 
     def list_places(self, view):
         """Return {service: {node: tasks}}."""
@@ -162,27 +182,24 @@ class FaultyCluster(SimCluster):
         rng = self.chance
         self.faults = {}
         for _ in range(rng.randint(1, 5)):
-            key = rng.choice(HOOKS), rng.choice(("", "", "db", *self.refused))
-            self.faults[key] = rng.choice((0.1, 0.5, 1, 1)), rng.sample(KINDS, rng.randint(1, 3))
+            hook, service = rng.choice([*KINDS]), rng.choice(("", "", "db", *self.refused))
+            self.faults[hook, service] = rng.choice((0.1, 0.5, 1, 1)), rng.sample(KINDS[hook], rng.randint(1, 3))
 
 
 @pytest.mark.search(20, quick=1)
 def test_no_task_breaks_a_rule_and_all_run_after_the_faults(seed):
     cluster = FaultyCluster(seed)
     rng = cluster.chance
-    cluster.deploy({"db": 2, "web": 2})
-    cluster.run_for(api.seconds(10))
-    assert cluster.list_places(cluster.view)["db"].total() == 2, "the faults begin after the first hard term"
-
     # Without its rule, `cache` would reach each node.
     steps = [{"cache": 14}, {"web": 9}, {"capped": 11}, {"pinned": 2}, {"agent": 0}, {"chief": 1, "crew": 3}]
     rng.shuffle(steps)
+    steps.insert(rng.choice((0, 0, 3)), {"db": 2})
     elections = rng.sample(steps, 3)
     for replicas in steps:
         cluster.draw_faults()
         if replicas in elections:
             # The new leader has to do without terms that it has never seen.
-            cluster.faults["affinity", rng.choice(("", "db"))] = 1, [rng.choice(KINDS)]
+            cluster.faults["affinity", rng.choice(("", "db"))] = 1, [rng.choice(KINDS["affinity"])]
             cluster.managers.crash_leader()
             cluster.run_for(api.seconds(3))
             cluster.managers.start_all()

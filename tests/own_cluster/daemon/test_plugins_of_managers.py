@@ -16,7 +16,6 @@ from swarmlab.cli.diagnosis import doctor_checks
 from swarmlab.cli.laboratory.plugin.commands import state_of
 from swarmlab.control_plane.manager.policy import find_failed_reloads, read_policy
 from swarmlab.control_plane.node import policy_keeper
-from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
 
 pytestmark = pytest.mark.slow
 
@@ -85,14 +84,10 @@ class PluginSwarm(SwarmHarness):
         )
 
 
-async def test_a_hard_term_and_a_disabled_plugin_survive_an_election(tmp_path):
+async def test_a_first_failure_holds_tasks_and_a_disabled_plugin_survives_an_election(tmp_path):
     async with PluginSwarm(tmp_path) as swarm:
         swarm.holders = MANAGERS
         await swarm.three()
-        await swarm.deploy("db", host="w1")
-        await swarm.until(lambda: load_plugin_state(swarm.view("m2")).hard_terms, "the term is stored")
-        await swarm.type("service rm db", "m2")
-        await swarm.elect()
         await swarm.deploy("cache")
         assert all("run 'swarmlab plugin disable pin'" in task.status.err for task in swarm.tasks("cache"))
 

@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from msgspec.structs import replace
 from plugin.hosting.test_plugin_faults import CallRunner, Plain, call_for, plugin
 from swarmlab_plugins import affinity
 
@@ -58,6 +59,12 @@ def start(plugins, *services, strategy="spread", nodes=NODES, **more):
     return harness
 
 
+def soft_plugin(answer):
+    found = plugin("swarmlab_affinity", answer)
+    found.has_only_soft_terms = True
+    return found
+
+
 def count_events(harness, name):
     return sum(record.name == name for record in harness.records)
 
@@ -77,7 +84,9 @@ def test_only_its_service_waits_and_starts_soon_after_a_long_outage(hook, strate
     assert (sum(harness.on("shop").values()), sum(harness.on("pay").values())) == (2, 0)
     [reason] = set(harness.pending().values())
     assert reason.startswith(f"no suitable node (plugin rule: {hook}: raised KeyError: 'tier'")
-    assert reason.endswith("for pay; fix that, or run 'swarmlab plugin disable rule' to place tasks without its rules)")
+    hint = " (if all its terms are soft, declare has_only_soft_terms = True)" if hook == "swarmlab_affinity" else ""
+    way_out = "fix that, or run 'swarmlab plugin disable rule' to place tasks without its rules)"
+    assert reason.endswith(f"for pay{hint}; {way_out}")
     assert {record.fields["plugin"] for record in harness.records if record.name == "plugin-failed"} == {"rule"}
     if not harness.host.real_time:
         assert not harness.timers, "a forecast would never end"
@@ -137,50 +146,100 @@ def test_a_preference_that_fails_stops_no_service():
         return apart(group.service_name, group.service_name, by=group.labels["by"], hard=False)
 
     zoned = a_service("shop", labels={"by": "zone"})
-    harness = start({"rule": plugin("swarmlab_affinity", prefer)}, zoned, PAY)
+    harness = start({"rule": soft_plugin(prefer)}, zoned, PAY)
     harness.create(*tasks_of(zoned, 1), *tasks_of(PAY, 2))
     assert harness.pending() == {}
     assert not harness.host.has_hard_rules("rule")
 
 
-@pytest.mark.parametrize(
-    ("term", "waiting"),
-    [
-        (Term(service="shop", avoid=True), {"shop"}),
-        (Term(label=("tier", "front"), avoid=True), {"shop"}),
-        (Term(service="shop", avoid=True, symmetric=False), set()),
-        (Term(service="shop", avoid=True, hard=False), set()),
-        (Term(service="self", avoid=True), set()),
-    ],
-)
-def test_a_service_waits_for_the_unknown_terms_of_another_one_that_have_bound_it(term, waiting):
-    broken = []
+def test_a_hard_term_of_a_plugin_that_declares_soft_ones_holds_the_service_until_a_reload():
+    terms = [apart("pay", "pay", hard=False), apart("pay", "shop")]
+    harness = start({"taste": soft_plugin(lambda: terms)}, PAY)
+    harness.create(*tasks_of(PAY, 2))
+    [reason] = set(harness.pending().values())
+    assert "gave a hard term, wanted hard=False, since the plugin declares has_only_soft_terms" in reason
+    assert "for pay; fix" in reason
+    assert harness.host.has_hard_rules("taste")
+    harness.host.replace_plugins(start({"taste": soft_plugin(lambda: None)}).host, ["taste"])
+    assert not harness.host.has_hard_rules("taste")
 
-    def terms(group):
-        if group.service_name != "pay":
-            return None
-        if broken:
+
+class Pairs:
+    """`pay` avoids `shop`, and only its own call shows that. The call fails for the services in `broken`."""
+
+    def __init__(self):
+        self.broken = set()
+
+    @hookimpl
+    def swarmlab_affinity(self, group):
+        if group.service_name in self.broken:
             raise KeyError("tier")
-        return [term, Term(node="node.id!=n0", avoid=False)]
+        return Term(service="shop", avoid=True) if group.service_name == "pay" else None
 
-    shop, other = a_service("shop", labels={"tier": "front"}), a_service("other")
-    harness = start({"rule": plugin("swarmlab_affinity", terms)}, PAY, shop, other)
+
+def start_pairs():
+    """Return a scheduler on whose nodes n0 and n1 `pay` runs, and the plugin, which fails for `pay` from now on."""
+    pairs = Pairs()
+    harness = start({"rule": pairs, "healthy": plugin("swarmlab_affinity", lambda: apart("pay", "pay"))}, PAY, SHOP)
     harness.create(*tasks_of(PAY, 2))
-    broken.append(True)
+    pairs.broken.add("pay")
+    return harness, pairs
+
+
+def update_pay(harness):
+    service = harness.view.service(PAY.id)
+    harness.propose(api.Update(replace(service, spec=a_service("pay", 2, labels={"tier": "typo"}).spec)))
+
+
+def test_the_last_valid_terms_of_a_service_still_bind_the_others():
+    harness, _ = start_pairs()
+    update_pay(harness)
+    harness.create(*tasks_of(SHOP, 2))
+    harness.create(a_task("later", SHOP))
+    assert harness.on("shop") == {"n0": 0, "n1": 0, "n2": 3}
+    for host in harness.host, harness.host.clone():
+        view = harness.seen(host)
+        assert sorted(each.plugin for each in view.hard_terms(PAY.id)) == ["healthy", "rule"]
+
+
+@pytest.mark.parametrize("remedy", ["repair", "remove"])
+def test_all_tasks_wait_while_the_terms_of_a_running_service_have_had_no_valid_result(remedy):
+    harness, pairs = start_pairs()
+    harness.host.valid_terms.clear()  # As on another manager.
     harness.lead()
-    harness.create(*tasks_of(shop, 1), *tasks_of(other, 1))
-    assert {harness.task(name).service_id for name in harness.pending()} == waiting
-    broken.clear()
-    harness.pass_time(3 * api.SECOND)
+    harness.create(*tasks_of(SHOP, 2))
+    harness.pass_time(api.MINUTE)
+    assert ["for pay" in reason for reason in harness.pending().values()] == [True, True]
+    if remedy == "repair":
+        pairs.broken.clear()
+    else:
+        harness.propose(api.Delete(api.Service, PAY.id))
+    harness.pass_time(12 * api.SECOND)
     assert harness.pending() == {}
-    assert not waiting or harness.on("shop")["n0"] == 1
+    assert harness.on("shop")["n2"] == 2 or PAY.id not in harness.host.valid_terms
 
 
-def test_a_new_leader_knows_from_the_store_that_terms_are_hard():
-    harness = start({"rule": Rule("swarmlab_affinity", "pay").plugin}, PAY, lead=False)
-    store(harness, hard_terms={"rule": {}})
-    harness.create(*tasks_of(PAY, 2))
-    assert len(harness.lead().pending()) == 2
+@pytest.mark.parametrize(
+    ("state", "unchecked", "waits"),
+    [("ASSIGNED", "", True), ("RUNNING", "other", True), ("RUNNING", "other,rule", False), ("COMPLETE", "", False)],
+)
+def test_unknown_terms_bind_others_only_through_a_task_that_was_placed_by_them(state, unchecked, waits):
+    pairs = Pairs()
+    pairs.broken.add("pay")
+    task = a_task("old", PAY, node="n0", state=api.TaskState[state])
+    task = replace(task, annotations=api.Annotations(labels={UNCHECKED: unchecked}))
+    harness = start({"rule": pairs}, PAY, SHOP, task, a_task("new", PAY))
+    harness.create(a_task("shop.1", SHOP))
+    assert ("shop.1" in harness.pending()) == waits
+
+
+def test_unknown_terms_of_a_service_without_placed_tasks_bind_nobody():
+    pairs, agent = Pairs(), a_service("agent", mode="global")
+    pairs.broken.update(("pay", "agent"))
+    harness = start({"rule": pairs}, PAY, SHOP, agent)
+    harness.create(*tasks_of(PAY, 1), a_task("on-n0", agent, node="n0", state=api.TaskState.PENDING))
+    harness.create(*tasks_of(SHOP, 2))
+    assert sorted(harness.task(name).service_id for name in harness.pending()) == ["agent", "pay"]
 
 
 @pytest.mark.parametrize(("gang", "missing", "starts"), [("team", 2, False), ("shop", 2, True), ("team", 0, True)])
@@ -417,7 +476,7 @@ def test_a_rule_that_reads_the_capacity_of_another_service_fails_for_its_own(hoo
 
 
 def test_a_disabled_preference_stops_no_move_under_a_leader_that_has_never_called_it():
-    harness = start({"taste": plugin("swarmlab_affinity", lambda: apart("pay", "pay", hard=False))}, PAY, lead=False)
+    harness = start({"taste": soft_plugin(lambda: apart("pay", "pay", hard=False))}, PAY, lead=False)
     store(harness, disabled={"taste": "ann@m1"})
     assert harness.host.explain_distrust(harness.lead().seen().group_of(PAY.id)) == ""
 
@@ -435,13 +494,6 @@ def test_a_plugin_with_several_hooks_is_held_by_its_filter_only():
     harness = start({"house": House()}, PAY)
     harness.create(*tasks_of(PAY, 2))
     assert harness.on() == {"n0": 0, "n1": 1, "n2": 1}
-
-
-def test_terms_count_as_hard_until_the_plugin_has_given_only_soft_ones():
-    harness = start({"taste": plugin("swarmlab_affinity", lambda: apart("pay", "pay", hard=False))}, lead=False)
-    assert harness.host.has_hard_rules("taste")
-    harness.lead().create(PAY, *tasks_of(PAY, 1))
-    assert not harness.host.has_hard_rules("taste")
 
 
 def test_the_fallback_places_tasks_while_the_score_of_the_strategy_is_paused():
@@ -488,29 +540,20 @@ def test_an_invalid_label_that_nobody_has_refused_is_no_fault_of_the_affinity_pl
 
 
 @pytest.mark.parametrize(
-    ("terms", "pending"),
+    "terms",
     [
-        ([Term(node='disk == "ssd"', avoid=False)], 2),
-        ([apart("pay", "pay"), Term(node='disk == "ssd"', avoid=False, hard=False)], 2),
-        ([Term(service="shop", avoid=False, most=2)], 2),
-        (["node.labels.a/b==1"], 2),
-        ([apart("pay", "pay"), "node.labels.a/b==1 weight=1"], 2),
-        (["node.labels.disk=ssd"], 2),
-        (["node.labels.weight=1"], 2),
-        (["disk==ssd decides=no"], 2),
-        (["node.labels.disk==ssd else weight==heavy"], 2),
-        ([apart("pay", "pay"), "disk==ssd weight=1"], 2),
-        ([Term(node='disk == "ssd"', avoid=False, hard=False)], 0),
-        (["disk==ssd weight=1"], 0),
-        (["disk==ssd decides=yes"], 0),
-        (['disk==ssd decides="yes"'], 0),
-        ([" "], 0),
+        [Term(node='disk == "ssd"', avoid=False)],
+        [Term(node='disk == "ssd"', avoid=False, hard=False)],
+        [Term(service="shop", avoid=False, most=2)],
+        ["node.labels.disk=ssd"],
+        [apart("pay", "pay"), "disk==ssd weight=1"],
+        [" "],
     ],
 )
-def test_a_hard_term_holds_its_service_also_if_the_first_answer_is_invalid(terms, pending):
+def test_an_invalid_first_answer_holds_its_service(terms):
     harness = start({"rule": plugin("swarmlab_affinity", lambda group: terms)}, PAY)
     harness.create(*tasks_of(PAY, 2))
-    assert len(harness.pending()) == pending
+    assert len(harness.pending()) == 2
 
 
 INVALID_FOR_PAY = {"rule": plugin("swarmlab_affinity", lambda group: Term(owner="pay", node="a/b == 1", avoid=False))}
@@ -526,4 +569,3 @@ def test_a_strict_host_reports_an_invalid_term_of_a_service_that_it_lacks():
     harness = SchedulerHarness(NODES, [SHOP], host=Host(Host.load("spread").strategy, INVALID_FOR_PAY, strict=True))
     with pytest.raises(PluginError, match=r"the key 'node\.labels\.a/b' is not valid"):
         harness.create(*tasks_of(SHOP, 2))
-    assert "rule" not in harness.host.hard_terms, "a fault ends the run, so no history is needed"

@@ -132,6 +132,8 @@ class SlowCluster:
     def start(self, hooks, replicas):
         """`hooks`: {name of a plugin: (hook, function)}. `replicas`: {name of a service: its tasks}."""
         plugins = {name: plugin(*hook) for name, hook in hooks.items()}
+        if "taste" in plugins:
+            plugins["taste"].has_only_soft_terms = True
         host = Host(Host.load("spread").strategy, plugins, watch=self.runner, limits=FaultPolicy(hook=api.seconds(5)))
         services = [a_service(name, count) for name, count in replicas.items()]
         self.harness = SchedulerHarness([a_node("n0"), a_node("n1")], services, host=host, hurried=True)

@@ -95,25 +95,9 @@ def to_limits(given: object) -> list[Limit]:
     return [_with_arrays(check_type(each, Limit), places=int, room=int, have=int) for each in _to_list(given)]
 
 
-class GivenTerms(api.Value, frozen=True):
-    """`Terms` in which a text that does not parse is kept: the host must see a hard term before it fails."""
-
-    terms: tuple[Term | str, ...] = ()
-
-
-def to_given_terms(given: object) -> GivenTerms:
+def to_terms(given: object) -> Terms:
     """Return the result of `swarmlab_affinity`: `Terms`, or one or several terms, also as texts."""
-    entries = _to_list(given.terms if isinstance(given, Terms | GivenTerms) else given)
-    return GivenTerms(tuple(map(_to_term_or_text, entries)))
-
-
-def _to_term_or_text(given: object) -> Term | str:
-    try:
-        return to_term(given)
-    except InvalidResult:
-        if not isinstance(given, str):
-            raise
-        return str(given)
+    return Terms(tuple(map(to_term, _to_list(given.terms if isinstance(given, Terms) else given))))
 
 
 def to_term(given: object) -> Term:
@@ -204,7 +188,7 @@ CONVERSIONS: Mapping[str, Callable[[object], object]] = {
     "swarmlab_scale_down": to_scores,
     "swarmlab_filter": to_refusals,
     "swarmlab_limit": to_limits,
-    "swarmlab_affinity": to_given_terms,
+    "swarmlab_affinity": to_terms,
     "swarmlab_cost": lambda given: _to_array(given, float),
 }
 

@@ -58,7 +58,7 @@ _FLAGS = {
 #: Beginning of the names of the packages that `plugin new` writes.
 PACKAGE_PREFIX = "swarmlab_"
 #: Variables of a plugin without which its hooks would be called or judged otherwise.
-_DECLARATIONS = ("aim", "is_simulation_only", "is_site_model", "rebalance_every")
+_DECLARATIONS = ("aim", "has_only_soft_terms", "is_simulation_only", "is_site_model", "rebalance_every")
 #: Those that allow calls to be skipped, and so must be true for all its hooks.
 _SHORTCUTS = ("is_stateless", "is_static")
 #: Plugins that every cluster uses.

@@ -267,6 +267,11 @@ def is_site_model(plugin: object) -> bool:
     return getattr(plugin, "is_site_model", False) is True
 
 
+def has_only_soft_terms(plugin: object) -> bool:
+    """Return whether a plugin declares that all its affinity terms are soft, so that tasks may do without them."""
+    return getattr(plugin, "has_only_soft_terms", False) is True
+
+
 def is_simulation_only(plugin: object) -> bool:
     """Return whether a plugin declares that it needs what a live cluster cannot do."""
     return getattr(plugin, "is_simulation_only", False) is True

@@ -13,6 +13,7 @@ from swarmlab.plugin import (
     Term,
 )
 from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
+from swarmlab.scheduling.facts.task_states import UNCHECKED
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 
 #: Target of a term: the name or id of a service, or the key and value of a service label.
@@ -25,7 +26,7 @@ class AffinityIndex:
     """Affinity terms of all services, updated with each change of a service.
 
     A plugin's terms depend only on the group and the plugin's options, so plugins are called once for each change of a
-    service.
+    service. If a call fails, the last valid terms of that service still bind the others.
     """
 
     def __init__(self) -> None:
@@ -45,6 +46,8 @@ class AffinityIndex:
         self._terms: dict[api.ServiceId, tuple[PluginTerm, ...]] = {}
         #: {target: {service: its terms about the target}}
         self._by_target: dict[_Target, dict[api.ServiceId, list[PluginTerm]]] = {}
+        #: {plugin: error} if it has given no valid terms for a service with tasks. They may bind any other service.
+        self.binding_errors: dict[str, str] = {}
         #: A pending task may need to be near a task of another service.
         self.has_attraction = False
         #: A service has a term of `apart`.
@@ -68,18 +71,23 @@ class AffinityIndex:
             self._changed = {service.id for service in snapshot.services()}
         if not self._changed:
             return
-        incomplete = set()
+        incomplete, self.binding_errors = set(), {}
         for service_id in sorted(self._changed):
             self._remove(service_id)
             service = snapshot.service(service_id)
-            if service is not None:
-                name, labels = service.spec.annotations.name, service.spec.annotations.labels
-                host.plugin_notes.names.add_known("service", (service_id, name, to_short_name(name, labels)))
-                host.plugin_notes.names.add_known("service label", labels)
-            if service is not None and host.hooks.affinities:
-                self._add(service, host.affinity(group_of_service(service, 1), view))
+            if service is None:
+                host.valid_terms.pop(service_id, None)
+                continue
+            name, labels = service.spec.annotations.name, service.spec.annotations.labels
+            host.plugin_notes.names.add_known("service", (service_id, name, to_short_name(name, labels)))
+            host.plugin_notes.names.add_known("service label", labels)
+            if host.hooks.affinities:
+                terms = host.affinity(group_of_service(service, 1), view)
+                if not (host.caller.strict or host.unloaded_rules):
+                    terms += self._replace_failed(service, terms, host, snapshot)
+                self._add(service, terms)
                 # Terms are missing, so the plugins are called again next time.
-                if host.unloaded_rules or host.caller.find_errors("swarmlab_affinity", service.spec.annotations.name):
+                if host.unloaded_rules or host.caller.find_errors("swarmlab_affinity", name):
                     incomplete.add(service_id)
         self._changed = incomplete
         self.has_rivals = any(term.owner and term.avoid for terms in self._terms.values() for _, term in terms)
@@ -90,6 +98,20 @@ class AffinityIndex:
             for _, term in terms
             for choice in (term, *term.otherwise)
         )
+
+    def _replace_failed(
+        self, service: api.Service, terms: Sequence[PluginTerm], host: Host, snapshot: Snapshot
+    ) -> tuple[PluginTerm, ...]:
+        """Return the last valid terms of the plugins that have failed for the service. Store the others."""
+        errors = host.find_hard_errors("swarmlab_affinity", service.spec.annotations.name)
+        valid = host.valid_terms.setdefault(service.id, {})
+        for hook in host.hooks.affinities:
+            if hook.plugin not in errors:
+                valid[hook.plugin] = [term for plugin, term in terms if plugin == hook.plugin]
+        for plugin, error in errors.items():
+            if plugin not in valid and any(_relies_on(task, plugin) for task in snapshot.tasks_of(service.id)):
+                self.binding_errors[plugin] = error
+        return tuple((plugin, term) for plugin in errors for term in valid.get(plugin, ()))
 
     @property
     def services_with_terms(self) -> Set[api.ServiceId]:
@@ -192,6 +214,12 @@ class AffinityIndex:
         for _, term in self._terms.pop(service_id, ()):
             for target in _targets_of_term(term):
                 _drop(self._by_target, target, service_id)
+
+
+def _relies_on(task: api.Task, plugin: str) -> bool:
+    """Return whether the task is on a node, and was not placed while the plugin was disabled."""
+    is_placed = api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING
+    return is_placed and plugin not in task.annotations.labels.get(UNCHECKED, "").split(",")
 
 
 def _targets_of_term(term: Term) -> tuple[_Target, ...]:

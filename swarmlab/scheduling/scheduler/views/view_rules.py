@@ -111,7 +111,8 @@ class PlacementRules(StoreReads):
             return ()
         blocks, refusals = root.failed_rules.get(group.id, (None, ()))
         if blocks != host.caller.blocks:
-            refusals = to_refusals(host.find_failed_rules(group), len(self.table), self.snapshot)
+            errors = root.affinity_index.binding_errors | host.find_failed_rules(group)
+            refusals = to_refusals(errors, len(self.table), self.snapshot)
             root.failed_rules[group.id] = host.caller.blocks, refusals
         if refusals:
             host.awaits_rule = True

@@ -37,7 +37,7 @@ HARD = {
 }
 SOFT = {
     "score": "def swarmlab_score(node):\n    return node.id != CLOSED",
-    "term": "def swarmlab_affinity():\n    return apart('web', 'web', hard=False)",
+    "term": "def swarmlab_affinity():\n    return apart('web', 'web', hard=False)\nhas_only_soft_terms = True",
 }
 WEB = a_service("web", 9)
 
@@ -139,25 +139,9 @@ def test_a_plugin_without_hard_rules_stops_no_task(start_cluster, rule):
     assert cluster.start("new").node_id
 
 
-def test_terms_count_as_hard_until_the_plugin_has_given_any(start_cluster):
-    cluster = start_cluster("def swarmlab_affinity():\n    return apart('later', 'later')")
-    with pytest.raises(PluginError, match="stay pending"):
-        cluster.reload("typo")
-
-
-def test_a_hard_term_counts_before_its_service_exists(start_cluster):
-    cluster = start_cluster(SOFT["term"] + ", apart('db', 'db')")
+def test_terms_count_as_hard_without_a_declaration(start_cluster):
+    cluster = start_cluster("def swarmlab_affinity():\n    return apart('web', 'web', hard=False)")
     cluster.start("before")
-    with pytest.raises(PluginError, match="stay pending"):
-        cluster.reload("typo")
-
-
-def test_a_hard_term_still_counts_after_a_later_soft_one(start_cluster):
-    cluster = start_cluster("def swarmlab_affinity():\n    return apart('web', 'web', hard=Path('hard').exists())")
-    Path("hard").touch()
-    cluster.start("first")
-    Path("hard").unlink()
-    cluster.harness.create(api_service := a_service("api", 1), a_task("second", api_service))
     with pytest.raises(PluginError, match="stay pending"):
         cluster.reload("typo")
 

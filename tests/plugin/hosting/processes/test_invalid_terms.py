@@ -10,25 +10,18 @@ from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 PLUGIN = """from swarmlab.plugin import apart, hookimpl
-
+has_only_soft_terms = {}
 @hookimpl
 def swarmlab_affinity(service):
-    return {}
+    return 'node.labels.disk=ssd weight=1'
 """
 WEB = a_service("web", 2)
 
 
-@pytest.mark.parametrize(
-    ("answer", "pending"),
-    [
-        ("'node.labels.disk=ssd'", 2),
-        ("apart('web', 'web'), 'node.labels.disk=ssd weight=1'", 2),
-        ("'node.labels.disk=ssd weight=1'", 0),
-    ],
-)
-def test_only_a_hard_term_holds_the_service_and_the_error_names_the_line(tmp_path, answer, pending):
+@pytest.mark.parametrize(("is_soft", "pending"), [(False, 2), (True, 0)])
+def test_it_holds_the_service_unless_declared_soft_and_the_error_names_the_line(tmp_path, is_soft, pending):
     file = tmp_path / "mine.py"
-    file.write_text(PLUGIN.format(answer))
+    file.write_text(PLUGIN.format(is_soft))
     with closing(PluginProcess(time.monotonic_ns)) as process:
         host = Host.load("spread", [str(file)], watch=process)
         harness = SchedulerHarness([a_node("n1"), a_node("n2")], WEB, host=host)
