@@ -66,12 +66,14 @@ def test_an_export_with_another_order_is_refused_even_in_a_long_table() -> None:
 @pytest.mark.parametrize(
     ("lines", "note"),
     [
-        ((f"{JOBS},", f"{A},", f"{B},rerun", ",,,,checked by Ann", f"{C},", f"{D},"), "t.csv:4"),
+        ((f"{JOBS},", f"{A},", f"{B},rerun", ",,,,checked by Ann", f"{C},", f"{D},"), "the first in line 4"),
         ((f"{JOBS},remark", f"{A},", f"{B},", f"{C},", f"{D},", ",,,,42"), "t.csv:6"),
         ((JOBS, A, B, ",,,,,checked by Ann", C, D), "t.csv:4"),
         ((JOBS, A, f"{B},rerun", JOBS, f"{C},,ask Ann", D), "after the last column are not read; the first in line 3"),
         ((JOBS, ",s,s,cores", A, B, C, D), "line 2 is a row of units"),
         ((JOBS, "name,[s],(in seconds),#", A, B, JOBS, "name,[s],(in seconds),#", C, D), "lifetime in seconds"),
+        ((JOBS, ",-,hh:mm:ss,count", A, B, C, D), "line 2 is a row of units"),
+        (("```csv", JOBS, A, B, C, D, "```"), "t.csv:7"),
         ((JOBS, A, B, C, D, "Suma,,180,8"), "t.csv:6"),
         ((JOBS, A, B, C, D, "Suma,,,8"), "t.csv:6"),
         ((JOBS, A, B, "Suma,,90,", JOBS, C, D, "Suma,,90,"), "t.csv:8"),
@@ -94,6 +96,18 @@ def test_annotated_nodes() -> None:
     assert [(machine.name, machine.resources.memory_bytes >> 30) for machine in machines] == [("a", 8), ("b", 16)]
 
 
+@pytest.mark.parametrize(("cpus", "machines"), [(8, 2), (4, 3)])
+def test_a_machine_may_have_the_name_of_a_sum(cpus: int, machines: int) -> None:
+    file = save("name,cpus,memory", "a,4,8GiB", "b,4,8GiB", f"Soma,{cpus},16GiB", "Moyenne,4,8GiB")
+    assert len(open_cluster(file).machines) == machines
+
+
+def test_a_remark_in_a_list_is_no_endless_task() -> None:
+    file = save("task,lifetime,", "a,5,rerun", ",,checked", "b,6,")
+    assert (open_trace(file).lifetime // api.SECOND).tolist() == [5, 6]
+    assert len(open_trace(save("task,,cpus", "a,5,1", ",6,") + "?lifetime=2")) == 2
+
+
 def test_a_row_of_units_sets_the_units() -> None:
     file = save(JOBS, ",s,min,millicores", "a,5,2,3000")
     assert list_jobs(open_trace(file)) == [("a", 5, 120, 3)]
@@ -107,6 +121,7 @@ def test_a_row_of_units_sets_the_units() -> None:
     [
         (JOBS, ",s,weeks,cores", A),
         (JOBS, "x,s,60,1", A),
+        (JOBS, "x,-,-,-", A),
         (JOBS, A, "b,10,30,,rerun"),
         (JOBS, A, "b,10,0,5,2,rerun"),
         (JOBS, A, "b,10,30,2,arrival,lifetime,9"),
@@ -126,6 +141,17 @@ def test_a_row_of_units_sets_the_units() -> None:
 def test_a_row_that_may_be_a_task_is_refused(lines: tuple[str, ...]) -> None:
     with pytest.raises(api.InvalidSpec, match=r"1 of . rows cannot be read"):
         open_trace(save(*lines))
+
+
+def test_a_surplus_cell_in_each_row_is_no_remark() -> None:
+    with pytest.raises(api.InvalidSpec, match="5 cells, wanted: 4"):
+        open_trace(save("job,arrival,cpus,user", "a,0,1,5,ann", "b,0,2,5,bob"))
+
+
+@pytest.mark.parametrize("header", [SACCT, "name,cpus,memory,rack"])
+def test_a_header_alone(header: str) -> None:
+    with pytest.raises(api.InvalidSpec, match="no row below the header"):
+        open_trace(save(header))
 
 
 def to_fixed_width(*lines: str) -> list[str]:

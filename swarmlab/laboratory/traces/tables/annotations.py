@@ -14,18 +14,23 @@ _UNITS: dict[str, Container[str]] = {
     "gpu": CPU_UNITS,
 }
 #: Words in a row of units that change no number.
-_NO_UNIT = re.compile(r"-*|#|count|number|int|n|units?|v?cpu|core|gpus?|devices|utc|date|time|[-ymdhst:./ ]{5,}")
+_NO_UNIT = re.compile(r"#|count|number|int|n|units?|v?cpu|core|gpus?|devices|utc|date|time|[-ymdhst:./ ]{5,}")
 
 
 def read_units(cells: dict[str, str]) -> dict[str, str]:
-    """Return {column: unit} if {column: cell} is a row of units, such as `,s,min,cores`; otherwise nothing."""
+    """Return {column: unit} if {column: cell} is a row of units, such as `,s,min,cores`; otherwise nothing.
+
+    A word such as `count` or `UTC` gives an empty unit.
+    """
     units = {}
     for column, cell in cells.items():
         word = cell.lower().strip("[]() ").removeprefix("in ")
         if word in _UNITS.get(column, ()):
             units[column] = word
-        elif column in _UNITS and not _NO_UNIT.fullmatch(word):
-            return {}
+        elif column in _UNITS and word.strip("-"):
+            if not _NO_UNIT.fullmatch(word):
+                return {}
+            units[column] = ""
     return units
 
 
@@ -35,8 +40,7 @@ def cut_annotations(rows: Sequence[list[str]], header: Sequence[str]) -> list[in
     A stray separator also adds a cell. A remark differs from that only after a column of numbers.
     """
     width = len(header)
-    last_cells = (row[-1] for row in rows if len(row) == width and row != header)
-    has_numbers = all(map(_is_number, last_cells))
+    has_numbers = {_is_number(row[-1]) for row in rows if len(row) == width and row != header} == {True}
     remarked = []
     for place, row in enumerate(rows):
         surplus = row[width:]

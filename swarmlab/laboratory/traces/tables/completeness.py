@@ -20,8 +20,11 @@ LONG_TABLE_LOSS = 0.01
 TOTALS = frozenset({
     *("total", "totals", "sum", "average", "mean", "summe", "gesamt", "gesamtsumme", "gesamtergebnis", "insgesamt"),
     *("totale", "totaal", "totalt", "total général", "razem", "celkem", "összesen", "yhteensä", "toplam"),
+    *("moyenne", "mittelwert", "durchschnitt", "promedio"),
     *("итого", "всего", "合計", "合计", "総計", "总计", "總計", "합계"),
 })  # fmt: skip
+#: Machines have such names, too, so these label a total only beside the sum of the CPUs.
+_SUMS = frozenset({"somme", "suma", "summa", "soma", "somma", "som"})
 #: Unlike `sum` or `mean`, this is not the name of a task in any row.
 _TOTAL = re.compile(r"(grand |sub)?totals?( [a-z ]+)?:?( ?\(.*\):?| [0-9]+ [a-z]+)?", re.IGNORECASE)
 #: A line of another form: a total such as `Total: 30 jobs`, the footer of a database, or a mark of the end.
@@ -33,8 +36,8 @@ _FOOTER = re.compile(
 _ORIGIN = re.compile(
     r"((last )?(updated|modified|created|generated|exported)|as of|source:|notes?:):? .*", re.IGNORECASE
 )
-#: Or the Ctrl-Z with which DOS ends a file.
-_RULE = re.compile(r"[-=+_: \x1a]*")
+#: Or a code fence of Markdown, or the Ctrl-Z with which DOS ends a file.
+_RULE = re.compile(r"[-=+_: `\x1a]*")
 #: `#N/A`, `#REF!` and `####` are cells that a spreadsheet could not compute or show.
 _COMMENT = re.compile(r"(?!#(N/A|[A-Z/0]+[!?]|#+)$)(#|//).*", re.DOTALL)
 #: The id of a step, in a row of `sacct` whose other cells are damaged.
@@ -167,7 +170,8 @@ def find_totals(table: TextTable) -> list[bool]:
     totals = [any(map(_TOTAL.fullmatch, row)) for row in rows]
     for place in reversed(range(len(rows))):
         label = next(filter(None, rows[place]), "")
-        totals[place] |= label.lower().rstrip(":") in TOTALS
+        word = label.lower().rstrip(":")
+        totals[place] |= word in TOTALS or (word in _SUMS and _is_last_sum(table, table.peek("cpus")[: place + 1]))
         if not totals[place]:
             break
     return totals

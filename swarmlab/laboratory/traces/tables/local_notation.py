@@ -60,8 +60,8 @@ def use_unit_row(table: TextTable) -> None:
             f"{table.path}:{table.lines[others[0]]}: other units than in line {table.lines[0]}, "
             "wanted: one table in each file; join the files with +"
         )
-    used = ", ".join(f"{table.titles[column]} in {table.units[column][0]}" for column in units)
-    table.remark(f"line {table.lines[0]} is a row of units; the table is read with {used}")
+    used = [f"{table.titles[column]} in {table.units[column][0]}" for column in units if units[column]]
+    table.remark("; ".join([f"line {table.lines[0]} is a row of units", *used]))
     table.remove_rows(rows)
 
 

@@ -394,7 +394,7 @@ class TextTable:
         for remark, code in self._remarks.items():
             left_out.note(f"{self.path}: {remark}", code)
         if not self.good.any() and (left_out.rows or not may_be_empty):
-            if self._remarks and not left_out.rows:
+            if len(self) and not left_out.rows:
                 raise api.InvalidSpec(f"{self.path}: no row is left; {'; '.join(self._remarks)}")
             if not left_out.rows:
                 raise api.InvalidSpec(f"{self.path}: no row below the header")

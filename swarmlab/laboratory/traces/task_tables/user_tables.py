@@ -109,6 +109,7 @@ def read_user_table(path: Path, name: str, settings: TableSettings, left_out: Sk
         is_bound = find_upper_bound(header, table.headers.values())
         table.units[column] = names.unit(column, "" if is_bound else header)
     table.is_public = False
+    _remove_remarks(table)
     use_unit_row(table)
     if has_needed or detect_table(start):
         _drop_namesakes(table)
@@ -141,6 +142,20 @@ def _read_grid(path: Path, settings: TableSettings, left_out: SkippedRows) -> Te
     table.units["lifetime"] = settings.columns["lifetime"].unit, ""
     rewrite_cells(table, may_guess=False)
     return table
+
+
+def _remove_remarks(table: TextTable) -> None:
+    """Remove the rows that have text only in columns without a header. In a list, they would be endless tasks."""
+    spare = [column for column, header in table.headers.items() if not header]
+    named = [column for column, header in table.headers.items() if header]
+    if not table.has_header or table.settings.columns:  # A setting may name such a column by its number.
+        return
+    remarked = {row for column in spare for row, cell in enumerate(table.peek(column)) if cell}
+    if rows := {row for row in remarked if not any(table.peek(column)[row] for column in named)}:
+        table.remark(
+            f"rows left out: {len(rows):,}, remarks in a spare column; the first in line {table.lines[min(rows)]}"
+        )
+        table.remove_rows(rows)
 
 
 def _is_complete(start: str, names: ColumnNames) -> bool:
