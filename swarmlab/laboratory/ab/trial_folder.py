@@ -99,7 +99,10 @@ class TrialFolder:
             raise api.StateError(f"{self._directory}: cannot write the results: {error.strerror}") from error
 
     def finish(self) -> None:
-        """Write the tables of all runs. Raises StateError."""
+        """Write the tables of all runs. Without any run, those of an earlier test stay. Raises StateError."""
+        if not self._folders:
+            self.begin()
+            return
         self._write_runs()
         directory, keys = self._directory, self._list_keys()
         try:

@@ -212,7 +212,7 @@ def test_an_unfinished_trace_is_refused_under_the_name_of_its_format():
         open_trace("csv:site1?thin=0.5")
 
 
-def test_an_interrupted_run_keeps_the_older_log_but_stores_that_of_its_results(monkeypatch):
+def interrupt_runs(monkeypatch):
     play = TraceRun._play_until_all_start
 
     def interrupt(self):
@@ -220,10 +220,35 @@ def test_an_interrupted_run_keeps_the_older_log_but_stores_that_of_its_results(m
         raise KeyboardInterrupt
 
     monkeypatch.setattr(TraceRun, "_play_until_all_start", interrupt)
+
+
+def test_an_interrupted_run_keeps_the_older_log_but_stores_that_of_its_results(monkeypatch):
+    interrupt_runs(monkeypatch)
     Path("log").write_text("older")
     assert run(f"sim run {RUN} --log log").code == run(f"sim run {RUN} --output out").code == Exit.INTERRUPTED
     assert Path("log").read_text() == "older"
     assert Path("out/decisions.jsonl").read_text().endswith("}\n")
+
+
+def test_an_interrupted_run_replaces_only_an_interrupted_one(monkeypatch):
+    run(f"sim run {RUN} --output whole")
+    older = read_files("whole")
+    interrupt_runs(monkeypatch)
+    result = run(f"sim run {RUN} --output whole", 2)
+    assert (result.code, read_files("whole")) == (Exit.INTERRUPTED, older)
+    assert "whole keeps its earlier results" in result.err
+    for n in 1, 2:
+        run(f"sim run {RUN} --output part", n)
+        assert load_result("part").run.workload == f"poisson:tasks={n}0"
+
+
+@pytest.mark.slow
+def test_a_test_without_a_finished_run_keeps_the_earlier_one(monkeypatch):
+    run(f"{AB} --output study")
+    older = read_files("study")
+    interrupt_runs(monkeypatch)
+    assert run(f"{AB} --output study --no-cache", 2).code == Exit.INTERRUPTED
+    assert read_files("study") == older
 
 
 def test_a_new_search_may_follow_a_failed_one_but_no_finished_one():

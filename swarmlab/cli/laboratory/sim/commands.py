@@ -41,7 +41,7 @@ def run(options: argparse.Namespace) -> int:
             setattr(options, flag, fill_seed(text, options.seed or 0))
     _check_flags(options)
     _prepare_debugging(options)
-    from swarmlab.laboratory.experiment.execution.results import DECISIONS, RUN_COLUMNS, save
+    from swarmlab.laboratory.experiment.execution.results import DECISIONS, RUN_COLUMNS
     from swarmlab.laboratory.experiment.run_host import check_move_settings
     from swarmlab.laboratory.traces.notes import ABOUT_MOVES
 
@@ -62,7 +62,7 @@ def run(options: argparse.Namespace) -> int:
                 # The file is opened here, because the results of an interrupted run include its log.
                 with open_output(scratch / DECISIONS) as file:
                     results, summaries = _simulate(runs, file, export, end_state, options)
-                save(results[0], directory, scratch / DECISIONS)
+                _save_results(results[0], directory, scratch / DECISIONS)
         if export is not None:
             export.write([result.log_sha256 for result in results], None if summaries else results[0])
     explanations = end_state.explanations
@@ -92,6 +92,16 @@ def run(options: argparse.Namespace) -> int:
         print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the run", file=sys.stderr)
         return Exit.INTERRUPTED
     return Exit.OK
+
+
+def _save_results(result: RunResult, directory: Path, log: Path) -> None:
+    """Write the results of --output, unless an interrupted run would replace a finished one."""
+    from swarmlab.laboratory.experiment.execution.results import has_finished_run, save
+
+    if result.done < 1 and has_finished_run(directory):
+        print_line(f"Note: {directory} keeps its earlier results, since this run was interrupted", error=True)
+    else:
+        save(result, directory, log)
 
 
 def _prepare_debugging(options: argparse.Namespace) -> None:

@@ -182,6 +182,14 @@ def _to_tables(outcome: RunResult) -> dict[str, ResultTable]:
     return tables
 
 
+def has_finished_run(directory: Path) -> bool:
+    """Return whether a directory has the results of a run that was not interrupted."""
+    try:
+        return msgspec.json.decode((directory / MANIFEST).read_bytes(), type=Manifest).done == 1
+    except OSError, msgspec.DecodeError:
+        return False
+
+
 def load(directory: PathArgument) -> RunResult:
     """Return the `RunResult` that `swarmlab sim run --output DIR` has written.
 
