@@ -26,7 +26,7 @@ type OutputTarget = Path | IO[bytes]
 
 #: Characters of a file's name in that of its draft. A name has at most 255 bytes, and a character up to 4.
 _NAME_LENGTH = 50
-_STDOUT = 1
+_STANDARD_STREAMS = (1, 2)
 
 
 class OutputError(OSError, StateError):
@@ -165,7 +165,7 @@ class _RawOutput(io.FileIO):
 
 
 class _StandardOutput(_RawOutput):
-    """Standard output under a file name. A closed pipe discards the bytes, as it does those of `print`."""
+    """Standard output or error under a file name. A closed pipe discards the bytes, as it does those of `print`."""
 
     @override
     def write(self, data: Buffer) -> int:
@@ -178,11 +178,12 @@ class _StandardOutput(_RawOutput):
 
 
 def _open_stream(path: Path) -> _RawOutput:
-    descriptor = os.open(path, os.O_WRONLY | os.O_TRUNC)
-    with suppress(OSError):  # The process has no standard output.
-        if os.path.sameopenfile(descriptor, _STDOUT):
-            return _StandardOutput(descriptor, path)
-    return _RawOutput(descriptor, path)
+    for standard in _STANDARD_STREAMS:
+        with suppress(OSError):  # The process has no such stream.
+            if os.path.samestat(path.stat(), os.fstat(standard)):
+                # Opening it again would truncate a redirected file, and `print` would then overwrite the bytes.
+                return _StandardOutput(os.dup(standard), path)
+    return _RawOutput(os.open(path, os.O_WRONLY | os.O_TRUNC), path)
 
 
 @contextmanager

@@ -151,15 +151,23 @@ def test_standard_output_stays_the_same_file(capfd):
     assert capfd.readouterr().out == "new"
 
 
+@pytest.mark.parametrize(("descriptor", "name"), [(1, "/dev/stdout"), (2, "/dev/stderr")])
+def test_a_redirected_standard_stream_loses_nothing(descriptor, name, capfd):
+    os.write(descriptor, b"before ")
+    write_output(Path(name), b"new")
+    os.write(descriptor, b" after")
+    assert capfd.readouterr()[descriptor - 1] == "before new after"
+
+
 def test_standard_output_may_be_closed_but_not_full(monkeypatch):
     reader, writer = os.pipe()
-    monkeypatch.setattr(output_files, "_STDOUT", writer)
+    monkeypatch.setattr(output_files, "_STANDARD_STREAMS", [writer])
     with open_output(Path(f"/dev/fd/{writer}")) as file:
         os.close(reader)
         file.write(b"discarded")
     os.close(writer)
     with Path("/dev/full").open("wb") as full:
-        monkeypatch.setattr(output_files, "_STDOUT", full.fileno())
+        monkeypatch.setattr(output_files, "_STANDARD_STREAMS", [full.fileno()])
         with pytest.raises(OutputError, match="No space"):
             write_output(Path("/dev/full"), b"new")
 
