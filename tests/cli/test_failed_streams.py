@@ -72,6 +72,15 @@ def test_a_deployment_finishes_without_a_reader(ground, closed):
     assert (done.returncode, len(list(ground.view.services()))) == (Exit.OK, 6)
 
 
+@pytest.mark.parametrize(
+    ("word", "redirection", "code"), [("--version", ">&-", Exit.OK), ("nonsense", "2>&-", Exit.USAGE)]
+)
+def test_a_closed_descriptor_discards_the_output(word, redirection, code):
+    words = ["sh", "-c", f'exec "$@" {redirection}', "sh", *SWARMLAB, word]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (code, "", "")
+
+
 def test_an_error_keeps_its_code_without_a_reader(closed):
     assert run("nonsense", closed, closed).returncode == Exit.USAGE
 

@@ -4,8 +4,10 @@ A deployment must not stop halfway because `head` has read enough, or because th
 """
 
 import io
+import os
 import sys
 from collections.abc import Buffer
+from pathlib import Path
 from typing import TextIO, override
 
 STDOUT, STDERR = 1, 2
@@ -28,10 +30,17 @@ class _DiscardingFile(io.FileIO):
 
 def guard_standard_streams() -> None:
     """Replace both streams with ones that raise no write error. A stream that the program has redirected stays."""
+    # Python has no stream for a descriptor that was closed at the start, as by `>&-`.
+    sys.stdout = sys.stdout or _open_null_device()
+    sys.stderr = sys.stderr or _open_null_device()
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout is sys.__stdout__:
         sys.stdout = _guard(sys.stdout)
     if isinstance(sys.stderr, io.TextIOWrapper) and sys.stderr is sys.__stderr__:
         sys.stderr = _guard(sys.stderr)
+
+
+def _open_null_device() -> TextIO:
+    return Path(os.devnull).open("w", encoding="utf-8", errors="backslashreplace")
 
 
 def _guard(stream: io.TextIOWrapper) -> TextIO:
