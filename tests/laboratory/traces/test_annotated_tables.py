@@ -238,3 +238,16 @@ def test_a_date_that_is_valid_in_one_order(first: str, second: str, hours: int) 
 def test_other_dates_are_ambiguous(dates: tuple[str, ...]) -> None:
     with pytest.raises(api.InvalidSpec, match="day and month could be either"):
         open_trace(save("time,service,cpus", *(f"{date},web,1" for date in dates)))
+
+
+@pytest.mark.parametrize("separator", ["|", ",", " "])
+def test_a_job_may_be_named_like_the_command(separator: str) -> None:
+    times = ["2026-03-01T00:00:00", "2026-03-01T00:01:00", "2026-03-01T00:02:00"]
+    rows = [["JobName", "JobID", "Submit", "Start", "End", "Elapsed", "AllocCPUS"]]
+    rows += [[name, str(job), *times, "00:01:00", "2"] for job, name in enumerate(["a", "sacct -X", "run sacct -P"], 1)]
+    if separator == " ":
+        rows = [[cell.rjust(19) for cell in row] for row in rows]
+        rows.insert(1, ["-" * 19] * 7)
+    command = f"$ sacct -S {times[0]} --endtime={times[2]} -o JobName,JobID,Submit,Start,End,Elapsed,AllocCPUS"
+    Path("log.txt").write_text("\n".join([command, *map(separator.join, rows), ""]))
+    assert len(open_trace("log.txt").at) == 3

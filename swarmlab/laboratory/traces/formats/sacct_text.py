@@ -11,6 +11,9 @@ from swarmlab.laboratory.traces.tables.tables import TOP
 _DASHES = re.compile(r"[ \t]*-+(?: +-+)+\s*")
 #: The command after a shell prompt. Its options look like a header.
 _COMMAND = re.compile(r"(?![0-9])([^,;|\t]* )?sacct -")
+_TIME_OPTION = re.compile(r"(-[SE]|--(start|end)[a-z]*)[= '\"]*[-0-9/]+")
+#: The end of a date, and its time of day.
+_JOB_TIME = re.compile("[0-9][T ][0-9]{1,2}:[0-9]{2}")
 #: A shell prompt such as `[ann@login ~]$` or `$`.
 _PROMPT = re.compile(r"(\(\S+\) )?(\[?[\w.-]+@[^|]*?[$#%>](\s|$)|[$%]\s*$)")
 #: Columns that users fill, also with "|" and line breaks.
@@ -32,7 +35,7 @@ _FORMS = {
 
 def to_table_lines(lines: Iterable[str]) -> Iterator[str]:
     """Yield a line of CSV for each line. Tables that `sacct` has not printed stay as they are."""
-    lines = ("$\n" if _COMMAND.match(line) else line for line in lines)
+    lines = ("$\n" if _is_command(line) else line for line in lines)
     top = list(islice(lines, TOP))
     if dashes := next(filter(_DASHES.fullmatch, top), None):
         spans = [match.span() for match in re.finditer("-+", dashes)]
@@ -46,6 +49,11 @@ def to_table_lines(lines: Iterable[str]) -> Iterator[str]:
             yield from _quote_free_text(chain(top[place + 1 :], lines), headers)
             return
     yield from chain(top, lines)
+
+
+def _is_command(line: str) -> bool:
+    """Return whether a line is a call of `sacct`, and not a job that has such a call in its name."""
+    return bool(_COMMAND.match(line)) and not _JOB_TIME.search(_TIME_OPTION.sub("", line))
 
 
 def _quote_free_text(lines: Iterable[str], headers: Sequence[str]) -> Iterator[str]:
