@@ -230,6 +230,15 @@ def test_an_interrupted_run_keeps_the_older_log_but_stores_that_of_its_results(m
     assert Path("out/decisions.jsonl").read_text().endswith("}\n")
 
 
+def test_an_interrupted_run_keeps_the_older_export(monkeypatch):
+    assert run(f"sim run {RUN} --export openmetrics series").code == Exit.OK
+    older = Path("series").read_text()
+    interrupt_runs(monkeypatch)
+    result = run(f"sim run {RUN} --export openmetrics series", 2)
+    assert (result.code, Path("series").read_text()) == (Exit.INTERRUPTED, older)
+    assert "series is not written" in result.err
+
+
 def test_an_interrupted_run_replaces_only_an_interrupted_one(monkeypatch):
     run(f"sim run {RUN} --output whole")
     older = read_files("whole")

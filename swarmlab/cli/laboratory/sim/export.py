@@ -163,6 +163,7 @@ class MetricsExport:
     def write(self, logs: Sequence[str], result: RunResult | None = None) -> None:
         """Write the series, once all arms have run. `logs` are the digests of their decisions."""
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
+        from swarmlab.cli.output.formats import print_line
         from swarmlab.framework.metrics.arm_sample import arm_labels
         from swarmlab.laboratory.experiment.meters.measures import ADVISORY, OVERLOAD
         from swarmlab.laboratory.reports.run_series import RunSeries, unique_run_name, with_series
@@ -189,13 +190,17 @@ class MetricsExport:
             run.shift_into_the_past()
             store_run(run)
             self._stored = copy(run)  # The file gets another time range.
-        if self._path is not None:
-            set_export_time(run, options.export_start)
-            try:
-                write_lines(self._path, run.lines())
-            except OSError as error:
-                raise CommandError(f"{self._path}: {error.strerror}", Exit.STATE) from error
-            print_time_range(run)
+        if self._path is None:
+            return
+        if result is not None and result.done < 1:
+            print_line(f"Note: {self._path} is not written, since the run was interrupted", error=True)
+            return
+        set_export_time(run, options.export_start)
+        try:
+            write_lines(self._path, run.lines())
+        except OSError as error:
+            raise CommandError(f"{self._path}: {error.strerror}", Exit.STATE) from error
+        print_time_range(run)
 
     def print_link(self) -> None:
         """Print the link to the run, if it was stored for Grafana."""
