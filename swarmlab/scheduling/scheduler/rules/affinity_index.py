@@ -13,7 +13,7 @@ from swarmlab.plugin import (
     Term,
 )
 from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
-from swarmlab.scheduling.facts.task_states import UNCHECKED
+from swarmlab.scheduling.facts.task_states import UNCHECKED, may_be_running
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 
 #: Target of a term: the name or id of a service, or the key and value of a service label.
@@ -109,7 +109,7 @@ class AffinityIndex:
             if hook.plugin not in errors:
                 valid[hook.plugin] = [term for plugin, term in terms if plugin == hook.plugin]
         for plugin, error in errors.items():
-            if plugin not in valid and any(_relies_on(task, plugin) for task in snapshot.tasks_of(service.id)):
+            if plugin not in valid and _has_checked_tasks(snapshot, service.id, plugin):
                 self.binding_errors[plugin] = error
         return tuple((plugin, term) for plugin in errors for term in valid.get(plugin, ()))
 
@@ -216,10 +216,10 @@ class AffinityIndex:
                 _drop(self._by_target, target, service_id)
 
 
-def _relies_on(task: api.Task, plugin: str) -> bool:
-    """Return whether the task is on a node, and was not placed while the plugin was disabled."""
-    is_placed = api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING
-    return is_placed and plugin not in task.annotations.labels.get(UNCHECKED, "").split(",")
+def _has_checked_tasks(snapshot: Snapshot, service: api.ServiceId, plugin: str) -> bool:
+    """Return whether a task of the service is on a node, and was not placed while the plugin was disabled."""
+    running = (task for task in snapshot.tasks_of(service) if may_be_running(snapshot, task))
+    return any(plugin not in task.annotations.labels.get(UNCHECKED, "").split(",") for task in running)
 
 
 def _targets_of_term(term: Term) -> tuple[_Target, ...]:
