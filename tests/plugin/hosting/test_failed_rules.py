@@ -150,6 +150,7 @@ def test_a_preference_that_fails_stops_no_service():
     harness.create(*tasks_of(zoned, 1), *tasks_of(PAY, 2))
     assert harness.pending() == {}
     assert not harness.host.has_hard_rules("rule")
+    assert [harness.task(task.id).annotations.labels[UNCHECKED] for task in tasks_of(PAY, 2)] == ["rule", "rule"]
 
 
 def test_a_hard_term_of_a_plugin_that_declares_soft_ones_holds_the_service_until_a_reload():
@@ -295,6 +296,14 @@ def test_a_disabled_plugin_lets_the_tasks_start_and_stops_moves_until_it_is_enab
     ]
 
 
+def test_a_rule_that_the_leader_and_most_managers_lack_is_skipped():
+    harness = start({}, PAY)
+    harness.host.lacking_rules = ("rare",)
+    harness.create(*tasks_of(PAY, 2))
+    assert {task.annotations.labels[UNCHECKED] for task in harness.view.tasks()} == {"rare"}
+    assert harness.host.explain_distrust(harness.seen().group_of(PAY.id)) == "the rule of rare does not work"
+
+
 def test_a_rule_that_the_leader_lacks_holds_all_tasks_until_it_is_disabled_also_in_a_replay():
     harness = start({}, PAY)
     harness.host.lacking_rules, harness.host.absent_rules = ("night", "rare"), ("night",)
@@ -383,14 +392,14 @@ def test_a_replay_lacks_the_rules_that_have_failed_in_the_recorded_round():
 
 
 @pytest.mark.quick
-@pytest.mark.parametrize(("kind", "most_calls"), [(HangingServices, 28), (SlowlyFailingServices, 64)])
+@pytest.mark.parametrize(("kind", "most_calls"), [(HangingServices, 70), (SlowlyFailingServices, 77)])
 def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has_gone(kind, most_calls):
     names = [f"cad{number}" for number in range(12)]
     services = kind(names, names)
     services.run_for(200)
     services.calls.clear()
     services.run_for(280)
-    assert len(services.calls) <= most_calls, "the manager waits for a tenth of the time, or a fifth"
+    assert len(services.calls) <= most_calls, "the manager waits for a quarter of the time at most"
     assert {*services.calls} == {*names}
     services.hanging.clear()
     services.run_for(15)
@@ -421,6 +430,14 @@ def test_hanging_services_delay_neither_a_healthy_one_nor_one_that_has_hung_once
     services.hanging.remove("mail")
     services.run_for(15)
     assert services.pending == names
+
+
+@pytest.mark.quick
+def test_no_hanging_service_is_called_twice_before_a_healthy_one_is_called():
+    names = [f"cad{number}" for number in range(12)]
+    services = HangingServices([*names, "shop"], names)
+    services.run_for(30)
+    assert services.calls[:13] == [*names, "shop"]
 
 
 @pytest.mark.quick

@@ -4,15 +4,14 @@ import time
 
 import numpy as np
 import pytest
-from plugin.hosting.test_plugin_faults import CallRunner, plugin
+from plugin.hosting.test_plugin_faults import CallRunner, call_for, plugin
 
 from swarmlab import api
-from swarmlab.plugin import FaultPolicy, Host, Refusals, Scores, Term
-from swarmlab.plugin.hosting.calls.lost_time import LostTime
+from swarmlab.plugin import DeadlineExceeded, FaultPolicy, Host, Refusals, Scores, Term
+from swarmlab.plugin.hosting.calls.caller import PluginCaller
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
-RULE = "inventory", "swarmlab_filter"
 SLOW_IMPORT = """
 import time
 from swarmlab.plugin import hookimpl
@@ -40,43 +39,90 @@ def swarmlab_filter():
 """
 
 
+class TimedCalls:
+    """A caller whose calls begin and end at given seconds."""
+
+    def __init__(self):
+        self.runner = CallRunner()
+        self.caller = PluginCaller(strict=False, deadlines=self.runner, limits=FaultPolicy())
+
+    def fail(self, service, began, ended, **rule):
+        def work():
+            self.runner.clock.time = api.seconds(ended)
+            raise TimeoutError("the inventory does not answer")
+
+        self.runner.clock.time = api.seconds(began)
+        call_for(self.caller, service, work, **rule)
+        assert self.runner.now() == api.seconds(ended), "it was called"
+
+    def is_called(self, service, at, **rule):
+        self.runner.clock.time = api.seconds(at)
+        return call_for(self.caller, service, **rule) == "called"
+
+    def list_trials(self):
+        """Return the second at which each back-off ends."""
+        return [each.blocked_until and each.blocked_until / api.SECOND for each in self.caller.breakers]
+
+
 @pytest.mark.parametrize(
-    ("failures", "results", "rests"),
+    ("failures", "rests"),
     [
-        ([(10, 11)], [], False),
-        ([(9, 11)], [], True),
-        ([(8, 9.5), (10, 11)], [], True),
-        ([(7, 8.5), (10, 11)], [], False),
-        ([(7, 8.5), (10, 11)], [(8.5, 10)], True),
-        ([(10, 11)], [(2, 10)], False),
-        ([(at + 0.6, at + 1) for at in range(11)], [], False),
+        ([(19.1, 21)], False),
+        ([(19, 21)], True),
+        ([(19, 20), (20, 21)], True),
+        ([(16, 17.5), (20, 21)], True),
+        ([(15, 16.5), (20, 21)], False),
+        ([(10, 12), (19.1, 21)], False),
+        ([(at + 0.9, at + 1) for at in range(21)], False),
     ],
 )
-def test_failures_that_take_two_seconds_in_a_row_begin_a_rest(failures, results, rests):
-    lost = LostTime()
-
-    def fail(began, ended):
-        lost.record_call(api.seconds(began), api.seconds(ended))
-        lost.record_failure(*RULE, api.seconds(ended))
-
-    for call in sorted(failures + results):
-        assert not lost.is_resting(*RULE, api.seconds(call[0]))
-        if call in failures:
-            fail(*call)
-        else:
-            lost.record_call(*map(api.seconds, call))
-    assert [lost.is_resting(*RULE, api.seconds(at)) for at in (11, 11.9, 12)] == [rests, rests, False]
-    fail(12, 13.1)
-    assert not lost.is_resting(*RULE, api.seconds(13.1)), "the rest has made up for the lost time"
+def test_failures_that_take_two_seconds_begin_a_rest_also_for_healthy_services(failures, rests):
+    calls = TimedCalls()
+    for number, failure in enumerate(failures):
+        calls.fail(f"cad{number}", *failure)
+    assert [calls.is_called("web", at) for at in (21, 22.9, 23)] == [not rests, not rests, True]
 
 
-def test_only_rules_that_have_failed_in_the_last_minute_rest():
-    lost = LostTime()
-    for plugin_name, began, ended in ("old", 0, 1), ("recent", 10, 11), ("slow", 60, 62):
-        lost.record_call(api.seconds(began), api.seconds(ended))
-        lost.record_failure(plugin_name, "swarmlab_limit", api.seconds(ended))
-    names = ("healthy", "old", "recent", "slow")
-    assert [name for name in names if lost.is_resting(name, "swarmlab_limit", api.seconds(62))] == ["recent", "slow"]
+def test_only_rules_that_still_fail_rest_and_only_the_slow_one_backs_off():
+    calls = TimedCalls()
+    calls.fail("cad", 0, 0.1, plugin="repaired")
+    assert calls.is_called("cad", 1, plugin="repaired")
+    calls.fail("cad", 2, 2.1, plugin="quick")
+    calls.fail("cad", 3, 5, plugin="slow")
+    names = ("healthy", "repaired", "quick", "slow")
+    assert [name for name in names if not calls.is_called("web", 5, plugin=name)] == ["quick", "slow"]
+    assert calls.list_trials() == [None, None, 15]
+
+
+def test_a_service_that_has_missed_its_trial_comes_first():
+    calls = TimedCalls()
+    calls.fail("a", 0, 2)
+    calls.fail("b", 4, 6)
+    assert calls.list_trials() == [16, 16]
+    calls.fail("a", 16, 18)
+    assert calls.list_trials() == [28, 25]
+    calls.fail("b", 26.5, 28.5)
+    assert calls.list_trials() == [38.5, 38.5]
+    states = [change.state for change in calls.caller.pop_breaker_changes()]
+    assert states == ["open", "open", "half-open", "open", "half-open", "open"]
+
+
+def test_a_crash_counts_as_a_second_since_the_process_restarts():
+    calls = TimedCalls()
+
+    def crash():
+        calls.runner._due()
+        raise DeadlineExceeded("ended its process")
+
+    for service, is_called in ("a", True), ("b", False):
+        call_for(calls.caller, service, crash)
+        assert calls.is_called("web", 0) == is_called
+
+
+def test_a_recording_that_lacks_a_whole_hook_lacks_it_for_each_service():
+    calls = TimedCalls()
+    calls.caller.block([("rule", "swarmlab_filter")])
+    assert not calls.is_called("web", 0)
 
 
 @pytest.mark.slow
@@ -92,7 +138,7 @@ def test_a_round_ends_after_two_hanging_calls_and_the_next_one_places_the_health
         assert ["took longer" in error for error in errors] == [True, True]
         assert sum("was not called" in reason for reason in harness.pending().values()) == 2
         assert len(host.caller.breakers) == 2, "the healthy services are not blamed"
-        time.sleep(1)
+        time.sleep(2)
         harness.pass_time(2 * api.SECOND)
         harness.pass_time(2 * api.SECOND)
         assert harness.on("shop", "web") == {"n0": 2}
@@ -232,10 +278,11 @@ def test_a_preference_that_fails_slowly_stops_no_service():
 
 def test_a_round_stays_short_if_the_rule_works_again_for_every_second_service():
     cluster, broken = SlowCluster(), list_broken(40)
-    fail = cluster.fail_after(0.9, broken)
+    fail, answered = cluster.fail_after(0.9, broken), set()
 
     def refuse_all(group):
         fail(group)
+        answered.add(group.service_name)
         return Refusals(np.ones(2, np.bool_), "closed")
 
     cluster.start({"inventory": ("swarmlab_filter", refuse_all)}, dict(broken))
@@ -243,5 +290,5 @@ def test_a_round_stays_short_if_the_rule_works_again_for_every_second_service():
     for name in list(broken)[::2]:
         del broken[name]
     cluster.run_for(600)
-    assert sum("closed" in reason for reason in cluster.harness.pending().values()) == 20
+    assert len(answered) == 20
     assert cluster.longest_round < 5

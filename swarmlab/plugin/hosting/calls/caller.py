@@ -20,9 +20,8 @@ from swarmlab.plugin.hosting.calls.circuit_breaker import (
     InvalidResult,
     PluginTimeout,
 )
-from swarmlab.plugin.hosting.calls.lost_time import LostTime
+from swarmlab.plugin.hosting.calls.failing_rules import RuleBackOff
 from swarmlab.plugin.hosting.calls.tracebacks import format_traceback, list_locations, with_traceback
-from swarmlab.plugin.hosting.calls.trial_turns import TrialTurns
 from swarmlab.plugin.strategy import Strategy
 
 #: Callback for each valid result: hook, plugin, {argument: value}, result.
@@ -34,6 +33,8 @@ RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity", "swarmla
 GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_score", "swarmlab_scale_down")
 #: Hooks on which no placement and no move depends.
 _SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "score_removals")
+#: The least time that a call costs if it ends the plugin process. The next call waits for the imports of a new one.
+_RESTART = api.SECOND
 
 
 def to_scope(hook: str, service: str) -> str:
@@ -48,11 +49,11 @@ class PluginCaller:
     stored for `pop_faults`, and the hook of that plugin is blocked until then. With `deadlines`, a circuit breaker also
     blocks a hook that times out or fails often, and tries it again later.
 
-    A call with a `scope` has its own block and breaker. Only timeouts in several scopes open that of the whole hook,
+    A call with a `scope` has its own block and breaker. Timeouts in several scopes open the breaker of the whole hook,
     since each of them holds up the cluster.
 
-    Tasks may be pending because one of `RULE_HOOKS` fails. So the back-off of these hooks does not grow, and a call
-    that a breaker prevents counts as a fault until `pop_faults`: a decision must not use the rule for some tasks only.
+    `RULE_HOOKS` have no such breaker, but a `RuleBackOff`. A call of them that a back-off prevents counts as a fault
+    until `pop_faults`: a decision must not use the rule for some tasks only.
     """
 
     def __init__(self, *, strict: bool, deadlines: DeadlineRunner | None, limits: FaultPolicy) -> None:
@@ -71,9 +72,7 @@ class PluginCaller:
         self._blocked: dict[str, dict[str, str]] = {}
         #: How often a hook or scope has been blocked so far.
         self.blocks = 0
-        #: By (plugin, hook).
-        self._turns: dict[tuple[str, str], TrialTurns] = {}
-        self._lost_time = LostTime()
+        self._rule_back_off = RuleBackOff(limits.back_off)
         #: Strategies and plugins whose code was interrupted.
         self._interrupted: set[str] = set()
         self._calls: CallStack | None = None
@@ -120,12 +119,10 @@ class PluginCaller:
         except CallCancelled, KeyboardInterrupt:
             raise
         except BaseException as error:  # A plugin that calls sys.exit() must not end the manager.
-            self._record_wait(began, scope)
-            self._fault(error, plugin, hook, scope or hook)
+            self._fault(error, plugin, hook, scope or hook, began)
             return otherwise
         finally:
             if began is not None:
-                self._record_wait(began, scope)
                 self.record_duration(plugin, hook, began)
         if self._breakers and is_last:
             self._record_success(plugin, hook, scope)
@@ -133,39 +130,22 @@ class PluginCaller:
             self.on_call(hook, plugin, arguments, result)
         return result
 
-    def _record_wait(self, began: api.Instant | None, scope: str) -> None:
-        """Record a call for a service. A round has few other calls."""
-        if scope and began is not None:
-            assert self.deadlines is not None
-            self._lost_time.record_call(began, self.deadlines.now())
-
     def _allows_call(self, plugin: str, hook: str, scope: str) -> bool:
         """Return whether the hook may be called now. If a rule may not, record that for the service."""
         if hook not in RULE_HOOKS:
             return not ((scope and self.is_blocked(plugin, scope)) or self.is_blocked(plugin, hook))
-        if self._awaits_trial(plugin, hook, scope) or self.is_blocked(plugin, scope):
-            cause = scope
-        elif self.is_blocked(plugin, hook):
-            cause = hook
-        elif self.deadlines is not None and self._lost_time.is_resting(plugin, hook, self.deadlines.now()):
-            self._block(plugin, scope, f"{plugin}: {hook}: was not called yet, since it has failed for other services")
+        if plugin in self._blocked.get(scope, ()):
             return False
+        if plugin in self._blocked.get(hook, ()):  # In a recording of 0.13.0 or earlier.
+            error = self._blocked[hook][plugin]
+        elif self.is_blocked(plugin, scope):
+            error = self._breakers[plugin, scope].error
+        elif self.deadlines is not None and self._rule_back_off.is_resting(plugin, hook, self.deadlines.now()):
+            error = f"{plugin}: {hook}: was not called yet, since it has failed for other services"
         else:
             return True
-        error = self._blocked.get(cause, {}).get(plugin) or self._breakers[plugin, cause].error
         self._block(plugin, scope, error)
         return False
-
-    def _awaits_trial(self, plugin: str, hook: str, scope: str) -> bool:
-        """Return whether a rule that has failed for the service is not tried yet. Only then it asks for a turn."""
-        breaker = self._breakers.get((plugin, scope))
-        if breaker is None:
-            return False
-        assert self.deadlines is not None  # Only timed calls have breakers.
-        now = self.deadlines.now()
-        if plugin in self._blocked.get(scope, ()) or breaker.backs_off(now):
-            return True
-        return not self._get_turns(plugin, hook).allows_call(scope, now)
 
     def _block(self, plugin: str, scope: str, error: str) -> None:
         errors = self._blocked.setdefault(scope, {})
@@ -177,8 +157,6 @@ class PluginCaller:
         for key in (plugin, hook), (plugin, scope):
             if key in self._breakers:
                 self._breakers[key].record_success()
-        if self.deadlines is not None:
-            self._get_turns(plugin, hook).record_result(scope, self.deadlines.now())
 
     def timeout_of(self, strategy: Strategy) -> api.Duration:
         """Return the timeout of a strategy's decisions."""
@@ -225,7 +203,7 @@ class PluginCaller:
                 self._calls = None
             if (timeout.plugin, timeout.hook, timeout.scope) == (plugin, hook, scope):
                 raise timeout
-            self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook)
+            self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook, timeout.began)
 
     def run_untimed[T](self, work: Callable[[], T]) -> T:
         """Return the result of `work`, the host's own work during a call. It does not count against the timeout."""
@@ -285,7 +263,6 @@ class PluginCaller:
     def _remove_breakers(self, keys: Iterable[tuple[str, str]]) -> None:
         for plugin, scope in keys:
             breaker = self._breakers.pop((plugin, scope))
-            self._get_turns(plugin, breaker.hook).remove(scope)
             if breaker.state != "closed":
                 self._on_change(
                     BreakerChange(
@@ -358,7 +335,7 @@ class PluginCaller:
         changes, self._changes = tuple(self._changes), []
         return changes
 
-    def _fault(self, error: BaseException, plugin: str, hook: str, scope: str) -> None:
+    def _fault(self, error: BaseException, plugin: str, hook: str, scope: str, began: api.Instant | None) -> None:
         if isinstance(error, api.PluginError):
             fault = error
         elif isinstance(error, InvalidResult):
@@ -372,37 +349,16 @@ class PluginCaller:
         hint = " (--hook-timeout raises the limit)" if has_timed_out and hook in RULE_HOOKS else ""
         text = f"{fault}{scope.removeprefix(hook)}{hint}"
         self._block(plugin, scope, text)
-        if self.deadlines is None:
+        if self.deadlines is None or began is None:
             return
-        now = self.deadlines.now()
-        # Turns limit the known failures. If these began a rest, too, no round might reach the services behind them.
-        if hook in RULE_HOOKS and scope not in self._get_turns(plugin, hook):
-            self._lost_time.record_failure(plugin, hook, now)
-        if isinstance(fault, PluginTimeout):
-            self._record_timeout(plugin, hook, scope, text, f"{fault}{hint}", now)
-            return
-        self._get_breaker(plugin, hook, scope).record_failure(text, now, at_once=False)
+        now, breaker = self.deadlines.now(), self._get_breaker(plugin, hook, scope)
+        ends_process = isinstance(fault, PluginTimeout)
+        breaker.record_failure(text, now, at_once=ends_process)
         if hook in RULE_HOOKS:
-            self._get_turns(plugin, hook).record_failure(scope, self._lost_time.took, now)
-
-    def _record_timeout(
-        self, plugin: str, hook: str, scope: str, error: str, error_of_hook: str, now: api.Instant
-    ) -> None:
-        breaker, turns = self._get_breaker(plugin, hook, scope), self._get_turns(plugin, hook)
-        is_trial = breaker.state == "half-open"
-        breaker.record_failure(error, now, at_once=True)
-        # A service that is known to fail says nothing about the others.
-        if scope != hook and scope not in turns:
-            self._count_timeout(plugin, hook, scope, error_of_hook, now)
-        # A single timeout may be chance, so its service gets a trial call without waiting for a turn.
-        if hook in RULE_HOOKS and (is_trial or self.was_blocked(plugin, hook)):
-            # It also ends the process, so it takes the longest pause.
-            turns.record_failure(scope, self.limits.back_off, now)
-
-    def _get_turns(self, plugin: str, hook: str) -> TrialTurns:
-        if (plugin, hook) not in self._turns:
-            self._turns[plugin, hook] = TrialTurns(self.limits.back_off)
-        return self._turns[plugin, hook]
+            took = max(now - began, _RESTART if ends_process else 0)
+            self._rule_back_off.record_failure(breaker, took, now, self.breakers)
+        elif ends_process and scope != hook:
+            self._count_timeout(plugin, hook, scope, str(fault), now)
 
     def _count_timeout(self, plugin: str, hook: str, scope: str, error: str, now: api.Instant) -> None:
         """Open the breaker of the whole hook after timeouts for several services, or in its trial call."""
@@ -415,11 +371,7 @@ class PluginCaller:
             self._block(plugin, hook, error)  # A restart of the process may take longer than the back-off.
 
     def _get_breaker(self, plugin: str, hook: str, scope: str) -> CircuitBreaker:
-        limits = self.limits
-        if hook in RULE_HOOKS:
-            # The breaker of the whole hook also stops healthy services. It only leaves the manager time for other work.
-            back_off = api.Duration(2 * limits.hook) if scope == hook else limits.back_off
-            limits = replace(limits, back_off=back_off, longest=back_off)
+        limits = replace(self.limits, longest=self.limits.back_off) if hook in RULE_HOOKS else self.limits
         return self._breakers.setdefault((plugin, scope), CircuitBreaker(plugin, hook, limits, self._on_change))
 
     def _on_change(self, change: BreakerChange) -> None:

@@ -22,6 +22,9 @@ class CodeInterrupted(DeadlineExceeded):
 class PluginTimeout(api.PluginError):
     """A call of a plugin that exceeded its timeout, or ended its process; `why` says how."""
 
+    #: When the call began.
+    began = api.Instant(0)
+
     def __init__(self, plugin: str, hook: str, span: api.Duration, why: str = "", scope: str = "") -> None:
         super().__init__(plugin, hook, why or f"took longer than {span / api.SECOND:g} s and was given up")
         self.is_crash = bool(why)
@@ -102,6 +105,8 @@ class CircuitBreaker:
         #: Number of all faults so far.
         self.faults = 0
         self.error = ""
+        #: Whether the last call has failed; and whether that was a single timeout, which says little.
+        self.is_failing = self.may_be_chance = False
         #: Time of the last fault.
         self.at: api.Instant | None = None
         #: End of the open state: the next call is a trial.
@@ -124,7 +129,8 @@ class CircuitBreaker:
     def record_failure(self, error: str, now: api.Instant, *, at_once: bool) -> None:
         """Record a fault. `at_once` opens the breaker whatever the number of faults."""
         self.faults += 1
-        self.error, self.at = error, now
+        self.may_be_chance = at_once and not self.is_failing
+        self.error, self.at, self.is_failing = error, now, True
         self._recent.append(now)
         while api.after(self._recent[0], self._limits.window) <= now:
             self._recent.popleft()
@@ -132,11 +138,17 @@ class CircuitBreaker:
             self._back_off = min(api.Duration(2 * self._back_off), self._limits.longest)
         elif not at_once and len(self._recent) < self._limits.faults:
             return
-        self.blocked_until = api.after(now, self._back_off)
-        self._change_state("open")
+        self.open_until(api.after(now, self._back_off))
+
+    def open_until(self, end: api.Instant) -> None:
+        """Block all calls until then."""
+        self.blocked_until = end
+        if self.state != "open":
+            self._change_state("open")
 
     def record_success(self) -> None:
         """Record a valid result."""
+        self.is_failing = False
         if self.state == "half-open":
             self.blocked_until = None
             self._recent.clear()
@@ -194,4 +206,6 @@ class CallStack:
         """Return the timeout error of the call whose deadline was read last: the one that blocks the others."""
         frame = self._last_read
         assert frame is not None, "nothing is overdue before anything is due"
-        return PluginTimeout(frame.plugin, frame.hook, frame.span, why, frame.scope)
+        error = PluginTimeout(frame.plugin, frame.hook, frame.span, why, frame.scope)
+        error.began = frame.since
+        return error

@@ -23,6 +23,7 @@ from swarmlab.plugin import (
     StrategyPlan,
     split_device_request,
 )
+from swarmlab.plugin.hosting.calls.failing_rules import RuleState
 from swarmlab.scheduling.facts.task_states import UNCHECKED, is_excluded
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.demand import choose_units, held_units, merge_holdings
@@ -243,7 +244,8 @@ class RoundChanges:
         devices: DeviceChoice = self.view.table.choose_devices(group, placement) if group.reservation.devices else {}
         self.view = self.view.after(placement) if strategy is None else self.view.after_checked(placement)
         nodes = [self._node_ids.item(places.item())] if len(places) == 1 else self._node_ids[places].tolist()
-        if missing := self._host.find_skipped_rules(group):
+        states = self._host.find_rule_states(group)
+        if missing := [plugin for plugin, (state, _) in states.items() if state is not RuleState.FAILED]:
             tasks = tuple(_with_label(task, UNCHECKED, ",".join(missing)) for task in tasks)
             self.records.append(
                 Record("placed-without-rule", {"service": group.service_name, "plugins": missing, "tasks": len(tasks)})

@@ -28,6 +28,7 @@ from swarmlab.plugin import (
     read_only,
 )
 from swarmlab.plugin.decisions import TermScores
+from swarmlab.plugin.hosting.calls.failing_rules import RuleState
 from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
 from swarmlab.plugin.precedence import has_nested_preferences
 from swarmlab.scheduling.scheduler.pods.group_rules import NO_RULES, GroupRules, condition_mask, rules_of
@@ -111,8 +112,9 @@ class PlacementRules(StoreReads):
             return ()
         blocks, refusals = root.failed_rules.get(group.id, (None, ()))
         if blocks != host.caller.blocks:
-            errors = root.affinity_index.binding_errors | host.find_failed_rules(group)
-            refusals = to_refusals(errors, len(self.table), self.snapshot)
+            states = host.find_rule_states(group).items()
+            errors = {plugin: error for plugin, (state, error) in states if state is RuleState.FAILED}
+            refusals = to_refusals(root.affinity_index.binding_errors | errors, len(self.table), self.snapshot)
             root.failed_rules[group.id] = host.caller.blocks, refusals
         if refusals:
             host.awaits_rule = True
