@@ -1,12 +1,16 @@
 """`sim run --html` also prints its results, `--export-every` has limits, and `ab` escapes the names of arms."""
 
 import json
+from copy import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support.command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.laboratory import load_result
+from swarmlab.laboratory.experiment.execution.results import save
 
 SCENARIO = "nodes: [{name: w1}, {name: w2}]\nservices: {web: {replicas: 2}}\nuntil: 1m\n"
 EXPORT = "--export openmetrics run.om --export-every"
@@ -27,6 +31,18 @@ def test_a_run_with_a_page_prints_its_placement(flags):
     lines = run(f"sim run {flags} --html page.html").lines
     assert "web:           w1=1 w2=1" in lines
     assert lines[-1] == "written: page.html; open it in a browser"
+
+
+def test_a_scenario_prints_the_real_time_of_its_run(monkeypatch):
+    clock = SimpleNamespace(monotonic=iter([100, 103]).__next__)
+    monkeypatch.setattr("swarmlab.cli.laboratory.sim.commands.time", clock)
+    assert " s in 3.00 s" in run("sim run --scenario two.yml").out
+
+
+def test_the_nodes_of_a_heat_map_without_names_are_numbered():
+    run("sim run two.yml --output out --skip-estimates")
+    save(replace(load_result("out"), heat_nodes=()), Path("copy"))
+    assert list(load_result("copy").heat_nodes) == ["node-0", "node-1"]
 
 
 def test_a_page_does_not_change_the_json():

@@ -150,3 +150,11 @@ def test_flags_that_exclude_each_other(line, error, cluster):
 def test_inspect_prints_json_unless_it_is_pretty(cluster):
     assert json.loads(cluster.cli("node", "inspect", "w1").out)[0]["description"]["hostname"] == "w1"
     assert cluster.cli("node", "inspect", "w1", "--pretty", "-o", "table").lines[0] == "w1:"
+
+
+def test_inspect_accepts_a_template_alone(cluster):
+    assert cluster.cli("node", "inspect", "w1", "--format", "{{.Description.Hostname}}").out == "w1\n"
+
+
+def test_the_flags_of_plots_may_be_combined(cluster):
+    assert cluster.cli("sim", "show", "missing", "--into", "plots", "--picture", "svg").code == Exit.NOT_FOUND
