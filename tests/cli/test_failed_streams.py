@@ -172,7 +172,7 @@ def test_a_full_disk_elsewhere_has_no_traceback(error, text, monkeypatch):
     assert run_command(["completion", "bash"]) == (Exit.STATE, "", f"Error: {text}\n")
 
 
-@pytest.mark.parametrize("number", [errno.EPIPE, errno.EBADF])
+@pytest.mark.parametrize("number", [errno.EPIPE, errno.EBADF, errno.EPERM])
 def test_another_error_of_the_system_is_no_success(number, monkeypatch):
     def fail(_):
         raise OSError(number, os.strerror(number))

@@ -108,6 +108,15 @@ def test_a_remark_in_a_list_is_no_endless_task() -> None:
     assert len(open_trace(save("task,,cpus", "a,5,1", ",6,") + "?lifetime=2")) == 2
 
 
+def test_a_task_with_an_empty_cell_is_no_remark() -> None:
+    assert len(open_trace(save("task,lifetime,cpus,", "a,5,1,", "b,6,,rerun"))) == 2
+
+
+def test_a_remark_may_repeat_the_titles_of_columns() -> None:
+    trace = open_trace(save(JOBS, A, f"{B},arrival,lifetime,cpus"))
+    assert "after the last column are not read; the first in line 3" in notes(trace)
+
+
 def test_a_row_of_units_sets_the_units() -> None:
     file = save(JOBS, ",s,min,millicores", "a,5,2,3000")
     assert list_jobs(open_trace(file)) == [("a", 5, 120, 3)]
@@ -130,12 +139,14 @@ def test_a_row_of_units_sets_the_units() -> None:
         (f"remark,{JOBS}", f",{A}", "cut"),
         (JOBS, A, B, "c,,50,1"),
         (JOBS, A, "b,,60,1"),
+        (JOBS, A, B, JOBS, C, "d,,50,1"),
         ("arrival,lifetime,cpus", "0,5,1", "1,6,2", "#N/A,11,3"),
         ("name,cpus,memory", "a,4,8GiB", "b,4,8GiB", "c,8,"),
         (SACCT, FIRST, "2"),
         (SACCT, FIRST, "#REF!|#REF!|#REF!|#REF!|#REF!|1|1G"),
         (SACCT, FIRST, "?|2026-03-14T08:00:10|soon|soon|long|1|1G"),
         (SACCT, f"job-{FIRST}", "job-2|cut"),
+        (SACCT, FIRST, f"job-{SECOND}", "job-3|cut"),
     ],
 )
 def test_a_row_that_may_be_a_task_is_refused(lines: tuple[str, ...]) -> None:

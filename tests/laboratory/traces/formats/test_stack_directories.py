@@ -244,7 +244,9 @@ def test_no_hint_skips_a_production_file(files, skipped):
 def test_a_file_that_resembles_a_stack_is_named(name, text, kind):
     write({"a.yml": WEB, name: text, "rules.yml": "groups: []", "package.json": '{"build": 1}'})
     write({"x/y/pod.yml": "apiVersion: v1\nimage: a"})
-    [remark] = open_trace("lab").about[kind]
+    about = open_trace("lab").about
+    assert ("doubts" in about) == (kind == "doubts")
+    [remark] = about[kind]
     assert remark.startswith(f"lab/{name} is left out")
     assert kind not in open_trace(f"lab{remark.split()[-1]}").about
 
