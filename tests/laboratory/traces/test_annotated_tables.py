@@ -64,6 +64,36 @@ def test_an_export_with_another_order_is_refused_even_in_a_long_table() -> None:
 
 
 @pytest.mark.parametrize(
+    ("lines", "error"),
+    [
+        (("job,arrival,lifetime_min,cpus",), "3: a second header with other columns"),
+        (("job,ankunft,dauer,kerne",), "3: a second header with other columns"),
+        (("id,submit,runtime_min,cores",), "3: a second header with other columns"),
+        ((JOBS, ",s,min,cores"), "4: other units than in the rows above"),
+        ((",,h,",), "3: other units than in the rows above"),
+    ],
+)
+def test_an_export_with_other_columns_or_units_is_refused(lines: tuple[str, ...], error: str) -> None:
+    with pytest.raises(api.InvalidSpec, match=rf"t\.csv:{error}, .*'A \+ B'"):
+        open_trace(save(JOBS, A, *lines, B) + "?invalid=skip")
+
+
+@pytest.mark.parametrize("line", [f"# {JOBS}", "job,soon,60,1", "job,,,", "x,soon,long,many", ",date,,count"])
+def test_other_invalid_rows_begin_no_export(line: str) -> None:
+    assert list_jobs(open_trace(save(JOBS, A, line, B) + "?invalid=skip")) == CLEAN[:2]
+
+
+def test_a_title_may_begin_with_a_digit() -> None:
+    with pytest.raises(api.InvalidSpec, match="a second header"):
+        open_trace(save(f"{JOBS},2nd", f"{A},x", "job,arrival,lifetime_h,cpus,2nd", f"{B},x"))
+
+
+def test_a_second_row_of_units_may_not_omit_them() -> None:
+    with pytest.raises(api.InvalidSpec, match="other units than in line 2"):
+        open_trace(save(JOBS, ",s,min,", A, JOBS, ",date,time,", B))
+
+
+@pytest.mark.parametrize(
     ("lines", "note"),
     [
         ((f"{JOBS},", f"{A},", f"{B},rerun", ",,,,checked by Ann", f"{C},", f"{D},"), "the first in line 4"),

@@ -1,10 +1,12 @@
 """Reads what people add to the rows of a table: a row of units, a remark beside a row, or a second export."""
 
 import re
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from swarmlab.laboratory.traces.tables.cells import BYTE_UNITS, CPU_UNITS, TIME_UNITS
 
+#: The end of an error about joined exports that differ.
+ONE_TABLE = "wanted: one table in each file; join the files as in 'A + B'"
 _TIMES = ("arrival", "at", "start", "end", "eligible", "lifetime", "requested", "recorded_wait")
 #: {column of amounts: its units}
 _UNITS: dict[str, Container[str]] = {
@@ -17,7 +19,17 @@ _UNITS: dict[str, Container[str]] = {
 _NO_UNIT = re.compile(r"#|count|number|int|n|units?|v?cpu|core|gpus?|devices|utc|date|time|[-ymdhst:./ ]{5,}")
 
 
-def read_units(cells: dict[str, str]) -> dict[str, str]:
+def find_unit_rows(columns: Mapping[str, Sequence[str]], length: int) -> dict[int, dict[str, str]]:
+    """Return {row: its units} for the rows of units in {column: cells}."""
+    rows: Sequence[int] = range(length)
+    for column, cells in columns.items():
+        if column in _UNITS:
+            rows = [row for row in rows if not cells[row][:1].isdecimal()]
+    found = {row: _read_units({column: cells[row] for column, cells in columns.items()}) for row in rows}
+    return {row: units for row, units in found.items() if units}
+
+
+def _read_units(cells: dict[str, str]) -> dict[str, str]:
     """Return {column: unit} if {column: cell} is a row of units, such as `,s,min,cores`; otherwise nothing.
 
     A word such as `count` or `UTC` gives an empty unit.

@@ -10,6 +10,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.laboratory.traces.tables.annotations import ONE_TABLE
+from swarmlab.laboratory.traces.tables.column_names import TASK_NAMES, ColumnNames
 from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, MOST_LOST, BadRow
 
@@ -56,7 +58,7 @@ def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, i
 
     `counts` has the tasks or machines of each row; 0 if that is unknown.
     """
-    _refuse_other_order(table)
+    _refuse_other_header(table)
     settings, lost_rows = table.settings, list_lost_rows(table)
     losses = sorted([*lost_rows, *table.incomplete_rows], key=lambda row: (row.file, row.line))
     if settings.skips_invalid or not losses:
@@ -84,17 +86,26 @@ def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, i
     table.left_out.note(f"a simulation refuses {text}")
 
 
-def _refuse_other_order(table: TextTable) -> None:
-    """Raise InvalidSpec if a joined export has its columns in another order, since its rows would be misread."""
-    titles = {column: title.lower() for column, title in table.titles.items() if column in table}
-    header = list(titles.values())
+def _refuse_other_header(table: TextTable) -> None:
+    """Raise InvalidSpec if a joined export has other columns or another order, since its rows would be misread."""
+    titles = {column: title for column, title in table.titles.items() if column in table}
+    header = list(map(_to_title, titles.values()))
     for row in table.invalid_rows:
-        cells = [table.peek(column)[row].lower() for column in titles]
-        if cells != header and sorted(cells) == sorted(header):
-            raise api.InvalidSpec(
-                f"{table.path}:{table.lines[row]}: a second header with another order of the columns, "
-                "wanted: one table in each file; join the files with +"
-            )
+        cells = [_to_title(table.peek(column)[row]) for column in titles]
+        if cells != header and _is_header(cells, header):
+            other = "another order of the columns" if sorted(cells) == sorted(header) else "other columns"
+            raise api.InvalidSpec(f"{table.path}:{table.lines[row]}: a second header with {other}, {ONE_TABLE}")
+
+
+def _to_title(cell: str) -> str:
+    return cell.lower().lstrip("#/ ")  # A header may be repeated as a comment.
+
+
+def _is_header(cells: Sequence[str], first: Sequence[str]) -> bool:
+    """Return whether a row has as many titles as the first header, one of which is known, and no numbers."""
+    if cells.count("") > first.count("") or any(cell[:1].isdecimal() for cell in set(cells) - set(first)):
+        return False
+    return any(set(cells) & set(first)) or not TASK_NAMES.keys().isdisjoint(ColumnNames(TASK_NAMES)(cells))
 
 
 def _describe_rows(table: TextTable, rows: Sequence[BadRow]) -> str:

@@ -4,7 +4,7 @@ import re
 from decimal import Decimal
 
 from swarmlab import api
-from swarmlab.laboratory.traces.tables.annotations import read_units
+from swarmlab.laboratory.traces.tables.annotations import ONE_TABLE, find_unit_rows
 from swarmlab.laboratory.traces.tables.tables import TextTable
 
 _INSTANTS = ("arrival", "start", "end", "eligible")
@@ -42,27 +42,23 @@ def use_unit_row(table: TextTable) -> None:
     Raises:
         InvalidSpec: A further row has other units.
     """
-    columns = {column: table.peek(column) for column in table.headers}
-
-    def to_cells(row: int) -> dict[str, str]:
-        return {column: cells[row] for column, cells in columns.items()}
-
-    if not table.has_header or not len(table) or not (units := read_units(to_cells(0))):
+    if not table.has_header:
+        return
+    rows = find_unit_rows({column: table.peek(column) for column in table.headers}, len(table))
+    units = rows.get(0, {})
+    # In joined exports, each header may have such a row.
+    for row, others in rows.items():
+        if others != units and any([*units.values(), *others.values()]):
+            first = f"in line {table.lines[0]}" if units else "in the rows above"
+            raise api.InvalidSpec(f"{table.path}:{table.lines[row]}: other units than {first}, {ONE_TABLE}")
+    if not units:
         return
     for column, unit in units.items():
         own, basis = table.units[column]
         table.units[column] = own or unit, basis
-    # In joined exports, each header has such a row.
-    rows = {row for row, cell in enumerate(columns[next(iter(units))]) if not cell[:1].isdecimal()}
-    rows = {row for row in rows if read_units(to_cells(row))}
-    if others := [row for row in sorted(rows) if read_units(to_cells(row)) != units]:
-        raise api.InvalidSpec(
-            f"{table.path}:{table.lines[others[0]]}: other units than in line {table.lines[0]}, "
-            "wanted: one table in each file; join the files with +"
-        )
     used = [f"{table.titles[column]} in {table.units[column][0]}" for column in units if units[column]]
     table.remark("; ".join([f"line {table.lines[0]} is a row of units", *used]))
-    table.remove_rows(rows)
+    table.remove_rows(set(rows))
 
 
 def _find_cells(table: TextTable, columns: tuple[str, ...], signs: str) -> list[str]:
