@@ -317,12 +317,12 @@ class Host(HookCalls):
         used = (*own.strategies_in_use(), *filter(None, (self.fallback, own.configured_rebalance_strategy)))
         initial = {one.name: (type(one), split_spec(spec)[0]) for one, spec in own.started_strategies if spec}
         initial[own.initial.name] = type(own.initial), own.origin
-        notes = self.list_notes()
+        notes, missing_results = self.list_notes(), own.missing_results
         rows = []
         for row in list_plugins(own.catalog, initial, used, own.hooks.plugins, self.caller.breakers):
             own_notes = tuple(text for name, text in notes if row.in_use and name == row.name)
             error = self.unloaded_rules.get(row.name, "") if row.kind == "plugin" else row.error
-            missing = tuple(text for name, text in own.missing_results if name == row.name)
+            missing = tuple(text for name, text in missing_results if name == row.name)
             rows.append(replace(row, notes=own_notes, error=error, missing_results=missing))
         return tuple(rows)
 

@@ -11,7 +11,12 @@ from swarmlab import api
 from swarmlab.api.logins import hide_logins
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.discovery.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
-from swarmlab.plugin.hosting.discovery.uncalled_hooks import find_real_inputs, inspect_hooks, merge_uncalled
+from swarmlab.plugin.hosting.discovery.uncalled_hooks import (
+    find_missing_results,
+    find_real_inputs,
+    inspect_hooks,
+    merge_uncalled,
+)
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, HookImplementations
 from swarmlab.plugin.hosting.hooks.validation import (
     coerce_parameter,
@@ -256,7 +261,7 @@ class PluginRegistry:
     @property
     def missing_results(self) -> list[tuple[str, str]]:
         """(plugin, warning) for each filter that can end without a valid result."""
-        return [(name, text) for name, usage in self._plugin_usages for text in usage.missing_results]
+        return [(name, text) for name, plugin in self.hooks.plugins.items() for text in find_missing_results(plugin)]
 
     @property
     def real_inputs(self) -> list[tuple[str, str]]:

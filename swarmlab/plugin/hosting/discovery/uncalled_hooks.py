@@ -36,8 +36,6 @@ class HookUsage(NamedTuple):
     #: Keys of those that it uses.
     called: tuple[str, ...] = ()
     uncalled: tuple[UncalledHook, ...] = ()
-    #: The results of `describe_missing_result` for its filters.
-    missing_results: tuple[str, ...] = ()
 
 
 def inspect_hooks(subject: Any, spec: str = "") -> HookUsage:
@@ -59,6 +57,17 @@ def find_real_inputs(subject: Any) -> tuple[str, ...]:
         return tuple(list_real_inputs([member for cls in own for member in vars(cls).values()], subject))
     hooks = () if is_shipped(subject) else _list_hooks(subject)
     return tuple(list_real_inputs([function for _, _, function, is_marked in hooks if is_marked], subject))
+
+
+def find_missing_results(plugin: Any) -> tuple[str, ...]:
+    """Return a warning for each filter of a plugin that can end without a valid result."""
+    if hasattr(plugin, "remote_missing_results"):
+        return tuple(plugin.remote_missing_results)
+    warnings = []
+    for _, hook, function, is_marked in _list_hooks(plugin):
+        if is_marked and hook == "swarmlab_filter" and is_plain(hook, {*list_arguments(function)} - {"self"}):
+            warnings.append(describe_missing_result(function))
+    return tuple(filter(None, warnings))
 
 
 def merge_uncalled(usages: Sequence[tuple[str, HookUsage]]) -> tuple[tuple[str, str], ...]:
@@ -118,13 +127,7 @@ class _HookInspector:
                 )
         marked = [_to_key(function) for _, _, function, is_marked in _list_hooks(subject) if is_marked]
         called = [key] if self._is_strategy else marked
-        unused = tuple(one for one in uncalled if one.key not in called)
-        return HookUsage(tuple(called), unused, tuple(filter(None, self._describe_filters())))
-
-    def _describe_filters(self) -> Iterator[str]:
-        for _, hook, function, is_marked in _list_hooks(self._subject):
-            if is_marked and hook == "swarmlab_filter" and is_plain(hook, {*list_arguments(function)} - {"self"}):
-                yield describe_missing_result(function)
+        return HookUsage(tuple(called), tuple(one for one in uncalled if one.key not in called))
 
     def _describe_members(self, owner: Any) -> Iterator[UncalledHook]:
         is_module = owner is self._module
