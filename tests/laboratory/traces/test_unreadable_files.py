@@ -177,6 +177,63 @@ def test_a_broken_link_may_have_been_a_directory(text: str) -> None:
     assert note not in describe("lab?skip=shop")[2]
 
 
+@pytest.mark.parametrize("text", [STACK, DEPLOYMENT])
+def test_a_missing_directory_is_an_error_among_those_of_the_workload(text: str) -> None:
+    write({"blog/a.yml": text})
+    damage("blog/pgdata", "does not exist")
+    assert len(open_trace("lab")) == 1
+    damage("team/shop", "does not exist")
+    with pytest.raises(api.NotFound, match=r"^lab/team/shop: .*add \?skip=shop$"):
+        open_trace("lab")
+    assert len(open_trace("lab?skip=shop")) == 1
+
+
+@pytest.mark.parametrize("name", ["data", "data/app.yml"])
+@pytest.mark.parametrize(
+    ("keys", "is_data"),
+    [
+        ("    volumes: ['./data:/data:ro']", True),
+        ("    volumes: [{type: tmpfs, target: /tmp}, {type: bind, source: ../lab/data, target: /data}]", True),
+        ("    build: data", True),
+        ("    build: {context: ./data}", True),
+        ("    env_file: [{path: NAME}]", True),
+        ("secrets: {key: {file: NAME}}", True),
+        ("configs: {key: {file: NAME}}", True),
+        ("    volumes: ['data:/data']", False),
+        ("    volumes: ['./other:/data']", False),
+        ("    build: .", False),
+    ],
+)
+def test_the_data_of_a_stack_stops_nothing(keys: str, *, is_data: bool, name: str) -> None:
+    write({"compose.yml": f"{STACK}{keys.replace('NAME', name)}\n", "blog/a.yml": STACK})
+    damage(name, "does not exist")
+    if is_data:
+        assert len(open_trace("lab")) == 2
+    else:
+        with pytest.raises(api.NotFound, match=f"^lab/{name}: "):
+            open_trace("lab")
+
+
+def test_the_subdirectories_of_a_compose_project_have_settings() -> None:
+    write({"compose.yml": STACK, "a.yml": STACK.replace("web", "db")})
+    write({"app/tsconfig.json": '{\n  "extends": "./base.json",\n  "include": ["src"]\n}'})
+    write({"b.json": '{\n  "services": {"api": {"image": "nginx"}}\n}'})
+    damage("config/secrets.yaml", "does not exist")
+    _, tasks, notes = describe("lab")
+    assert tasks == 3
+    assert any(note.startswith("lab/config/secrets.yaml is not read") for note in notes)
+
+
+@pytest.mark.parametrize(
+    ("stack", "name"), [("compose.yml", "b.yml"), ("compose.yml", "b/compose.yml"), ("a.yml", "b/shop.yml")]
+)
+def test_other_files_may_be_stacks(stack: str, name: str) -> None:
+    write({stack: STACK})
+    damage(name, "does not exist")
+    with pytest.raises(api.NotFound, match=f"^lab/{name}: "):
+        open_trace("lab")
+
+
 def test_a_missing_day_of_planetlab() -> None:
     write({"20110303/a": "5\n"})
     damage("20110304", "does not exist")
@@ -200,8 +257,8 @@ for workload in sys.argv[1:]:
 def test_missing_permissions() -> None:
     nodes = '{"kind": "NodeList", "items": []}'
     write({"stacks/a.yml": STACK, "other/a.yml": STACK, "k8s/a.yml": DEPLOYMENT, "usage/a.csv": USAGE})
-    write({"dump/nodes.json": nodes, "dump/default/pods.yaml": POD})
-    for name in ("stacks/pgdata", "k8s/pgdata", "usage/node2", "usage/lost+found", "dump/shop"):
+    write({"dump/nodes.json": nodes, "dump/default/pods.yaml": POD, "parts/blog/a.yml": STACK})
+    for name in ("stacks/pgdata", "k8s/pgdata", "usage/node2", "usage/lost+found", "dump/shop", "parts/shop"):
         Path("lab", name).mkdir(0o000)
     for name in ("stacks/acme.json", "k8s/acme.json", "other/b.yml"):
         write({name: STACK})
@@ -217,6 +274,8 @@ def test_missing_permissions() -> None:
         "lab/usage": f"refused: lab/usage/node2: {denied}node2",
         "lab/usage/**/*.csv": f"refused: lab/usage/node2: {denied}node2",
         "lab/usage?skip=node2": "read:",
+        "lab/parts": f"refused: lab/parts/shop: {denied}shop",
+        "lab/parts/*/a.yml": f"refused: lab/parts/shop: {denied}shop",
         "lab/dump": f"refused: lab/dump/shop: {denied}shop",
     }
     # Without these capabilities, modes also bind root.

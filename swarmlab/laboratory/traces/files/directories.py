@@ -187,11 +187,30 @@ def expand_glob(path: Path) -> list[Path]:
     return files
 
 
-def describe_unsearched(path: Path) -> list[str]:
-    """Return a note for each closed subdirectory, and for each broken link that may have led to a directory."""
+def list_unsearched(path: Path) -> list[InputFileError]:
+    """Return an error for each closed subdirectory, and for each broken link that may have led to a directory."""
     files, closed, _ = list_files(path)
     broken = [file for file in files if not (file.suffix or is_hidden(file) or file.exists())]
-    errors = [*closed, *(MissingFile(file, describe_missing(file)) for file in broken)]
+    return [*closed, *(MissingFile(file, describe_missing(file)) for file in broken)]
+
+
+def find_neighbors(path: Path, files: Sequence[Path]) -> tuple[Path, list[Path]]:
+    """Return the nearest directory above a path that has some of the files in or below it, and those files."""
+    for directory in path.parents:
+        if neighbors := [file for file in files if file.is_relative_to(directory)]:
+            return directory, neighbors
+    return path.parent, []
+
+
+def is_among_parts(path: Path, files: Sequence[Path]) -> bool:
+    """Return whether the workload with these files takes some from the subdirectories around a path."""
+    directory, neighbors = find_neighbors(path, files)
+    return any(file.parent != directory for file in neighbors)
+
+
+def describe_unsearched(path: Path) -> list[str]:
+    """Return a note for each directory that `list_unsearched` finds."""
+    errors = list_unsearched(path)
     return [
         f"{error.path} is not searched, so its files are no part of the workload: {error.reason}" for error in errors
     ]

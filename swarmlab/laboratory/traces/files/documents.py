@@ -78,7 +78,7 @@ def find_doubtful_stacks(path: Path) -> list[Path]:
     found = []
     for file in _list_visible(path):
         start = _read_possible_stack(file)
-        is_named_so = has_compose_name(file) or file.stem.endswith("stack")
+        is_named_so = has_stack_name(file)
         has_keys = is_stack(start) or (_SERVICE_KEY.search(start) and not is_kubernetes(start))
         if plain_name(file).endswith((".yml", ".yaml")) and (is_named_so or has_keys) and not _is_stack_file(file):
             found.append(file)
@@ -88,6 +88,11 @@ def find_doubtful_stacks(path: Path) -> list[Path]:
 def has_compose_name(file: Path) -> bool:
     """Return whether a file has a standard name, such as `compose.yaml` or `docker-compose.prod.yml`."""
     return _COMPOSE_NAME.fullmatch(file.name) is not None
+
+
+def has_stack_name(file: Path) -> bool:
+    """Return whether a file has a standard name, or one such as `shop-stack.yml`."""
+    return has_compose_name(file) or file.stem.endswith("stack")
 
 
 def has_service_keys(file: Path) -> bool:
@@ -103,6 +108,8 @@ def _is_stack_file(file: Path) -> bool:
     start = _read_possible_stack(file)
     if not is_stack(start):
         return False
+    if plain_name(file).endswith(".json") and '"services"' not in start:
+        return False  # A `tsconfig.json` has `include` and `extends`, too.
     if _SERVICE_KEY.search(start) or ".override." in file.name or has_compose_name(file):
         return True
     base = file.with_name(file.name.partition(".")[0] + file.suffix)  # shop.yml for shop.prod.yml

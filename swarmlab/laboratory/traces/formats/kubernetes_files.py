@@ -22,7 +22,7 @@ from swarmlab.formats.kubernetes.decoding import without_nulls
 from swarmlab.formats.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
 from swarmlab.formats.kubernetes.pod_terms import SPEC_FIELDS
 from swarmlab.formats.kubernetes.workload_objects import DisruptionBudget, KubernetesService
-from swarmlab.laboratory.traces.files.directories import list_files
+from swarmlab.laboratory.traces.files.directories import is_among_parts, is_glob, list_files, list_unsearched
 from swarmlab.laboratory.traces.files.documents import (
     DOCUMENT_ENDINGS,
     ObjectFilter,
@@ -138,6 +138,9 @@ def select_manifests(path: Path, report: SkippedRows) -> list[Path]:
         files += below
     if unrendered := list(filter(_needs_rendering, files)):
         raise api.InvalidSpec(_describe_rendering(path, unrendered))
+    for error in list_unsearched(path) if path.is_dir() or is_glob(path) else []:
+        if is_among_parts(error.path, files):
+            raise error
     return files
 
 

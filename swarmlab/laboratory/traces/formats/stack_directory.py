@@ -12,15 +12,14 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.formats.compose.stack_file import Stack, load_document, stack_name
 from swarmlab.formats.notation.errors import CommandError
-from swarmlab.laboratory.traces.files.directories import advise_skip, expand_glob, format_skip, is_glob, list_files
+from swarmlab.laboratory.traces.files.directories import advise_skip, expand_glob, format_skip, is_glob
 from swarmlab.laboratory.traces.files.documents import (
-    YAML_ENDINGS,
     find_doubtful_stacks,
     find_stacks,
     has_compose_name,
     has_service_keys,
 )
-from swarmlab.laboratory.traces.files.text_files import require_readable
+from swarmlab.laboratory.traces.formats.stack_data import require_all_stacks
 from swarmlab.laboratory.traces.trace import STACK_WORDS, SkippedRows
 
 _IMAGE_KEYS = frozenset({"image", "build", "extends"})
@@ -43,10 +42,12 @@ def select_stacks(path: Path, skip: str, report: SkippedRows) -> list[Path]:
     `report` gets the files that resemble a stack, but are none.
 
     Raises:
-        InvalidSpec: No file is left. Also InputFileError, for a YAML file that cannot be read.
+        InvalidSpec: No file is left. Also InputFileError, if a further stack may be unreadable.
     """
-    require_readable(expand_glob(path) if is_glob(path) else list_files(path).files, YAML_ENDINGS)
+    if is_glob(path):
+        expand_glob(path)  # It raises NotFound if nothing matches.
     files = find_stacks(path)
+    require_all_stacks(path, files, report)
     for file in find_doubtful_stacks(path):
         remedy = f"fix its keys, or merge it with FILE?override={file}"
         if not _is_production(file, [file, *files]):
