@@ -12,6 +12,7 @@ from swarmlab import api
 from swarmlab.edges.recording_file import is_recording
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.runs import SEED, fill_seed
+from swarmlab.laboratory.traces.files.directories import list_files
 from swarmlab.laboratory.traces.files.text_files import open_content
 from swarmlab.laboratory.traces.generation.generators import GENERATORS
 from swarmlab.laboratory.traces.sources import path_of, split_workload
@@ -108,7 +109,8 @@ def _hash_instance(pattern: str, seed: int) -> bytes:
             f"{name}: {describe_missing(name)}, wanted: one for each seed; {hint}. "
             "--first-seed and --seeds select the seeds, and {seed:02d} adds leading zeros"
         )
-    for file in (file for path in paths for file in (path, *sorted(path.rglob("*"))) if file.is_file()):
+    files = (file for path in paths for file in (list_files(path).files if path.is_dir() else [path]))
+    for file in filter(Path.is_file, files):
         try:
             # A recording is compressed under any name.
             with file.open("rb") if is_recording(file) else open_content(file) as lines:

@@ -24,6 +24,7 @@ from swarmlab.laboratory.traces.files.directories import (
     check_skip,
     describe_unsearched,
     is_glob,
+    list_files,
     skipping_files,
     split_skip,
 )
@@ -107,9 +108,7 @@ def _describe_excess(text: str) -> str:
 
     words = [piece.partition("?")[0] for joint, piece in split_workload(text) if joint == "+" and piece]
     paths = filter(None, (path_of(word) or path_of(word.partition(":")[2] or word) for word in words))
-    files = [
-        file for path in paths for file in (sorted(path.rglob("*")) if path.is_dir() else [path]) if file.is_file()
-    ]
+    files = [file for path in paths for file in (list_files(path).files if path.is_dir() else [path]) if file.is_file()]
     if not files:
         return f"{text.strip()} does not fit into memory, wanted: fewer tasks"
     size, largest = sum(file.stat().st_size for file in files), max(files, key=lambda file: file.stat().st_size)

@@ -40,7 +40,7 @@ from swarmlab.framework.output_files import OutputGroup, OutputTarget, open_outp
 from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
-from swarmlab.laboratory.traces.files.directories import expand_glob, is_glob
+from swarmlab.laboratory.traces.files.directories import UnreadableFile, expand_glob, is_glob, list_files
 from swarmlab.laboratory.traces.notes import Note
 from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.plugin import JobPeriod, JobResult
@@ -316,12 +316,12 @@ def _inputs(run: Run) -> dict[str, str]:
 
 def _list_files(text: str) -> list[Path]:
     """Return the readable files of a path or a glob; none for any other text."""
-    if text and (path := path_of(text)):
-        files = sorted(path.rglob("*")) if path.is_dir() else [path]
-        return [file for file in files if os.access(file, os.R_OK) and file.is_file()]
     try:
+        if text and (path := path_of(text)):
+            files = list_files(path).files if path.is_dir() else [path]
+            return [file for file in files if os.access(file, os.R_OK) and file.is_file()]
         return expand_glob(Path(text)) if is_glob(Path(text)) else []
-    except api.NotFound:
+    except api.NotFound, UnreadableFile:
         return []
 
 
