@@ -448,7 +448,7 @@ def _read_files(
 
         refuse_possible_list(path)
     trace = read_file(path, name, settings, rng, is_cluster=is_cluster, is_inspected=is_inspected)
-    if name in (KUBERNETES, STACK) and not given.is_file():
+    if name in (KUBERNETES, STACK) and (given.is_dir() or is_glob(given)):
         for note in describe_unsearched(given):
             trace = with_note(trace, note)
     if name != STACK and path_of(text) and given.is_dir():

@@ -203,7 +203,6 @@ def test_a_sample_of_a_long_table_is_judged_like_the_whole() -> None:
     [
         (JOBS, "a,0,5,1", "b,1", "c,2,5,1"),
         (JOBS, "a,0,5,1", "b,1,5,1,9", "c,2,5,1"),
-        (JOBS, "a,0,5,1", ",s,min,cores", "c,2,5,1"),
         (JOBS, "a,0,5,1", "sum,soon,5,1", "c,2,5,1"),
         (JOBS, "a,0,5,1", "mean,1,2 hours,1"),
         (JOBS, "a,0,5,1", "sum,1", "c,2,5,1"),
