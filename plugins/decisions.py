@@ -1,8 +1,8 @@
 """Plugin `decisions`: writes every decision to a file, as a line of JSON.
 
 A thread writes the lines, so that a slow disk delays no decision. They keep the order of the decisions, and all are
-written before the process ends. A failed write is a fault of this plugin, raised with the next decision. If more than
-`decisions.behind` lines wait for the disk, new ones are dropped, which is a fault too.
+written before the process ends. A failed write is a fault of this plugin, raised with the next decision, or at the end
+of a simulation. If more than `decisions.behind` lines wait for the disk, new ones are dropped, which is a fault too.
 """
 
 from collections import deque

@@ -111,6 +111,14 @@ def test_a_saved_run_has_only_its_own_log():
     assert json.loads(zstd.decompress(log.read_bytes()).splitlines()[0])
 
 
+def test_a_simulation_fails_if_its_last_decision_is_not_written():
+    Path("one.csv").write_text("arrival,lifetime,cpus\n0,5,1\n")
+    line = "sim run --workload one.csv --cluster 1x4cpu/8GiB --plugin decisions --set decisions.path=/dev/full"
+    result = run_command(line.split())
+    assert result.code == 7
+    assert "decisions: its last lines are not written: [Errno 28]" in result.err
+
+
 def test_the_plugin_that_appends_decisions_refuses_a_compressed_name():
     result = run_command([*SIMULATION, "--plugin", "decisions", "--set", "decisions.path=d.jsonl.zst"])
     assert result.code != 0

@@ -17,6 +17,16 @@ from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hooks.validation import read_aim
 
 
+def _flush_decisions(host: Host) -> None:
+    """Wait for the last lines of the built-in plugin `decisions`. Raises PluginError if one is not written."""
+    # A user's plugin may have the same name.
+    if flush := getattr(host.hooks.plugins.get("decisions"), "flush", None):
+        try:
+            flush()
+        except OSError as error:
+            raise api.PluginError("decisions", "", f"its last lines are not written: {error}") from error
+
+
 class PluginMeter(Meter):
     """Calls `swarmlab_metrics`. `node_periods` is the list that an earlier meter fills."""
 
@@ -35,6 +45,7 @@ class PluginMeter(Meter):
 
     def finish(self, result: RunResult) -> RunResult:
         host, given = self._cluster.host, dict[str, float]()
+        _flush_decisions(host)
         if host.usage_history:  # The view reads it lazily.
             host.usage_history.samples = self._usage
         taken, inferred = set(filter(is_reserved, result.metrics)), tuple[str, ...]()
