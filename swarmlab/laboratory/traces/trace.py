@@ -348,6 +348,13 @@ class SkippedRows:
         """Add a skipped row."""
         self._rows.append(BadRow(str(path), line, why))
 
+    def explain(self, path: Path, reasons: Mapping[int, str]) -> None:
+        """Replace the reasons of some skipped rows of a file with {line: reason}."""
+        self._rows = [
+            BadRow(row.file, row.line, reasons.get(row.line, row.why)) if row.file == str(path) else row
+            for row in self._rows
+        ]
+
     def note(self, text: str, code: NoteCode = NoteCode.INPUT) -> None:
         """Add a remark, such as columns that are not used."""
         self._notes.setdefault(text, code)

@@ -83,9 +83,9 @@ def test_other_invalid_rows_begin_no_export(line: str) -> None:
     assert list_jobs(open_trace(save(JOBS, A, line, B) + "?invalid=skip")) == CLEAN[:2]
 
 
-def test_a_title_may_begin_with_a_digit() -> None:
+def test_a_title_may_resemble_a_number_or_a_comment() -> None:
     with pytest.raises(api.InvalidSpec, match="a second header"):
-        open_trace(save(f"{JOBS},2nd", f"{A},x", "job,arrival,lifetime_h,cpus,2nd", f"{B},x"))
+        open_trace(save(f"#,{JOBS},2nd", f"1,{A},x", "#,job,arrival,lifetime_h,cpus,2nd", f"2,{B},x"))
 
 
 def test_a_second_row_of_units_may_not_omit_them() -> None:
@@ -114,6 +114,27 @@ def test_annotations_are_skipped_with_a_note(lines: tuple[str, ...], note: str) 
     trace = open_trace(save(*lines))
     assert (list_jobs(trace), trace.about.get("doubts")) == (CLEAN, None)
     assert note in notes(trace)
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        ((JOBS, A, JOBS, B), "3: a repeated header"),
+        ((JOBS, A, "# checked", B), "3: a remark or a rule"),
+        ((JOBS, A, B, "Gesamt,,90,3"), "4: a total"),
+        ((JOBS, A, B, "(2 rows)"), "4: a total or a footer"),
+        ((SACCT, FIRST, "ann@login:~$ "), "3: no job, such as a shell prompt or a message"),
+    ],
+)
+def test_a_harmless_line_is_called_what_it_is(lines: tuple[str, ...], reason: str) -> None:
+    trace = open_trace(save(*lines))
+    assert trace.about["left_out_rows"] == [f"t.csv:{reason}"]
+    assert "delete it" not in notes(trace)
+
+
+@pytest.mark.parametrize("lines", [(JOBS, A, B, "c,20,90,"), ("job,lifetime,cpus", "a,60,1", "b,30,2", "c,90,")])
+def test_a_task_that_resembles_a_total_gets_a_note(lines: tuple[str, ...]) -> None:
+    assert "delete it if it is a total" in notes(open_trace(save(*lines)))
 
 
 def test_a_label_in_the_column_of_arrivals() -> None:

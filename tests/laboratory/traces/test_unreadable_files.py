@@ -283,3 +283,11 @@ def test_missing_permissions() -> None:
     done = subprocess.run([*bound, sys.executable, "-c", SCRIPT, *wanted], capture_output=True, text=True, check=True)
     lines = zip(done.stdout.splitlines(), wanted.values(), strict=True)
     assert [line[: len(start)] for line, start in lines] == list(wanted.values())
+
+
+def test_a_pipe_is_no_directory() -> None:
+    reader, writer = os.pipe()
+    with os.fdopen(reader):
+        with os.fdopen(writer, "w") as pipe:
+            pipe.write(STACK)
+        assert len(open_trace(f"stack:/dev/fd/{reader}")) == 1

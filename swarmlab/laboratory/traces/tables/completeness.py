@@ -59,6 +59,8 @@ def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, i
     `counts` has the tasks or machines of each row; 0 if that is unknown.
     """
     _refuse_other_header(table)
+    if table.left_out.rows:
+        table.left_out.explain(table.path, _find_harmless_lines(table))
     settings, lost_rows = table.settings, list_lost_rows(table)
     losses = sorted([*lost_rows, *table.incomplete_rows], key=lambda row: (row.file, row.line))
     if settings.skips_invalid or not losses:
@@ -89,21 +91,19 @@ def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, i
 def _refuse_other_header(table: TextTable) -> None:
     """Raise InvalidSpec if a joined export has other columns or another order, since its rows would be misread."""
     titles = {column: title for column, title in table.titles.items() if column in table}
-    header = list(map(_to_title, titles.values()))
+    header = [title.lower() for title in titles.values()]
     for row in table.invalid_rows:
-        cells = [_to_title(table.peek(column)[row]) for column in titles]
+        cells = [table.peek(column)[row].lower() for column in titles]
         if cells != header and _is_header(cells, header):
             other = "another order of the columns" if sorted(cells) == sorted(header) else "other columns"
             raise api.InvalidSpec(f"{table.path}:{table.lines[row]}: a second header with {other}, {ONE_TABLE}")
 
 
-def _to_title(cell: str) -> str:
-    return cell.lower().lstrip("#/ ")  # A header may be repeated as a comment.
-
-
 def _is_header(cells: Sequence[str], first: Sequence[str]) -> bool:
     """Return whether a row has as many titles as the first header, one of which is known, and no numbers."""
     if cells.count("") > first.count("") or any(cell[:1].isdecimal() for cell in set(cells) - set(first)):
+        return False
+    if any(_COMMENT.fullmatch(cell) for cell in cells[:1] if cell not in first):
         return False
     return any(set(cells) & set(first)) or not TASK_NAMES.keys().isdisjoint(ColumnNames(TASK_NAMES)(cells))
 
@@ -125,13 +125,14 @@ def _describe_remedies(table: TextTable) -> str:
 def list_lost_rows(table: TextTable) -> list[BadRow]:
     """After `report`, return the invalid rows that may have been tasks, machines or events."""
     bad = [row for row in table.left_out.rows if table.path in (Path(row.file), Path(row.file).parent)]
-    harmless = _find_harmless_lines(table) if bad else set()
+    unwanted = compress(table.lines, table.is_unwanted.tolist())
+    harmless = {*unwanted, *_find_harmless_lines(table)} if bad else set()
     return [row for row in bad if row.file != str(table.path) or row.line not in harmless]
 
 
-def _find_harmless_lines(table: TextTable) -> set[int]:
-    """Return the lines of totals, comments, rules, further headers, and of rows that are left out in any case."""
-    lines = set(compress(table.lines, table.is_unwanted.tolist()))
+def _find_harmless_lines(table: TextTable) -> dict[int, str]:
+    """Return {line: what it is} for totals, comments, rules and further headers."""
+    lines = dict.fromkeys(_find_lines_without_job(table), "no job, such as a shell prompt or a message")
     columns = [table.peek(column) for column in table.headers if column in table]
     invalid = {table.lines[row]: [cells[row] for cells in columns] for row in table.invalid_rows}
     titles = [title.lower() for column, title in table.titles.items() if column in table]
@@ -142,19 +143,22 @@ def _find_harmless_lines(table: TextTable) -> set[int]:
         is_comment = has_comments and any(map(_COMMENT.fullmatch, cells[:1]))
         is_header = table.has_header and [cell.lower() for cell in cells] == titles
         is_origin = not any(cells[1:]) and any(map(_ORIGIN.fullmatch, cells[:1]))
-        if is_comment or is_header or is_origin or all(map(_RULE.fullmatch, cells)) or _is_remark(names, cells):
-            lines.add(line)
-    lines.update(_find_lines_without_job(table))
+        if is_header:
+            lines[line] = "a repeated header"
+        elif is_comment or is_origin or all(map(_RULE.fullmatch, cells)) or _is_remark(names, cells):
+            lines[line] = "a remark or a rule"
     has_steps = next(iter(table.headers), "") == "jobid"
     for line, (first, *_) in table.ragged_rows.items():
         is_total = first.lower() in TOTALS and line > max(table.lines[-1:], default=0)
-        if is_total or _FOOTER.fullmatch(first) or (has_steps and _STEP.fullmatch(first)):
-            lines.add(line)
+        if is_total or _FOOTER.fullmatch(first):
+            lines[line] = "a total or a footer"
+        elif has_steps and _STEP.fullmatch(first):
+            lines[line] = "a step of a job"
     totals, arrivals = find_totals(table), table.peek("arrival")
     for row in table.invalid_rows:
         # A task may have the name of a total, but no total arrives.
         if not arrivals[row][:1].isdecimal() and (totals[row] or _is_sum(table, row)):
-            lines.add(table.lines[row])
+            lines[table.lines[row]] = "a total"
     return lines
 
 

@@ -139,6 +139,8 @@ def _describe_sum(table: TextTable, column: str) -> None:
     """Say if the last row has an empty cell, and the sum of the others. That may be a coincidence, so it stays."""
     if not any(not cells[-1] and all(cells[:-1]) for cells in map(table.peek, table.headers) if len(cells) > 2):
         return
+    if "arrival" in table and not table.peek("arrival")[-1]:
+        return  # The row is left out.
     if table.good[-1] and ends_with_sum(table, column):
         table.remark(f"line {table.lines[-1]} has an empty cell, and the sum of the others; delete it if it is a total")
 

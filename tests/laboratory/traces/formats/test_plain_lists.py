@@ -439,7 +439,7 @@ def test_the_other_columns_decide_what_a_name_means(text: str, settings: str, ex
         ("duration;name\n0,1;a\n0,2;b\n0,3;", True),
         ("name,arrival,duration,cpus\na,0,15,1\nb,0,30,1\n,0,45,2", True),
         ("id,mips\n1,15\n2,30\n,45", True),
-        ("name,arrival,lifetime,cpus\na,0,10,1\nb,5,20,2\nTotal,,30,3", True),
+        ("name,arrival,lifetime,cpus\na,0,10,1\nb,5,20,2\nTotal,,30,3", False),
         ("task,duration\na,15\nb,30\n,46", False),
         ("task,duration\na,15\nb,30\nc,45", False),
         ("task,duration,remark\na,15,\nb,30,x\nc,45,", False),
@@ -449,7 +449,7 @@ def test_the_other_columns_decide_what_a_name_means(text: str, settings: str, ex
     ],
 )
 def test_a_nameless_sum_gets_a_note(text: str, has_note: bool) -> None:
-    notes = " ".join(open_trace(save(text)).about["notes"])
+    notes = " ".join(open_trace(save(text)).about.get("notes", ()))
     assert re.findall("line (.) has an empty cell, and the sum", notes) == ["4"] * has_note
 
 
