@@ -29,3 +29,7 @@ def test_instances_differ_in_linked_files() -> None:
 
 def test_the_size_of_a_workload_has_linked_files() -> None:
     assert _describe_excess("lab1").startswith("lab1, 0 MB, ")
+
+
+def test_a_manifest_lists_no_device() -> None:
+    assert _list_files("/dev/null") == []

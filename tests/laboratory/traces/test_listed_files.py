@@ -13,6 +13,7 @@ from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.laboratory.traces.trace import report_notes
 
 STACK = "services:\n  web:\n    image: nginx\n"
+POD = "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: web, image: nginx}]}\n"
 TASKS = "service,arrival,lifetime,cpus\nweb,0,10,1\n"
 PBS = "03/31/2025 10:59:35;E;7.pbs;user=ann ctime=1 start=2 exec_host=a/0 end=9\n"
 EVENTS = "0,,1,0,,0,u,0,0,0.1,0.1,0,0\n"
@@ -117,3 +118,16 @@ def test_a_note_names_the_stack_beside_another_format() -> None:
     assert "for its stack files" not in notes("lab")
     write({"tasks.csv": TASKS})
     assert "lab is read as csv; for its stack files, write 'stack:lab'" in notes("lab")
+
+
+def test_a_glob_of_manifests_refuses_a_missing_directory_among_them() -> None:
+    write({"blog/a.yml": POD, "team/notes.txt": "Later"})
+    Path("lab/team/shop").symlink_to("nothing")
+    with pytest.raises(api.NotFound, match=r"^lab/team/shop: "):
+        open_trace("kubernetes:lab/*/*")
+
+
+def test_a_build_context_with_one_of_the_stacks_may_have_another() -> None:
+    write({"compose.yml": f"{STACK}    build: blog\n", "blog/a.yml": STACK, "blog/b.yml": POINTER})
+    with pytest.raises(api.InvalidSpec, match=r"^lab/blog/b\.yml: "):
+        open_trace("lab")
