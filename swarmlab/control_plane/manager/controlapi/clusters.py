@@ -98,11 +98,7 @@ def _refuse_login(choice: str) -> None:
 
 def hide_choice_logins(annotations: api.Annotations) -> api.Annotations:
     """Return the annotations without the logins of URLs in the labels that select a strategy."""
-    hidden = {
-        key: hide_logins(text)
-        for key, text in annotations.labels.items()
-        if key.startswith(STRATEGY_LABEL) and has_login(text)
-    }
+    hidden = {key: hide_logins(text) for key, text in annotations.labels.items() if key.startswith(STRATEGY_LABEL)}
     return replace(annotations, labels={**annotations.labels, **hidden}) if hidden else annotations
 
 
