@@ -11,6 +11,7 @@ from support.waiting import until
 
 from swarmlab import api
 from swarmlab.attached.kubernetes import AttachedKubernetes, KubernetesConfig
+from swarmlab.attached.kubernetes.messages import WorkloadChecked
 from swarmlab.edges.kubernetes import KubernetesError
 from swarmlab.scheduling.rebalancer.state import RebalancerState, hold_pause, load_state, pause, resume, state_changes
 from swarmlab.serving.config import MetricsConfig
@@ -112,6 +113,15 @@ async def test_with_earlier_rbac_rules_it_warns_and_the_lease_keeps_a_pause(kube
             assert (cluster.status.is_acting, load_state(cluster.core.view).paused) == (True, wanted)
             assert "no RBAC permission to get the ConfigMap" in logged(cluster, "state-not-stored")[0].fields
             cluster.core.store.commit(pause(cluster.core.view, "release day")[0])
+
+
+async def test_the_status_names_a_restricted_workload_that_is_not_stored(kubernetes, tmp_path, monkeypatch):
+    monkeypatch.setenv("KUBECONFIG", str(kubernetes.user(READ, LEASE)))
+    async with attached(tmp_path) as cluster:
+        assert cluster.status.write_error == ""
+        cluster._restricted.on_check(WorkloadChecked("default/ReplicaSet/records", "gang"))
+        await until(lambda: logged(cluster, "write-failed"))
+        assert cluster.status.write_error.startswith("a restricted workload is not stored")
 
 
 async def test_the_lease_carries_all_holders_beside_a_halt(kubernetes, tmp_path, monkeypatch):

@@ -120,6 +120,16 @@ def test_nothing_moves_while_a_hard_rule_fails(hook):
     assert result(cluster) == ([0, 1], [0, 3])
 
 
+def test_no_move_of_a_plan_is_made_if_a_rule_fails_for_one_of_them_during_its_checks():
+    def limit(group, nodes):
+        if group.service_name == "db" and nodes.tasks.max() == 4:  # Its task has got room on w2 by then.
+            raise KeyError("tier")
+
+    cluster = pair_on_w1(to_w2("db", "app"), app=SINGLE, strict=False, limit=limit)
+    cluster.join()
+    assert result(cluster) == ([1, 0], [3, 0])
+
+
 class RandomRules:
     """Services with random terms, a filter and a limit; and a check of them that uses nothing of the product."""
 
