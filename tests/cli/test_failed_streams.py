@@ -31,6 +31,26 @@ print("loaded", file=sys.stderr, flush=True)
 class Noisy(Spread):
     name = "noisy"
 """
+LOUD = """\
+import sys
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_filter(node):
+    print(node, flush=True)
+    print(node, file=sys.stderr, flush=True)
+    return True
+"""
+PLACE_LIVE = """\
+import contextlib, time
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
+
+with contextlib.closing(PluginProcess(time.monotonic_ns)) as process:
+    host, web = Host.load("spread", ["./loud.py"], watch=process), a_service("web")
+    print(SchedulerHarness([a_node("n0")], web, tasks_of(web, 1), host=host, hurried=True).on())
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -200,3 +220,13 @@ def test_only_a_file_that_cannot_be_opened_gets_the_code_of_files(error, code):
 def test_the_tests_of_a_plugin_pass_without_a_reader(closed):
     Path("test_mine.py").write_text("def test_nothing():\n    pass\n")
     assert run("plugin test .", closed, closed).returncode == Exit.OK
+
+
+@pytest.mark.slow
+def test_a_live_plugin_prints_without_a_reader(closed):
+    Path("loud.py").write_text(LOUD)
+    words = [sys.executable, "-c", PLACE_LIVE]
+    done = subprocess.run(
+        words, stdout=subprocess.PIPE, stderr=closed, text=True, timeout=PATIENCE_SECONDS, check=False
+    )
+    assert done.stdout == "{'n0': 1}\n"
