@@ -210,7 +210,9 @@ def test_all_tasks_wait_while_the_terms_of_a_running_service_have_had_no_valid_r
     harness.lead()
     harness.create(*tasks_of(SHOP, 2))
     harness.pass_time(api.MINUTE)
-    assert ["for pay" in reason for reason in harness.pending().values()] == [True, True]
+    assert [
+        "pay runs, and its terms may restrict any service; fix" in reason for reason in harness.pending().values()
+    ] == [True, True]
     if remedy == "repair":
         pairs.broken.clear()
     else:
@@ -392,14 +394,14 @@ def test_a_replay_lacks_the_rules_that_have_failed_in_the_recorded_round():
 
 
 @pytest.mark.quick
-@pytest.mark.parametrize(("kind", "most_calls"), [(HangingServices, 70), (SlowlyFailingServices, 77)])
+@pytest.mark.parametrize(("kind", "most_calls"), [(HangingServices, 28), (SlowlyFailingServices, 64)])
 def test_many_hanging_services_take_turns_and_all_start_soon_after_the_cause_has_gone(kind, most_calls):
     names = [f"cad{number}" for number in range(12)]
     services = kind(names, names)
     services.run_for(200)
     services.calls.clear()
     services.run_for(280)
-    assert len(services.calls) <= most_calls, "the manager waits for a quarter of the time at most"
+    assert len(services.calls) <= most_calls, "the manager waits for a tenth of the time, or a fifth"
     assert {*services.calls} == {*names}
     services.hanging.clear()
     services.run_for(15)

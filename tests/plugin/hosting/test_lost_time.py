@@ -100,11 +100,21 @@ def test_a_service_that_has_missed_its_trial_comes_first():
     calls.fail("b", 4, 6)
     assert calls.list_trials() == [16, 16]
     calls.fail("a", 16, 18)
-    assert calls.list_trials() == [28, 25]
-    calls.fail("b", 26.5, 28.5)
-    assert calls.list_trials() == [38.5, 38.5]
+    assert calls.list_trials() == [30, 27]
+    calls.fail("b", 27.5, 29.5)
+    assert calls.list_trials() == [39.5, 39.5]
     states = [change.state for change in calls.caller.pop_breaker_changes()]
     assert states == ["open", "open", "half-open", "open", "half-open", "open"]
+
+
+@pytest.mark.parametrize(("took", "trials"), [(0.9, [26.9, 16]), (1, [29, 26])])
+def test_a_slow_trial_delays_the_other_failing_services_but_no_healthy_one(took, trials):
+    calls = TimedCalls()
+    calls.fail("a", 0, 2)
+    calls.fail("b", 4, 6)
+    calls.fail("a", 16, 16 + took)
+    assert calls.list_trials() == trials
+    assert calls.is_called("web", 17)
 
 
 def test_a_crash_counts_as_a_second_since_the_process_restarts():

@@ -16,8 +16,8 @@ RULE_REST = api.Duration(2 * api.SECOND)
 _MAX_LOST = 2 * api.SECOND
 #: Each second between two failures makes up for this fraction of a lost one.
 _RECOVERY = 0.2
-#: The share of the back-off after a missed trial. A round must fit between its end and that of the whole back-off.
-_SHORTENED = 0.7
+#: Factors of the back-off if a service has missed its trial: its own, and that of the others. A round must fit between.
+_FIRST, _LATER = 0.9, 1.2
 
 
 class RuleState(Enum):
@@ -46,20 +46,34 @@ class RuleBackOff:
         return now < self._rest_ends and (plugin, hook) in self._resting
 
     def record_failure(
-        self, failed: CircuitBreaker, took: int, now: api.Instant, breakers: Collection[CircuitBreaker]
+        self,
+        failed: CircuitBreaker,
+        took: int,
+        now: api.Instant,
+        breakers: Collection[CircuitBreaker],
+        *,
+        is_trial: bool,
     ) -> None:
         """Record a call that has just failed. `breakers`: all of the host."""
         idle = max(0, now - took - self._failed_at)
         self._lost, self._failed_at = max(0, self._lost - _RECOVERY * idle) + took, now
-        if self._lost < _MAX_LOST:
+        expected = took if is_trial else 0  # The trial of the next service would probably fail alike.
+        if self._lost + expected < _MAX_LOST:
             return
-        began, self._lost = api.after(now, -round(self._lost)), 0
         failing = [each for each in breakers if each.is_failing]
-        self._resting = {(each.plugin, each.hook) for each in failing}
-        self._rest_ends = api.after(now, RULE_REST)
-        for each in failing:
+        self._extend(failed, failing, now)
+        if self._lost >= _MAX_LOST:
+            self._resting = {(each.plugin, each.hook) for each in failing}
+            self._lost, self._rest_ends = 0, api.after(now, RULE_REST)
+
+    def _extend(self, failed: CircuitBreaker, failing: Collection[CircuitBreaker], now: api.Instant) -> None:
+        """Begin the back-off anew for all services for which the same hook fails."""
+        began = api.after(now, -round(self._lost))
+        extended = [each for each in failing if (each.plugin, each.hook) == (failed.plugin, failed.hook)]
+        if not failed.may_be_chance:
             # A single timeout need not wait for the turns of known failures, only for the services without a call.
-            keeps_trial = each.may_be_chance and not failed.may_be_chance
-            if (each.plugin, each.hook) == (failed.plugin, failed.hook) and not keeps_trial:
-                has_missed_trial = each.state != "closed" and not each.backs_off(began)
-                each.open_until(api.after(now, round(self._back_off * (_SHORTENED if has_missed_trial else 1))))
+            extended = [each for each in extended if not each.may_be_chance]
+        missed = {each for each in extended if each.state != "closed" and not each.backs_off(began)}
+        for each in extended:
+            factor = _FIRST if each in missed else _LATER if missed else 1
+            each.open_until(api.after(now, round(self._back_off * factor)))

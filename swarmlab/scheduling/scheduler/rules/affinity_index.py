@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable, Sequence, Set
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import (
@@ -84,7 +86,7 @@ class AffinityIndex:
             if host.hooks.affinities:
                 terms = host.affinity(group_of_service(service, 1), view)
                 if not (host.caller.strict or host.unloaded_rules):
-                    terms += self._replace_failed(service, terms, host, snapshot)
+                    terms += self._replace_failed(service, terms, host, snapshot, view)
                 self._add(service, terms)
                 # Terms are missing, so the plugins are called again next time.
                 if host.unloaded_rules or host.caller.find_errors("swarmlab_affinity", name):
@@ -100,17 +102,23 @@ class AffinityIndex:
         )
 
     def _replace_failed(
-        self, service: api.Service, terms: Sequence[PluginTerm], host: Host, snapshot: Snapshot
+        self, service: api.Service, terms: Sequence[PluginTerm], host: Host, snapshot: Snapshot, view: ClusterView
     ) -> tuple[PluginTerm, ...]:
         """Return the last valid terms of the plugins that have failed for the service. Store the others."""
-        errors = host.find_hard_errors("swarmlab_affinity", service.spec.annotations.name)
+        name = service.spec.annotations.name
+        errors = host.find_hard_errors("swarmlab_affinity", name)
         valid = host.valid_terms.setdefault(service.id, {})
         for hook in host.hooks.affinities:
             if hook.plugin not in errors:
                 valid[hook.plugin] = [term for plugin, term in terms if plugin == hook.plugin]
         for plugin, error in errors.items():
-            if plugin not in valid and _has_checked_tasks(snapshot, service.id, plugin):
-                self.binding_errors[plugin] = error
+            if plugin in valid or not (tasks := _list_checked_tasks(snapshot, service.id, plugin)):
+                continue
+            earlier = _find_earlier_terms(service, tasks, plugin, host, view)
+            if earlier is None:
+                self.binding_errors[plugin] = f"{error}; {name} runs, and its terms may restrict any service"
+            else:
+                valid[plugin] = earlier
         return tuple((plugin, term) for plugin in errors for term in valid.get(plugin, ()))
 
     @property
@@ -216,10 +224,32 @@ class AffinityIndex:
                 _drop(self._by_target, target, service_id)
 
 
-def _has_checked_tasks(snapshot: Snapshot, service: api.ServiceId, plugin: str) -> bool:
-    """Return whether a task of the service is on a node, and was not placed while the plugin was disabled."""
+def _list_checked_tasks(snapshot: Snapshot, service: api.ServiceId, plugin: str) -> list[api.Task]:
+    """Return the tasks of the service that are on a node, and were not placed while the plugin was disabled."""
     running = (task for task in snapshot.tasks_of(service) if may_be_running(snapshot, task))
-    return any(plugin not in task.annotations.labels.get(UNCHECKED, "").split(",") for task in running)
+    return [task for task in running if plugin not in task.annotations.labels.get(UNCHECKED, "").split(",")]
+
+
+def _find_earlier_terms(
+    service: api.Service, tasks: Sequence[api.Task], plugin: str, host: Host, view: ClusterView
+) -> list[Term] | None:
+    """Return the terms that the service had before an update gave it labels that the plugin rejects; None if unknown.
+
+    A new leader has no last valid terms, and a typo in one label must not stop the whole cluster.
+    """
+    name, present = service.spec.annotations.name, service.spec.annotations.labels
+    if not host.caller.has_raised(plugin, "swarmlab_affinity", name):
+        return None
+    if any(task.service_annotations.labels == present for task in tasks):  # These labels are not the cause.
+        return None
+    newest = max(tasks, key=lambda task: (task.meta.created_at or 0, task.id))
+    before_update = service.previous_spec.annotations if service.previous_spec else newest.service_annotations
+    for when, annotations in ("before its update", before_update), ("as it was placed", newest.service_annotations):
+        if annotations.labels != present:
+            group = replace(group_of_service(service, 1), labels=annotations.labels)
+            if (terms := host.find_earlier_terms(plugin, group, view, f"{name} {when}")) is not None:
+                return terms
+    return None
 
 
 def _targets_of_term(term: Term) -> tuple[_Target, ...]:
