@@ -55,6 +55,23 @@ def test_a_new_leader_takes_the_terms_from_the_last_labels_that_work(placed, pre
     assert len(harness.host.caller.breakers) == 1
 
 
+@pytest.mark.parametrize(
+    ("older", "newer", "nodes"),
+    [("silver", "gold", {"n1", "n2"}), ("gold", "silver", {"n0", "n1", "n2"}), ("typo", "silver", set())],
+)
+def test_the_newest_task_has_the_earlier_labels_unless_another_has_the_present_ones(older, newer, nodes):
+    def find_terms(group):
+        return apart(group.service_name, RIVALS[group.labels.get("tier", "silver")])
+
+    (pay, old), (_, new) = (run_pay(tier, "", "typo") for tier in (older, newer))
+    harness = start({"rule": plugin("swarmlab_affinity", find_terms)}, SHOP, pay, replace(old, id="pay.2"), lead=False)
+    harness.pass_time(api.MINUTE)
+    harness.create(new)
+    harness.lead()
+    harness.create(*tasks_of(SHOP, 6))
+    assert {node for node, count in harness.on("shop").items() if count} == nodes
+
+
 def test_a_timeout_is_no_sign_of_wrong_labels():
     def find_terms(group):
         if group.labels.get("tier") == "gold":
