@@ -212,14 +212,15 @@ class SharedState:
             entries = msgspec.json.decode(text or "{}", type=dict[str, str])
             for process in (self._process, *read_reports(entries)):
                 with_entries(RebalancerState(), entries, process)
+            read_plugin_state(entries)
         except (msgspec.DecodeError, api.InvalidSpec) as error:
             remedy = "upgrade swarmlab, or remove it with its settings and pauses"
             raise api.StateError(f"{self._stored.name} cannot be decoded: {error}; {remedy}") from error
-        return {key: value for key, value in entries.items() if not key.startswith(HARD_TERMS)}
+        return entries
 
     def _may_create(self, entries: Entries) -> bool:
         """Return whether to create the object. A dry run does so only for a new setting or pause."""
-        chosen = (key for key in without_process(entries) if key != _USED)
+        chosen = (key for key in without_process(entries) if key != _USED and not key.startswith(HARD_TERMS))
         is_changed = any(self._from_file.get(key) != entries[key] for key in chosen)
         return not self._is_command and (is_changed or not self._is_trial)
 

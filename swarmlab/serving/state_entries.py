@@ -6,6 +6,7 @@
 | `pause`, `holder.NAME` | the reason of a pause |
 | `state.FIELD` | a field of `RebalancerState`, as JSON |
 | `plugin.disabled.NAME` | who has disabled this plugin |
+| `plugin.terms.NAME` | its entry of `PluginState.hard_terms`, as JSON |
 | `process.ID` | the `ProcessReport` of a running `attach` |
 | `flag.ID.NAME` | a setting from the flags of that process, for which it overrides `setting.NAME` |
 
@@ -26,9 +27,7 @@ from swarmlab.scheduling.scheduler.plugin_state import PluginState
 Entries = Mapping[str, str]
 _FIELDS = ("halted", "failures", "retried", "failed_plans", "returned", "returned_at", "turns_end")
 _DEFAULTS = RebalancerState()
-_DISABLED = "plugin.disabled."
-#: Entries of 0.13.0, which are dropped when they are read.
-HARD_TERMS = "plugin.terms."
+_DISABLED, HARD_TERMS = "plugin.disabled.", "plugin.terms."
 
 
 class ProcessReport(api.Value, frozen=True, omit_defaults=False):
@@ -82,12 +81,15 @@ def with_plugin_state(entries: Entries, state: PluginState) -> Entries:
     found = {key: value for key, value in entries.items() if not key.startswith((_DISABLED, HARD_TERMS))}
     for name, by in state.disabled.items():
         found[_DISABLED + name] = by
+    for name, bound in state.hard_terms.items():
+        found[HARD_TERMS + name] = msgspec.json.encode(bound, order="sorted").decode()
     return found
 
 
 def read_plugin_state(entries: Entries) -> PluginState:
-    """Return the state of the plugins in the entries."""
-    return PluginState(disabled=_select(entries, _DISABLED))
+    """Return the state of the plugins in the entries. Raises `msgspec.DecodeError`."""
+    terms = {name: msgspec.json.decode(text) for name, text in _select(entries, HARD_TERMS).items()}
+    return msgspec.convert({"disabled": _select(entries, _DISABLED), "hard_terms": terms}, PluginState)
 
 
 def merge_entries(base: Entries, ours: Entries, theirs: Entries) -> Entries:

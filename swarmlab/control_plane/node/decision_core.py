@@ -16,6 +16,7 @@ from swarmlab.control_plane.forecast import DecisionState
 from swarmlab.control_plane.manager.meter import ManagerMeter
 from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
 from swarmlab.control_plane.manager.wiring import ManagerWiring
+from swarmlab.control_plane.node.hard_terms_keeper import HardTermsKeeper
 from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
 from swarmlab.control_plane.node.policy_keeper import CodeRestored, FilesReloaded, PolicyKeeper
@@ -164,6 +165,8 @@ class DecisionCore(ManagerWiring, ABC):
         self._meter = ManagerMeter(host, self._scheduler, self._rebalancer)
         host.caller.on_duration = self._meter.record_call_duration
         keepers: list[Component] = [] if policy is None else [PolicyKeeper(policy, config.manager_id)]
+        if host.caller.deadlines is not None and config.places:
+            keepers.append(HardTermsKeeper(host))
         components: list[Component] = [*keepers, self.recorder, *self._create_components(rng), self._meter]
         #: {class of message: the component that takes it}, from `takes` of each component.
         self._takers: dict[type[Any], str] = {

@@ -294,7 +294,7 @@ class Host(HookCalls):
         )
         clone.registry.loaded_hooks = clone.registry.hooks = clone.hooks.without("swarmlab_observe")
         clone.registry.disable(own.disabled)
-        clone.valid_terms = {service: dict(terms) for service, terms in self.valid_terms.items()}
+        clone.hard_terms.add(self.hard_terms.to_bound_services())
         clone.usage_history, clone.lacking_rules = self.usage_history, self.lacking_rules
         clone.differing_plugins = self.differing_plugins
         clone.preemption_budget = self.preemption_budget

@@ -1,4 +1,4 @@
-"""What a cluster stores about its plugins: which are disabled.
+"""What a cluster stores about its plugins: which are disabled, and the partners in their hard terms.
 
 It is a resource with an extension of its own. A leader of 0.12.0 rewrites the policy and the state of the rebalancer
 without the fields that it does not know, but leaves other resources as they are.
@@ -21,15 +21,17 @@ _KIND = "swarmlab.plugins"
 _EXTENSION = api.Extension(
     id=api.ExtensionId("swarmlabplugins0000000000"),
     annotations=api.Annotations(_KIND),
-    description="the disabled plugins, as JSON",
+    description="the disabled plugins, and the partners in hard affinity terms, as JSON",
 )
 
 
 class PluginState(api.Value, frozen=True, kw_only=True):
-    """The whole state, as it is stored. Decoding drops the field `hard_terms` of 0.13.0."""
+    """The whole state, as it is stored."""
 
     #: {plugin: who has disabled it}
     disabled: Mapping[str, str] = field(default_factory=dict)
+    #: As `HardTermHistory.to_bound_services`.
+    hard_terms: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
 
 
 def to_plugin_state(resource: api.Resource | None) -> PluginState:
@@ -39,7 +41,7 @@ def to_plugin_state(resource: api.Resource | None) -> PluginState:
     try:
         return msgspec.json.decode(resource.payload.value, type=PluginState)
     except msgspec.DecodeError:
-        return PluginState()  # A client has overwritten it. All rules apply again.
+        return PluginState()  # A client has overwritten it. All rules apply again, and the leader stores its terms.
 
 
 def load_plugin_state(view: Snapshot) -> PluginState:
@@ -63,6 +65,7 @@ def save_plugin_state(view: Snapshot, state: PluginState) -> api.Changes:
 def follow_plugin_state(host: Host, view: Snapshot) -> list[Record]:
     """Let the host decide by the stored state. Return a record for each plugin that it disables or enables."""
     state, before = load_plugin_state(view), host.registry.disabled
+    host.hard_terms.add(state.hard_terms)
     host.registry.disable(state.disabled)
     host.caller.reset_breakers(state.disabled)  # No call would ever close them.
     enabled, disabled = sorted(before.difference(state.disabled)), sorted(state.disabled.keys() - before)

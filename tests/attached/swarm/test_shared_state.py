@@ -21,6 +21,7 @@ from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.scheduling.rebalancer.state import RebalancerState, load_state, state_changes
+from swarmlab.scheduling.scheduler.plugin_state import PluginState, load_plugin_state, save_plugin_state
 from swarmlab.serving import shared_state
 
 
@@ -278,17 +279,13 @@ async def test_a_report_without_plugins_has_the_field(start):
     assert json.loads(msgspec.json.encode(report))["plugins"] == []
 
 
-async def test_the_hard_terms_of_an_earlier_release_cause_no_write_and_the_next_one_drops_them(start):
-    async with start("m1") as (process, client):
-        stored = process.shared._stored
-        await process.shared.synchronize()
-        entries = json.loads(await stored.read()) | {"plugin.terms.pin": '{"db":["web"]}'}
-        assert await stored.write(json.dumps(entries))
-        await process.shared.synchronize()
-        assert json.loads(await stored.read()) == entries, "a process of 0.13.0 would write them again"
-        await client.hold_pause("ci", "release")
-        await process.shared.synchronize()
-        assert ("holder.ci" in await stored.read(), "plugin.terms" in await stored.read()) == (True, False)
+@pytest.mark.parametrize("is_trial", [False, True])
+async def test_the_next_process_has_the_hard_terms_unless_a_dry_run_has_found_them(start, is_trial):
+    state = PluginState(hard_terms={"pairs": {"db": ("cache",)}})
+    async with start("m1", trial=is_trial) as (process, _):
+        process.core.store.commit(save_plugin_state(process.core.view, state))
+    async with start("m2") as (process, _):
+        assert load_plugin_state(process.core.view) == (PluginState() if is_trial else state)
 
 
 async def test_a_command_disables_no_plugin_while_attach_is_down(start):

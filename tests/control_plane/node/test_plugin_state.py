@@ -8,13 +8,15 @@ from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, run_checks
 from swarmlab.control_plane.manager.disabled_plugins import list_policy_plugins, mark_disabled
 from swarmlab.control_plane.manager.policy import SchedulingPolicy, StoredPolicy
+from swarmlab.control_plane.node.hard_terms_keeper import HardTermsKeeper
 from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.control_plane.node.policy_keeper import PolicyKeeper, TransferLead
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualManager
 from swarmlab.framework.component import Record, SetTimer, TimerFired
 from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, Store
-from swarmlab.plugin import Host
+from swarmlab.plugin import Group, Host, Term
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, PluginState, load_plugin_state, save_plugin_state
-from swarmlab.testing import START
+from swarmlab.testing import START, ManualProposer, a_service
 
 NIGHT = SchedulingPolicy(plugins=("night",), files={"night": "1"}, rules=("night",))
 OTHER_NIGHT = replace(NIGHT, files={"night": "2"})
@@ -106,14 +108,72 @@ def test_doctor_shows_a_disabled_plugin():
     ]
 
 
-@pytest.mark.parametrize(
-    ("text", "disabled"),
-    [(b'{"disabled":{"night":"ann"},"hard_terms":{"pin":{"db":["web"]}}}', {"night": "ann"}), (b"?", {})],
-)
-def test_the_hard_terms_of_an_earlier_release_are_dropped_without_a_write(text, disabled):
-    store = a_store(disabled=["other"])
-    resource = store.view.get(api.Resource, PLUGIN_STATE)
-    store.commit(api.Changes.atomic(api.Update(replace(resource, payload=replace(resource.payload, value=text)))))
-    state = load_plugin_state(store.view)
-    assert state == PluginState(disabled=disabled)
-    assert not save_plugin_state(store.view, state)
+class TermsHarness(VirtualManager):
+    """A leader with the services db and web."""
+
+    def __init__(self):
+        self.host, self.proposer = Host.load("spread", ["affinity"]), ManualProposer()
+        super().__init__(
+            [HardTermsKeeper(self.host)],
+            lambda *_: None,
+            START,
+            lambda clock, on_commit: Store(self.proposer, clock, on_commit=on_commit),
+        )
+        self.commit(api.Changes.atomic(api.Create(a_service("db")), api.Create(a_service("web"))))
+        self.runner.broadcast(BecameLeader(self.store.view))
+
+    def commit(self, changes):
+        self.store.propose(changes, lambda _: None)
+
+    def give(self, plugin, service, other):
+        """Let a plugin give a term, in a decision that is followed by a commit."""
+        self.host.hard_terms.record(plugin, Group(id=service, service_name=service), [Term(service=other, avoid=True)])
+        self.runner.broadcast(Committed(self.view, ()))
+
+    @property
+    def stored(self):
+        return load_plugin_state(self.view).hard_terms
+
+
+def test_only_new_terms_of_custom_plugins_are_stored():
+    harness = TermsHarness()
+    harness.give("affinity", "db", "web")
+    assert harness.view.get(api.Resource, PLUGIN_STATE) is None
+    harness.give("pairs", "db", "db")
+    assert harness.stored == {}
+    harness.give("pairs", "db", "web")
+    version = harness.view.version
+    harness.give("pairs", "db", "web")
+    harness.give("pairs", "removed", "web")
+    assert (harness.stored, harness.view.version) == ({"pairs": {"db": ("web",)}}, version)
+    harness.commit(api.Changes.atomic(api.Delete(api.Service, "db")))
+    harness.give("pairs", "web", "cache")
+    assert harness.stored == {"pairs": {"web": ("cache",)}}
+
+
+def test_a_commit_without_a_new_term_does_not_read_all_services(monkeypatch):
+    harness, scans = TermsHarness(), []
+    harness.give("pairs", "db", "web")
+    monkeypatch.setattr(harness.host.hard_terms, "keep_services", scans.append)
+    harness.commit(api.Changes.atomic(api.Create(a_service("cache"))))
+    assert scans == []
+    harness.give("pairs", "db", "cache")
+    assert scans[0] == {"db", "web", "cache"}
+
+
+def test_the_terms_are_stored_again_after_a_failed_proposal_and_after_a_client_has_overwritten_them():
+    harness = TermsHarness()
+    harness.commit(save_plugin_state(harness.view, PluginState(disabled={"night": "ann"}, hard_terms={"old": {}})))
+    harness.proposer.at_once = False
+    harness.give("pairs", "db", "web")
+    harness.give("pairs", "db", "cache")
+    harness.proposer.at_once = True
+    harness.proposer.answer(api.ProposalDropped())
+    assert harness.stored == {"old": {}}
+    harness.events.run_until(START + api.MINUTE)
+    terms = {"pairs": {"db": ("cache", "web")}}
+    assert load_plugin_state(harness.view) == PluginState(disabled={"night": "ann"}, hard_terms={"old": {}, **terms})
+    for payload in api.AnyValue("text", b"?"), None:
+        resource = harness.view.get(api.Resource, PLUGIN_STATE)
+        harness.commit(api.Changes.atomic(api.Update(replace(resource, payload=payload))))
+        assert harness.stored == terms

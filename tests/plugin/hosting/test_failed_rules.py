@@ -2,7 +2,6 @@
 
 import numpy as np
 import pytest
-from msgspec.structs import replace
 from plugin.hosting.test_plugin_faults import CallRunner, Plain, call_for, plugin
 from swarmlab_plugins import affinity
 
@@ -178,71 +177,66 @@ class Pairs:
         return Term(service="shop", avoid=True) if group.service_name == "pay" else None
 
 
-def start_pairs():
-    """Return a scheduler on whose nodes n0 and n1 `pay` runs, and the plugin, which fails for `pay` from now on."""
-    pairs = Pairs()
-    harness = start({"rule": pairs, "healthy": plugin("swarmlab_affinity", lambda: apart("pay", "pay"))}, PAY, SHOP)
+@pytest.mark.parametrize(
+    ("term", "waiting"),
+    [
+        (Term(service="shop", avoid=True), {"shop"}),
+        (Term(label=("tier", "front"), avoid=True), {"shop"}),
+        (Term(service="shop", avoid=True, symmetric=False), set()),
+        (Term(service="shop", avoid=True, hard=False), set()),
+        (Term(service="self", avoid=True), set()),
+    ],
+)
+def test_a_service_waits_for_the_unknown_terms_of_another_one_that_have_bound_it(term, waiting):
+    broken = []
+
+    def terms(group):
+        if group.service_name != "pay":
+            return None
+        if broken:
+            raise KeyError("tier")
+        return [term, Term(node="node.id!=n0", avoid=False)]
+
+    shop, other = a_service("shop", labels={"tier": "front"}), a_service("other")
+    harness = start({"rule": plugin("swarmlab_affinity", terms)}, PAY, shop, other)
     harness.create(*tasks_of(PAY, 2))
-    pairs.broken.add("pay")
-    return harness, pairs
-
-
-def update_pay(harness):
-    service = harness.view.service(PAY.id)
-    harness.propose(api.Update(replace(service, spec=a_service("pay", 2, labels={"tier": "typo"}).spec)))
-
-
-def test_the_last_valid_terms_of_a_service_still_bind_the_others():
-    harness, _ = start_pairs()
-    update_pay(harness)
-    harness.create(*tasks_of(SHOP, 2))
-    harness.create(a_task("later", SHOP))
-    assert harness.on("shop") == {"n0": 0, "n1": 0, "n2": 3}
-    for host in harness.host, harness.host.clone():
-        view = harness.seen(host)
-        assert sorted(each.plugin for each in view.hard_terms(PAY.id)) == ["healthy", "rule"]
-
-
-@pytest.mark.parametrize("remedy", ["repair", "remove"])
-def test_all_tasks_wait_while_the_terms_of_a_running_service_have_had_no_valid_result(remedy):
-    harness, pairs = start_pairs()
-    harness.host.valid_terms.clear()  # As on another manager.
+    broken.append(True)
     harness.lead()
-    harness.create(*tasks_of(SHOP, 2))
-    harness.pass_time(api.MINUTE)
-    assert [
-        "pay runs, and its terms may restrict any service; fix" in reason for reason in harness.pending().values()
-    ] == [True, True]
-    if remedy == "repair":
-        pairs.broken.clear()
-    else:
-        harness.propose(api.Delete(api.Service, PAY.id))
-    harness.pass_time(12 * api.SECOND)
+    harness.create(*tasks_of(shop, 1), *tasks_of(other, 1))
+    assert {harness.task(name).service_id for name in harness.pending()} == waiting
+    broken.clear()
+    harness.pass_time(3 * api.SECOND)
     assert harness.pending() == {}
-    assert harness.on("shop")["n2"] == 2 or PAY.id not in harness.host.valid_terms
+    assert not waiting or harness.on("shop")["n0"] == 1
 
 
 @pytest.mark.parametrize(
-    ("state", "unchecked", "waits"),
-    [("ASSIGNED", "", True), ("RUNNING", "other", True), ("RUNNING", "other,rule", False), ("COMPLETE", "", False)],
+    ("stored", "is_soft", "waiting"),
+    [
+        ({"rule": {"pay": ("shop",)}}, False, {"pay", "shop"}),
+        ({"rule": {"pay": ("shop",)}}, True, set()),
+        ({"rule": {"other": ("shop",)}, "gone": {"pay": ("shop",)}}, False, {"pay"}),
+        ({"other": {}}, False, {"pay"}),
+    ],
 )
-def test_unknown_terms_bind_others_only_through_a_task_that_was_placed_by_them(state, unchecked, waits):
-    pairs = Pairs()
+def test_a_new_leader_holds_only_the_failing_service_and_its_stored_partners(stored, is_soft, waiting):
+    pairs, other = Pairs(), a_service("other")
     pairs.broken.add("pay")
-    task = a_task("old", PAY, node="n0", state=api.TaskState[state])
-    task = replace(task, annotations=api.Annotations(labels={UNCHECKED: unchecked}))
-    harness = start({"rule": pairs}, PAY, SHOP, task, a_task("new", PAY))
-    harness.create(a_task("shop.1", SHOP))
-    assert ("shop.1" in harness.pending()) == waits
+    pairs.has_only_soft_terms = is_soft
+    running = a_task("old", PAY, node="n0", state=api.TaskState.RUNNING)
+    harness = start({"rule": pairs}, PAY, SHOP, other, running, lead=False)
+    store(harness, hard_terms=stored)
+    harness.create(a_task("new", PAY), *tasks_of(SHOP, 1), *tasks_of(other, 1))
+    harness.lead()
+    assert {harness.task(name).service_id for name in harness.pending()} == waiting
+    assert all("for pay" in reason for reason in harness.pending().values())
+    assert harness.host.clone().hard_terms.to_bound_services() == stored
 
 
-def test_unknown_terms_of_a_service_without_placed_tasks_bind_nobody():
-    pairs, agent = Pairs(), a_service("agent", mode="global")
-    pairs.broken.update(("pay", "agent"))
-    harness = start({"rule": pairs}, PAY, SHOP, agent)
-    harness.create(*tasks_of(PAY, 1), a_task("on-n0", agent, node="n0", state=api.TaskState.PENDING))
-    harness.create(*tasks_of(SHOP, 2))
-    assert sorted(harness.task(name).service_id for name in harness.pending()) == ["agent", "pay"]
+def test_a_simulation_records_no_partners():
+    host = Host(Plain(), {"rule": Pairs()}, strict=True)
+    SchedulerHarness(NODES, PAY, SHOP, host=host).create(*tasks_of(PAY, 1))
+    assert host.hard_terms.to_bound_services() == {}
 
 
 @pytest.mark.parametrize(("gang", "missing", "starts"), [("team", 2, False), ("shop", 2, True), ("team", 0, True)])

@@ -70,8 +70,6 @@ class PluginCaller:
         self._faults: list[api.PluginError] = []
         #: {hook or scope: {plugin: its error}} since the last `pop_faults`.
         self._blocked: dict[str, dict[str, str]] = {}
-        #: (plugin, scope) of the calls that have raised an error or given an invalid result since `pop_faults`.
-        self._raised: set[tuple[str, str]] = set()
         #: How often a hook or scope has been blocked so far.
         self.blocks = 0
         self._rule_back_off = RuleBackOff(limits.back_off)
@@ -253,10 +251,6 @@ class PluginCaller:
         """Return {plugin: error} of the calls of a rule for this service that have had no result since `pop_faults`."""
         return self._blocked.get(to_scope(hook, service), {})
 
-    def has_raised(self, plugin: str, hook: str, service: str) -> bool:
-        """Return whether a call for the service has failed since `pop_faults`, other than by a timeout or crash."""
-        return (plugin, to_scope(hook, service)) in self._raised
-
     def list_failed_rules(self) -> list[tuple[str, str]]:
         """Return (plugin, hook or scope) of all calls of rules that have had no result since `pop_faults`."""
         rules = [scope for scope in self._blocked if scope.startswith(RULE_HOOKS)]
@@ -334,7 +328,6 @@ class PluginCaller:
         """Return the faults since the last call, and clear them. Hooks blocked by these faults are called again."""
         faults, self._faults = tuple(self._faults), []
         self._blocked.clear()
-        self._raised.clear()
         return faults
 
     def pop_breaker_changes(self) -> tuple[BreakerChange, ...]:
@@ -356,10 +349,9 @@ class PluginCaller:
         hint = " (--hook-timeout raises the limit)" if has_timed_out and hook in RULE_HOOKS else ""
         text = f"{fault}{scope.removeprefix(hook)}{hint}"
         self._block(plugin, scope, text)
-        if not isinstance(fault, PluginTimeout):
-            self._raised.add((plugin, scope))
-        if self.deadlines is None or began is None:
+        if self.deadlines is None:
             return
+        assert began is not None
         now, breaker = self.deadlines.now(), self._get_breaker(plugin, hook, scope)
         ends_process, is_trial = isinstance(fault, PluginTimeout), breaker.state == "half-open"
         breaker.record_failure(text, now, at_once=ends_process)

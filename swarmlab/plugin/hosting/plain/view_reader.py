@@ -94,13 +94,9 @@ class ViewReader(TableReader):
         return self.objects.services.find(service)
 
     def find_service_of(self, group: Group) -> ServiceView:
-        """Return the service of a group with the group's labels, or what stands for it."""
+        """Return the service of a group, or what stands for it."""
         if group.service:
-            service = self.find_service(group.service)
-            stored: ServiceView = vars(service)["_stored"]
-            if stored.labels == group.labels:
-                return service
-            return self.objects.bind_service(replace(stored, labels=group.labels))
+            return self.find_service(group.service)
         name, size = group.service_name, group.reservation
         kind = ServiceView(id=group.service, name=name, labels=group.labels, image=group.image, reservation=size)
         return self.objects.bind_service(kind)

@@ -2,8 +2,6 @@
 
 from collections.abc import Iterable, Sequence, Set
 
-from msgspec.structs import replace
-
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import (
@@ -15,7 +13,6 @@ from swarmlab.plugin import (
     Term,
 )
 from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
-from swarmlab.scheduling.facts.task_states import UNCHECKED, may_be_running
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 
 #: Target of a term: the name or id of a service, or the key and value of a service label.
@@ -28,7 +25,7 @@ class AffinityIndex:
     """Affinity terms of all services, updated with each change of a service.
 
     A plugin's terms depend only on the group and the plugin's options, so plugins are called once for each change of a
-    service. If a call fails, the last valid terms of that service still bind the others.
+    service.
     """
 
     def __init__(self) -> None:
@@ -48,8 +45,6 @@ class AffinityIndex:
         self._terms: dict[api.ServiceId, tuple[PluginTerm, ...]] = {}
         #: {target: {service: its terms about the target}}
         self._by_target: dict[_Target, dict[api.ServiceId, list[PluginTerm]]] = {}
-        #: {plugin: error} if it has given no valid terms for a service with tasks. They may bind any other service.
-        self.binding_errors: dict[str, str] = {}
         #: A pending task may need to be near a task of another service.
         self.has_attraction = False
         #: A service has a term of `apart`.
@@ -73,23 +68,18 @@ class AffinityIndex:
             self._changed = {service.id for service in snapshot.services()}
         if not self._changed:
             return
-        incomplete, self.binding_errors = set(), {}
+        incomplete = set()
         for service_id in sorted(self._changed):
             self._remove(service_id)
             service = snapshot.service(service_id)
-            if service is None:
-                host.valid_terms.pop(service_id, None)
-                continue
-            name, labels = service.spec.annotations.name, service.spec.annotations.labels
-            host.plugin_notes.names.add_known("service", (service_id, name, to_short_name(name, labels)))
-            host.plugin_notes.names.add_known("service label", labels)
-            if host.hooks.affinities:
-                terms = host.affinity(group_of_service(service, 1), view)
-                if not (host.caller.strict or host.unloaded_rules):
-                    terms += self._replace_failed(service, terms, host, snapshot, view)
-                self._add(service, terms)
+            if service is not None:
+                name, labels = service.spec.annotations.name, service.spec.annotations.labels
+                host.plugin_notes.names.add_known("service", (service_id, name, to_short_name(name, labels)))
+                host.plugin_notes.names.add_known("service label", labels)
+            if service is not None and host.hooks.affinities:
+                self._add(service, host.affinity(group_of_service(service, 1), view))
                 # Terms are missing, so the plugins are called again next time.
-                if host.unloaded_rules or host.caller.find_errors("swarmlab_affinity", name):
+                if host.unloaded_rules or host.caller.find_errors("swarmlab_affinity", service.spec.annotations.name):
                     incomplete.add(service_id)
         self._changed = incomplete
         self.has_rivals = any(term.owner and term.avoid for terms in self._terms.values() for _, term in terms)
@@ -100,26 +90,6 @@ class AffinityIndex:
             for _, term in terms
             for choice in (term, *term.otherwise)
         )
-
-    def _replace_failed(
-        self, service: api.Service, terms: Sequence[PluginTerm], host: Host, snapshot: Snapshot, view: ClusterView
-    ) -> tuple[PluginTerm, ...]:
-        """Return the last valid terms of the plugins that have failed for the service. Store the others."""
-        name = service.spec.annotations.name
-        errors = host.find_hard_errors("swarmlab_affinity", name)
-        valid = host.valid_terms.setdefault(service.id, {})
-        for hook in host.hooks.affinities:
-            if hook.plugin not in errors:
-                valid[hook.plugin] = [term for plugin, term in terms if plugin == hook.plugin]
-        for plugin, error in errors.items():
-            if plugin in valid or not (tasks := _list_checked_tasks(snapshot, service.id, plugin)):
-                continue
-            earlier = _find_earlier_terms(service, tasks, plugin, host, view)
-            if earlier is None:
-                self.binding_errors[plugin] = f"{error}; {name} runs, and its terms may restrict any service"
-            else:
-                valid[plugin] = earlier
-        return tuple((plugin, term) for plugin in errors for term in valid.get(plugin, ()))
 
     @property
     def services_with_terms(self) -> Set[api.ServiceId]:
@@ -222,34 +192,6 @@ class AffinityIndex:
         for _, term in self._terms.pop(service_id, ()):
             for target in _targets_of_term(term):
                 _drop(self._by_target, target, service_id)
-
-
-def _list_checked_tasks(snapshot: Snapshot, service: api.ServiceId, plugin: str) -> list[api.Task]:
-    """Return the tasks of the service that are on a node, and were not placed while the plugin was disabled."""
-    running = (task for task in snapshot.tasks_of(service) if may_be_running(snapshot, task))
-    return [task for task in running if plugin not in task.annotations.labels.get(UNCHECKED, "").split(",")]
-
-
-def _find_earlier_terms(
-    service: api.Service, tasks: Sequence[api.Task], plugin: str, host: Host, view: ClusterView
-) -> list[Term] | None:
-    """Return the terms that the service had before an update gave it labels that the plugin rejects; None if unknown.
-
-    A new leader has no last valid terms, and a typo in one label must not stop the whole cluster.
-    """
-    name, present = service.spec.annotations.name, service.spec.annotations.labels
-    if not host.caller.has_raised(plugin, "swarmlab_affinity", name):
-        return None
-    if any(task.service_annotations.labels == present for task in tasks):  # These labels are not the cause.
-        return None
-    newest = max(tasks, key=lambda task: (task.meta.created_at or 0, task.id))
-    before_update = service.previous_spec.annotations if service.previous_spec else newest.service_annotations
-    for when, annotations in ("before its update", before_update), ("as it was placed", newest.service_annotations):
-        if annotations.labels != present:
-            group = replace(group_of_service(service, 1), labels=annotations.labels)
-            if (terms := host.find_earlier_terms(plugin, group, view, f"{name} {when}")) is not None:
-                return terms
-    return None
 
 
 def _targets_of_term(term: Term) -> tuple[_Target, ...]:

@@ -114,7 +114,7 @@ class PlacementRules(StoreReads):
         if blocks != host.caller.blocks:
             states = host.find_rule_states(group).items()
             errors = {plugin: error for plugin, (state, error) in states if state is RuleState.FAILED}
-            refusals = to_refusals(root.affinity_index.binding_errors | errors, len(self.table), self.snapshot)
+            refusals = to_refusals(errors, len(self.table), self.snapshot)
             root.failed_rules[group.id] = host.caller.blocks, refusals
         if refusals:
             host.awaits_rule = True
