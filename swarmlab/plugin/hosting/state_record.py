@@ -182,10 +182,12 @@ class StateRecord:
         return value
 
     def _record_function(self, function: FunctionType) -> Iterator[object]:
-        """A library's decorator leads only to the function that it wraps."""
+        """A library's decorator leads only to the function that it wraps, and to the attributes of an own one."""
         if self._is_own_module(function.__globals__.get("__name__")):
             yield from self._record_globals(function.__globals__)
             yield from (function.__defaults__, function.__kwdefaults__, function.__closure__, vars(function))
+        elif self._is_own_module(function.__module__):
+            yield vars(function)
         else:
             yield vars(function).get("__wrapped__")
 

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from swarmlab import api
+from swarmlab.plugin import hookimpl
 from swarmlab.plugin.hosting.calls.failing_rules import RuleBackOff
 from swarmlab.plugin.hosting.state_record import StateRecord
 
@@ -19,3 +20,14 @@ def test_a_new_object_of_swarmlab_is_no_resource():
     owner.held = RuleBackOff(api.SECOND)
     record.restore()
     assert owner.held is None
+
+
+def test_the_attributes_of_a_decorated_hook_are_restored_but_not_those_of_a_library(monkeypatch):
+    @hookimpl
+    def swarmlab_rebalance(cluster): ...
+
+    record = StateRecord(SimpleNamespace(hook=swarmlab_rebalance, library=api.seconds))
+    swarmlab_rebalance.calls = 1
+    monkeypatch.setattr(api.seconds, "calls", 1, raising=False)
+    record.restore()
+    assert (hasattr(swarmlab_rebalance, "calls"), api.seconds.calls) == (False, 1)
