@@ -3,6 +3,7 @@
 import time
 from contextlib import closing
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -72,6 +73,84 @@ def test_a_decorator_hides_no_code_and_a_callable_without_code_cannot_allow_by_n
     assert only_refuses(define(REFUSES, "@cache\ndef swarmlab_filter(node):"))
     without_code = partial(define(REFUSES))
     assert (only_refuses(without_code), describe_missing_result(without_code)) == (False, "")
+
+
+def indent(text):
+    return "".join(f"    {line}\n" for line in text.splitlines())
+
+
+def load(source):
+    scope = {}
+    exec(compile(f"from contextlib import *; from functools import *\n{source}", "mine.py", "exec"), scope)
+    return scope["judge"]
+
+
+def check_verdict(function, allows, line):
+    assert only_refuses(function) == allows
+    warning = describe_missing_result(function)
+    assert f"(mine.py, line {line})" in warning if line else warning == ""
+
+
+@pytest.mark.parametrize(
+    ("wrapper", "line"),
+    [
+        ("return f(node)", None),
+        ("error = None\nresult = f(node)\nprint(error)\nreturn result", None),
+        ("result = f(node)\nprint(None, result, end=None)\nreturn result", None),
+        ("with node:\n    return f(node)", None),
+        ("try:\n    return f(node)\nexcept KeyError:\n    return False", None),
+        ("f(node)", 6),
+        ("try:\n    return f(node)\nexcept KeyError:\n    pass", 9),
+        ("try:\n    f(node)\nexcept KeyError:\n    return False", 7),
+        ("with suppress(KeyError):\n    return f(node)", 6),
+        ("result = None\nwith suppress(KeyError):\n    result = f(node)\nreturn result", 6),
+    ],
+)
+@pytest.mark.parametrize("decorators", ["@wrap", "@cache\n@wrap", "@wrap\n@cache"])
+def test_a_guard_allows_by_none_only_if_each_decorator_forwards_its_result(wrapper, line, decorators):
+    wrap = f"\ndef wrap(f):\n    @wraps(f)\n    def wrapper(node):\n{indent(indent(wrapper))}    return wrapper"
+    check_verdict(load(f"{wrap}\n{decorators}\ndef judge(node):\n{indent(REFUSES)}"), not line, line)
+
+
+@pytest.mark.parametrize(("call", "line"), [("return self.f(node)", None), ("self.f(node)", 4)])
+def test_a_decorator_may_be_a_class(call, line):
+    wrap = f"def __call__(self, node):\n    {call}\ndef __init__(self, f):\n    update_wrapper(self, f)"
+    check_verdict(load(f"class Wrap:\n{indent(wrap)}@Wrap\ndef judge(node):\n{indent(REFUSES)}"), not line, line)
+
+
+@pytest.mark.parametrize(
+    ("helper", "body", "allows", "line"),
+    [
+        (REFUSES, "return check(node)", True, None),
+        (REFUSES, "return check(node=node.parent(1, 2))", True, None),
+        (REFUSES, "return check(*node)", True, None),
+        (REFUSES, "return self.inner(node)", True, None),
+        (REFUSES, "return Rules.inner(self, node)", True, None),
+        (REFUSES, "if node:\n    return False\nreturn check(node)", True, None),
+        (REFUSES, "if node:\n    return True\nreturn check(node)", False, 3),
+        (REFUSES, "try:\n    return check(node)\nexcept KeyError:\n    pass", False, 12),
+        (REFUSES, "if node:\n    return self.judge(node.parent)\nreturn check(node)", False, 3),
+        (REFUSES, "return check(node) is None", False, None),
+        (REFUSES, "return check(node).get(1)", False, None),
+        (REFUSES, "return print(check(node))", False, None),
+        (REFUSES, "return node.check()", False, None),
+        (REFUSES, "return Rules()", False, None),
+        (TRUSTS, "return check(node)", False, 3),
+        (TRUSTS, "return self.inner(node)", False, 3),
+        ("node = node.id\nreturn node == 'n1'", "return check(node)", False, None),
+    ],
+)
+def test_a_filter_may_return_the_result_of_a_guard_and_the_line_of_another_helper_is_named(helper, body, allows, line):
+    methods = f"def inner(self, node):\n    return check(node)\ndef judge(self, node):\n{indent(body)}"
+    source = f"def check(node):\n{indent(helper)}class Rules:\n{indent(methods)}judge = Rules().judge"
+    check_verdict(load(source), allows, line)
+
+
+def test_plugin_check_names_the_line_of_a_decorator(write):
+    wrap = "def wrap(f):\n    return wraps(f)(lambda node: print(f(node)) if node else None)"
+    path = Path(write(REFUSES, "@wrap\ndef swarmlab_filter(node):"))
+    path.write_text(f"from functools import wraps\n{wrap}\n{path.read_text()}")
+    assert "(mine.py, line 3)" in conformance("spread", [str(path)], cases=0, checks=["contract"]).warning
 
 
 @pytest.mark.parametrize("names", [("n0", "n1"), ("n0", "n2")], ids=["beside True", "alone"])

@@ -56,7 +56,7 @@ def find_real_inputs(subject: Any) -> tuple[str, ...]:
         own = (cls for cls in subject.__mro__ if not (is_shipped(cls) or cls in SortingStrategy.__mro__))
         return tuple(list_real_inputs([member for cls in own for member in vars(cls).values()], subject))
     hooks = () if is_shipped(subject) else _list_hooks(subject)
-    return tuple(list_real_inputs([function for _, _, function, is_marked in hooks if is_marked], subject))
+    return tuple(list_real_inputs([function for _, _, function, is_marked, _ in hooks if is_marked], subject))
 
 
 def find_missing_results(plugin: Any) -> tuple[str, ...]:
@@ -64,9 +64,9 @@ def find_missing_results(plugin: Any) -> tuple[str, ...]:
     if hasattr(plugin, "remote_missing_results"):
         return tuple(plugin.remote_missing_results)
     warnings = []
-    for _, hook, function, is_marked in _list_hooks(plugin):
+    for _, hook, function, is_marked, member in _list_hooks(plugin):
         if is_marked and hook == "swarmlab_filter" and is_plain(hook, {*list_arguments(function)} - {"self"}):
-            warnings.append(describe_missing_result(function))
+            warnings.append(describe_missing_result(getattr(plugin, member)))
     return tuple(filter(None, warnings))
 
 
@@ -125,14 +125,14 @@ class _HookInspector:
                 uncalled.append(
                     UncalledHook(_to_key(method), _to_sentence(name, code.co_filename, code.co_firstlineno, remedy))
                 )
-        marked = [_to_key(function) for _, _, function, is_marked in _list_hooks(subject) if is_marked]
+        marked = [_to_key(function) for _, _, function, is_marked, _ in _list_hooks(subject) if is_marked]
         called = [key] if self._is_strategy else marked
         return HookUsage(tuple(called), tuple(one for one in uncalled if one.key not in called))
 
     def _describe_members(self, owner: Any) -> Iterator[UncalledHook]:
         is_module = owner is self._module
         top_level = {node.name for node in self._tree.body if is_module and isinstance(node, ast.FunctionDef)}
-        for name, hook, function, is_marked in _list_hooks(owner):
+        for name, hook, function, is_marked, _ in _list_hooks(owner):
             if name in (self._used_names if is_module else self._used_members):
                 continue
             if inspect.ismodule(owner) and owner in self._neighbours and hasattr(self._module, name):
@@ -170,8 +170,8 @@ class _HookInspector:
                     yield UncalledHook(f"{self._file}:{node.lineno}", sentence)
 
 
-def _list_hooks(owner: Any) -> Iterator[tuple[str, str, Any, bool]]:
-    """Yield (name, the hook that it means, function, whether it is marked) of the members that look like hooks."""
+def _list_hooks(owner: Any) -> Iterator[tuple[str, str, Any, bool, str]]:
+    """Yield (name, the hook that it means, function, whether it is marked, member) of all that looks like a hook."""
     for name in dir(owner):
         member = inspect.getattr_static(owner, name, None)  # It runs no property.
         if not inspect.isroutine(member):
@@ -181,7 +181,7 @@ def _list_hooks(owner: Any) -> Iterator[tuple[str, str, Any, bool]]:
         meant = (mark or {}).get("specname") or name
         hook = _find_hook(meant) if inspect.isfunction(function) else ""
         if hook and not hook.startswith("swarmlab_register_"):  # Those are for the installed package.
-            yield meant, hook, function, mark is not None
+            yield meant, hook, function, mark is not None, name
 
 
 def _find_hook(name: str) -> str:

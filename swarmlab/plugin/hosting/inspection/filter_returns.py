@@ -5,12 +5,14 @@ It reads the bytecode, since the file may have changed after its import.
 
 import dis
 import inspect
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from pathlib import Path
-from types import CodeType
+from types import CodeType, FunctionType, MethodType
 from typing import Any, NamedTuple
 
 _CONSTANTS = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT")
+_CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
 #: The instructions after a context manager has suppressed an exception.
 _SUPPRESSION = ["POP_EXCEPT", "POP_TOP", "POP_TOP", "POP_TOP"]
 #: The value of a return that is no constant.
@@ -22,40 +24,120 @@ class _Return(NamedTuple):
     line: int | None
     #: Only a suppressed exception leads to it. Each `with` has such a path, but few context managers take it.
     follows_suppression: bool = False
+    #: The function whose result it returns, as in `return check(node)`.
+    helper: Any = None
 
 
-def only_refuses(function: Any) -> bool:
-    """Return whether the function has a `return False`, and otherwise only returns None."""
-    code = _find_code(function)
-    values = [each.value for each in _list_returns(code)] if code else []
+def only_refuses(function: Any, callers: tuple[Any, ...] = ()) -> bool:
+    """Return whether the function can return only False and None, and no decorator adds a None of its own."""
+    if function in callers or _describe_decorators(function):
+        return False
+    returns = [*_list_returns(function)]
+    if any(each.helper for each in returns):  # A None of its own may stand for an exception of the helper.
+        return all(each.value is False or only_refuses(each.helper, (*callers, function)) for each in returns)
+    values = [each.value for each in returns]
     return False in values and all(value in (False, None) for value in values)
 
 
 def describe_missing_result(function: Any) -> str:
     """Return a warning with the first line at which a filter can end with an invalid None; empty if there is none."""
-    code = _find_code(function)
-    if code is None or only_refuses(function):
+    gap = "" if only_refuses(function) else _describe_gap(function)
+    return gap and f"{gap}, which leaves the service's tasks pending"
+
+
+def _describe_gap(function: Any, callers: tuple[Any, ...] = ()) -> str:
+    """Return where the function, one of its decorators or one of its helpers can return None."""
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    if code is None or function in callers:
         return ""
-    for each in _list_returns(code):
-        if each.value is None and (not each.follows_suppression or "suppress" in code.co_names):
-            place = f"{Path(code.co_filename).name}, line {each.line}"
-            return f"{code.co_name} can end without True or False ({place}), which leaves the service's tasks pending"
+    helpers = (_describe_gap(each.helper, (*callers, function)) for each in _list_returns(function))
+    return _describe_decorators(function) or _describe_none(code) or next(filter(None, helpers), "")
+
+
+def _describe_decorators(function: Any) -> str:
+    """Return where a decorator can return a None that is not the result of the function below it."""
+    while hasattr(function, "__wrapped__"):
+        wrapper = function if inspect.isroutine(function) else type(function).__call__
+        code = getattr(wrapper, "__code__", None)
+        if code and (gap := _describe_none(code) or _describe_default(code)):
+            return gap
+        function = function.__wrapped__
     return ""
 
 
-def _find_code(function: Any) -> CodeType | None:
-    """Return the author's code, below its decorators."""
-    return getattr(inspect.unwrap(function), "__code__", None)
+def _describe_none(code: CodeType) -> str:
+    for _, each in _read_returns(code):
+        if each.value is None and (not each.follows_suppression or "suppress" in code.co_names):
+            return _describe_line(code, each.line)
+    return ""
 
 
-def _list_returns(code: CodeType) -> Iterator[_Return]:
+def _describe_default(code: CodeType) -> str:
+    """Return where the code assigns None to a variable that it returns."""
+    pairs = [*pairwise(dis.get_instructions(code))]
+    returned = [load.argval for load, step in pairs if step.opname == "RETURN_VALUE"]
+    for load, step in pairs:
+        if load.argrepr == "None" and step.opname == "STORE_FAST" and step.argval in returned:
+            return _describe_line(code, step.line_number)
+    return ""
+
+
+def _describe_line(code: CodeType, line: int | None) -> str:
+    return f"{code.co_name} can end without True or False ({Path(code.co_filename).name}, line {line})"
+
+
+def _list_returns(function: Any) -> Iterator[_Return]:
+    """Yield the returns of the author's code, below its decorators."""
+    own = inspect.unwrap(function)
+    if not hasattr(own, "__code__"):
+        return
+    scope = dict(own.__globals__)
+    if inspect.ismethod(function):
+        scope["self"] = function.__self__
+    for names, each in _read_returns(own.__code__):
+        yield each._replace(helper=_find_helper(names, scope)) if names else each
+
+
+def _find_helper(names: Sequence[str], scope: dict[str, Any]) -> Any:
+    """Return the function or method with this dotted name; None if it is anything else. It runs no property."""
+    owner, found = None, scope.get(names[0])
+    for name in names[1:]:
+        owner, found = found, inspect.getattr_static(found, name, None)
+    if not isinstance(found, FunctionType):
+        return None
+    return found if owner is None else MethodType(found, owner)
+
+
+def _read_returns(code: CodeType) -> Iterator[tuple[list[str], _Return]]:
+    """Yield each return, and the dotted name of the function that it calls for its value."""
     steps = list(dis.get_instructions(code))
     for at, step in enumerate(steps):
         if step.opname != "RETURN_VALUE":
             continue
         load = steps[at - 1]
-        if step.is_jump_target or load.opname not in _CONSTANTS:
-            yield _Return(_COMPUTED, step.line_number)
-        else:
+        if step.is_jump_target:
+            yield [], _Return(_COMPUTED, step.line_number)
+        elif load.opname in _CONSTANTS:
             before = [each.opname for each in steps[: at - 1][-len(_SUPPRESSION) :]]
-            yield _Return(load.argval, step.line_number, before == _SUPPRESSION and not load.is_jump_target)
+            yield [], _Return(load.argval, step.line_number, before == _SUPPRESSION)
+        else:
+            yield _read_callee(steps[:at]), _Return(_COMPUTED, step.line_number)
+
+
+def _read_callee(steps: Sequence[dis.Instruction]) -> list[str]:
+    """Return the dotted name of the function that the last instruction calls; empty if it has none."""
+    if steps[-1].opname not in _CALLS:
+        return []
+    names: list[str] = []
+    pushed, has_arguments = 0, False
+    for step in reversed(steps):
+        pushed += dis.stack_effect(step.opcode, step.arg)
+        if not has_arguments:
+            has_arguments = pushed == -1  # The call replaces the function and its `self` by the result.
+        elif step.opname == "LOAD_ATTR":
+            names.insert(0, step.argval)
+        elif step.opname == "LOAD_GLOBAL" or step.argval == "self":
+            return [step.argval, *names]
+        elif step.opname != "PUSH_NULL":
+            break
+    return []
