@@ -1,6 +1,7 @@
 """What operators ask of the rebalancer: pauses, modes, triggers and manual plans."""
 
 from collections.abc import Callable
+from queue import SimpleQueue
 
 import pytest
 from msgspec.structs import replace
@@ -243,17 +244,17 @@ def test_a_scope_leaves_out_other_services_and_nodes(harness: RebalancerHarness)
     api = service("api", replicas=2)
     harness.put(api, task(1, "n1", api), task(2, "n1", api), node("n3"))
     ready(harness)
-    seen: list[list[str]] = []
+    seen = SimpleQueue()  # A dry run would restore a list.
 
     def look(view: object) -> Moves:
         assert sorted(view.services) == ["api", "web"]
-        seen.append(sorted({each.service for each in view.movable_tasks()}))
+        seen.put(tuple(sorted({each.service for each in view.movable_tasks()})))
         return Moves(moves=(move("api1"), Move(TaskId("api2"), NodeId("n3"), "because")))
 
     harness.strategy.answers = [look, look]
     plans = manual_plans(harness)
     scoped = plans.plan(harness.view, Instant(harness.now), RebalanceOrder(services=(api.id,), nodes=(NodeId("n3"),)))
-    assert set(map(tuple, seen)) == {("api",)}
+    assert {seen.get() for _ in range(seen.qsize())} == {("api",)}
     assert [one.task for one in scoped.moves] == ["api2"]
     assert scoped.lower_bound == 0, "nothing is proven of a part of a plan"
 
