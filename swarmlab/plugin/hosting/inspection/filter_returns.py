@@ -30,7 +30,7 @@ class _Return(NamedTuple):
 
 def only_refuses(function: Any, callers: tuple[Any, ...] = ()) -> bool:
     """Return whether the function can return only False and None, and no decorator adds a None of its own."""
-    if function in callers or _describe_decorators(function):
+    if function in callers or _describe_decorators(function) or _has_computing_decorator(function):
         return False
     returns = [*_list_returns(function)]
     if any(each.helper for each in returns):  # A None of its own may stand for an exception of the helper.
@@ -56,13 +56,25 @@ def _describe_gap(function: Any, callers: tuple[Any, ...] = ()) -> str:
 
 def _describe_decorators(function: Any) -> str:
     """Return where a decorator can return a None that is not the result of the function below it."""
+    for code in _list_wrappers(function):
+        if gap := _describe_none(code) or _describe_default(code):
+            return gap
+    return ""
+
+
+def _has_computing_decorator(function: Any) -> bool:
+    """Return whether a decorator returns the result of a global function, as in `return log.warning(...)`."""
+    callees = [names for code in _list_wrappers(function) for names, _ in _read_returns(code)]
+    return any(names[0] != "self" for names in callees if names)
+
+
+def _list_wrappers(function: Any) -> Iterator[CodeType]:
+    """Yield the code of each decorator that is written in Python, from the outside in."""
     while hasattr(function, "__wrapped__"):
         wrapper = function if inspect.isroutine(function) else type(function).__call__
-        code = getattr(wrapper, "__code__", None)
-        if code and (gap := _describe_none(code) or _describe_default(code)):
-            return gap
+        if code := getattr(wrapper, "__code__", None):
+            yield code
         function = function.__wrapped__
-    return ""
 
 
 def _describe_none(code: CodeType) -> str:
