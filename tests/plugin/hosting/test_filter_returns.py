@@ -112,8 +112,9 @@ def test_a_guard_allows_by_none_only_if_each_decorator_forwards_its_result(wrapp
     check_verdict(load(f"{wrap}\n{decorators}\ndef judge(node):\n{indent(REFUSES)}"), not line, line)
 
 
-def test_a_decorator_that_computes_its_result_allows_no_node_by_none():
-    wrapper = "try:\n    return f(node)\nexcept KeyError:\n    return print('no label')"
+@pytest.mark.parametrize("caught", ["KeyError", "KeyError as error"])
+def test_a_decorator_that_computes_its_result_allows_no_node_by_none(caught):
+    wrapper = f"try:\n    return f(node)\nexcept {caught}:\n    return print('no label')"
     wrap = f"\ndef wrap(f):\n    @wraps(f)\n    def wrapper(node):\n{indent(indent(wrapper))}    return wrapper"
     assert not only_refuses(load(f"{wrap}\n@wrap\ndef judge(node):\n{indent(REFUSES)}"))
 

@@ -15,6 +15,8 @@ _CONSTANTS = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT")
 _CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
 #: The instructions after a context manager has suppressed an exception.
 _SUPPRESSION = ["POP_EXCEPT", "POP_TOP", "POP_TOP", "POP_TOP"]
+#: The instructions between the value of a `return` in an `except` block and the return itself.
+_EXCEPT_CLEANUP = ("SWAP", "POP_EXCEPT", "STORE_FAST", "DELETE_FAST", *_CONSTANTS)
 #: The value of a return that is no constant.
 _COMPUTED = object()
 
@@ -137,7 +139,9 @@ def _read_returns(code: CodeType) -> Iterator[tuple[list[str], _Return]]:
 
 
 def _read_callee(steps: Sequence[dis.Instruction]) -> list[str]:
-    """Return the dotted name of the function that the last instruction calls; empty if it has none."""
+    """Return the dotted name of the function whose result these instructions return; empty if it has none."""
+    while steps[-1].opname in _EXCEPT_CLEANUP:
+        steps = steps[:-1]
     if steps[-1].opname not in _CALLS:
         return []
     names: list[str] = []
