@@ -119,6 +119,14 @@ def test_a_decorator_that_computes_its_result_allows_no_node_by_none(caught):
     assert not only_refuses(load(f"{wrap}\n@wrap\ndef judge(node):\n{indent(REFUSES)}"))
 
 
+@pytest.mark.parametrize(("default", "line"), [(None, 10), (False, None)])
+def test_a_decorator_that_returns_a_default_of_none_allows_no_node_by_none(default, line):
+    wrapper = "try:\n    print(log, unset)\n    return f(node)\nexcept KeyError:\n    return default"
+    inner = f"@wraps(f)\ndef wrapper(node):\n{indent(wrapper)}return wrapper\nunset = 1"
+    wrap = f"\ndef wrap(f, default={default}, log=None):\n{indent(inner)}"
+    check_verdict(load(f"{wrap}@wrap\ndef judge(node):\n{indent(REFUSES)}"), not line, line)
+
+
 @pytest.mark.parametrize(("call", "line"), [("return self.f(node)", None), ("self.f(node)", 4)])
 def test_a_decorator_may_be_a_class(call, line):
     wrap = f"def __call__(self, node):\n    {call}\ndef __init__(self, f):\n    update_wrapper(self, f)"

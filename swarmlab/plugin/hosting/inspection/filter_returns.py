@@ -6,6 +6,7 @@ It reads the bytecode, since the file may have changed after its import.
 import dis
 import inspect
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 from types import CodeType, FunctionType, MethodType
@@ -58,24 +59,25 @@ def _describe_gap(function: Any, callers: tuple[Any, ...] = ()) -> str:
 
 def _describe_decorators(function: Any) -> str:
     """Return where a decorator can return a None that is not the result of the function below it."""
-    for code in _list_wrappers(function):
-        if gap := _describe_none(code) or _describe_default(code):
+    for wrapper in _list_wrappers(function):
+        code = wrapper.__code__
+        if gap := _describe_none(code) or _describe_default(code) or _describe_parameter(wrapper):
             return gap
     return ""
 
 
 def _has_computing_decorator(function: Any) -> bool:
     """Return whether a decorator returns the result of a global function, as in `return log.warning(...)`."""
-    callees = [names for code in _list_wrappers(function) for names, _ in _read_returns(code)]
+    callees = [names for wrapper in _list_wrappers(function) for names, _ in _read_returns(wrapper.__code__)]
     return any(names[0] != "self" for names in callees if names)
 
 
-def _list_wrappers(function: Any) -> Iterator[CodeType]:
-    """Yield the code of each decorator that is written in Python, from the outside in."""
+def _list_wrappers(function: Any) -> Iterator[Any]:
+    """Yield the function of each decorator that is written in Python, from the outside in."""
     while hasattr(function, "__wrapped__"):
         wrapper = function if inspect.isroutine(function) else type(function).__call__
-        if code := getattr(wrapper, "__code__", None):
-            yield code
+        if hasattr(wrapper, "__code__"):
+            yield wrapper
         function = function.__wrapped__
 
 
@@ -92,6 +94,20 @@ def _describe_default(code: CodeType) -> str:
     returned = [load.argval for load, step in pairs if step.opname == "RETURN_VALUE"]
     for load, step in pairs:
         if load.argrepr == "None" and step.opname == "STORE_FAST" and step.argval in returned:
+            return _describe_line(code, step.line_number)
+    return ""
+
+
+def _describe_parameter(wrapper: Any) -> str:
+    """Return where a decorator returns a parameter that is None, as in `@safe(default=None)`."""
+    code, nones = wrapper.__code__, set()
+    for name, cell in zip(code.co_freevars, wrapper.__closure__ or (), strict=True):
+        with suppress(ValueError):  # The variable has no value.
+            if cell.cell_contents is None:
+                nones.add(name)
+    steps = (step for step in dis.get_instructions(code) if step.opname not in ("SWAP", "POP_EXCEPT"))
+    for load, step in pairwise(steps):
+        if step.opname == "RETURN_VALUE" and load.argval in nones:
             return _describe_line(code, step.line_number)
     return ""
 
