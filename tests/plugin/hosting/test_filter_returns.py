@@ -99,6 +99,7 @@ def check_verdict(function, allows, line):
         ("result = f(node)\nprint(None, result, end=None)\nreturn result", None),
         ("with node:\n    return f(node)", None),
         ("try:\n    return f(node)\nexcept KeyError:\n    return False", None),
+        ("try:\n    return f(node)\nexcept KeyError as error:\n    return f(error)", None),
         ("f(node)", 6),
         ("try:\n    return f(node)\nexcept KeyError:\n    pass", 9),
         ("try:\n    f(node)\nexcept KeyError:\n    return False", 7),

@@ -91,7 +91,9 @@ def _describe_none(code: CodeType) -> str:
 def _describe_default(code: CodeType) -> str:
     """Return where the code assigns None to a variable that it returns."""
     pairs = [*pairwise(dis.get_instructions(code))]
-    returned = [load.argval for load, step in pairs if step.opname == "RETURN_VALUE"]
+    lasts = [load for load, step in pairs if step.opname == "RETURN_VALUE"]
+    # At the end of `except ... as error`, Python assigns None to `error`, and deletes it.
+    returned = [load.argval for load in lasts if load.opname != "DELETE_FAST"]
     for load, step in pairs:
         if load.argrepr == "None" and step.opname == "STORE_FAST" and step.argval in returned:
             return _describe_line(code, step.line_number)
