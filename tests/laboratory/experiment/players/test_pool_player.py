@@ -1,5 +1,6 @@
 """Runs of jobs on one pool: equal to the whole simulated cluster, and safe from any queue."""
 
+import io
 import json
 import random
 from collections import Counter
@@ -181,14 +182,15 @@ def test_no_queue_overbooks_a_node_or_loses_a_job(seed, nodes, count, tmp_path, 
         queue=write_queue(tmp_path, RANDOM_QUEUE),
         parameters=options,
     )
+    log = io.BytesIO()  # A failed run would write no file.
     try:
-        result, error = simulate(run, log=tmp_path / "log"), ""
+        result, error = simulate(run, log=log), ""
     except PluginError as refusal:
         result, error = None, str(refusal)
     rows = {row[0]: row for row in (line.split(",") for line in (tmp_path / "jobs.csv").read_text().splitlines()[1:])}
     left = {job: int(row[2]) * SECOND for job, row in rows.items()}
     running, ends = {}, {}
-    for line in map(json.loads, (tmp_path / "log").read_text().splitlines()):
+    for line in map(json.loads, log.getvalue().splitlines()):
         at, job = line["at"], line["job"]
         running = {name: placed for name, placed in running.items() if ends[name] > at}
         if line["event"] == "preempted":
