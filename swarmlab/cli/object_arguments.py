@@ -2,7 +2,16 @@
 
 from typing import NamedTuple
 
-from swarmlab.cli.parser import Parser, add_connection, add_listing, add_output, add_query, add_template, add_waiting
+from swarmlab.cli.parser import (
+    DefaultFormat,
+    Parser,
+    add_connection,
+    add_listing,
+    add_output,
+    add_query,
+    add_template,
+    add_waiting,
+)
 
 
 class _ObjectKind(NamedTuple):
@@ -59,8 +68,7 @@ def ps_arguments(parser: Parser) -> None:
 
 def inspect_arguments(parser: Parser) -> None:
     add_connection(parser)
-    add_output(parser, "json")
-    parser.set_defaults(output=None)  # `inspect` tells -o json from its default.
+    add_output(parser, DefaultFormat("json"))
     parser.switch("--pretty", "same as -o table")
     parser.value("-f, --format", "TEMPLATE", "format each object with a Go template, as in docker: '{{.Spec.Labels}}'")
     if _kind(parser) == "service":

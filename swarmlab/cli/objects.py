@@ -20,6 +20,7 @@ from swarmlab.cli.output.formats import (
 )
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.output.template import print_documents
+from swarmlab.cli.parser import DefaultFormat
 from swarmlab.formats.notation.errors import UsageError
 
 
@@ -44,9 +45,10 @@ async def show_objects(
 
 async def inspect(options: argparse.Namespace) -> None:
     """Show all details of objects."""
-    if options.format is not None and (options.pretty or options.output):
+    has_output = not isinstance(options.output, DefaultFormat)
+    if options.format is not None and (options.pretty or has_output):
         raise UsageError(f"--format cannot be combined with {'--pretty' if options.pretty else '-o'}")
-    if options.pretty and options.output not in (None, "table"):
+    if options.pretty and has_output and options.output != "table":
         raise UsageError(f"--pretty cannot be combined with -o {options.output}")
     async with connect(options) as client:
         found = await find_named(client, options)
@@ -55,7 +57,7 @@ async def inspect(options: argparse.Namespace) -> None:
     if options.format is not None:
         print_documents(options.format, map(_docker_form, found))
         return
-    output = "table" if options.pretty else options.output or "json"
+    output = "table" if options.pretty else options.output
     if not show_data(map(api.name_of, found), found, output):
         show_pretty([(api.name_of(one), _with_text(one)) for one in found])
 

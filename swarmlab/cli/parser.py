@@ -246,6 +246,10 @@ def add_output(parser: Parser, default: str = "table", flag: str = "--output", d
         )
 
 
+class DefaultFormat(str):
+    """A default of -o that a command can tell from the same format on the command line."""
+
+
 class _StoreJson(argparse.Action):
     """Passes `json` to the action of -o, which is its `const`."""
 
