@@ -1,6 +1,7 @@
 """Hard rules hold under any proposer of moves, and tasks that must be together move together."""
 
 import random
+from queue import SimpleQueue
 from types import SimpleNamespace
 
 import numpy as np
@@ -214,14 +215,17 @@ def test_no_rule_stays_broken_after_an_election(seed):
 @pytest.mark.search(4)
 def test_the_targets_of_a_task_are_those_that_the_planner_accepts(seed):
     proposed, targets = [], {}
+    seen = SimpleQueue()  # A dry run would restore a dictionary.
 
     def propose(view, nodes):
         for task in () if targets else view.all_tasks():
-            targets.update({(task.id, to): flag for to, flag in zip(nodes.ids, view.move_targets(task), strict=True)})
+            seen.put({(task.id, to): flag for to, flag in zip(nodes.ids, view.move_targets(task), strict=True)})
         return proposed
 
     manager = RandomRules(seed, propose).cluster.manager
     manager.rebalance_plan(api.RebalanceOrder())
+    while not seen.empty():
+        targets |= seen.get()
     assert targets
     for (task, to), is_target in targets.items():
         proposed[:] = [Move(task, to, "a test")]
