@@ -21,7 +21,7 @@ HOOK = "from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_{}\n"
 def test_a_shared_plugin_that_scenarios_refuse_rules_out_the_scenario(hook, advice, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     Path("shared.py").write_text(HOOK.format(hook))
-    Path("mine.py").write_text(HOOK.format("filter(node): return None"))
+    Path("mine.py").write_text(HOOK.format("filter(node): return True"))
     Path("mine.yml").write_text("nodes: [{name: a}]\nuntil: 10s")
     inputs = "--workload poisson:tasks=3 --cluster 2x4cpu/8GiB@boot_time=1m"
     plugins = "--plugin ./shared.py --candidate-plugin ./mine.py"
