@@ -422,7 +422,7 @@ def list_notes(report: TrialReport) -> list[str]:
         *(["The A/B test was interrupted: these are partial results."] if report.interrupted else []),
         *bugs[:1],
         *of_each(lambda one: one.warnings),
-        *of_each(lambda one: [one.possible_loss, one.why_no_gain]),
+        *of_each(lambda one: [one.possible_loss, "" if one.verdict == WORSE else one.why_no_gain]),
         *(hint for one in comparisons for hint in one.objective_hints),
         *bugs[1:],
         *([report.replay.describe()] if report.replay else []),
@@ -441,6 +441,7 @@ def _explain_verdict(comparison: Comparison) -> Iterator[str]:
     """Yield the causes of a loss, and how to name another objective than the assumed one."""
     if comparison.verdict == WORSE:
         yield from (comparison.overload_cause, comparison.wait_cause, comparison.first_difference)
+        yield comparison.why_no_gain
     elif comparison.verdict == INCONCLUSIVE:
         yield comparison.wait_cause
     aim = None if comparison.basis == UNTESTED else comparison.aim
