@@ -20,7 +20,6 @@ MANUAL = FOLDER.parent.parent / "docs"
 
 #: {name: why it has no scenario here}
 ELSEWHERE = dict.fromkeys(("--socket", "--help"), "about the command") | {
-    "--no-resolve-image": "a registry: tests/cli/service/test_cli_image_digests.py",
     "--role": "several managers: tests/fleet",
     "--autolock": "several managers: tests/fleet",
     "--cert-expiry": "real certificates: tests/own_cluster/daemon",
