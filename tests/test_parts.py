@@ -99,6 +99,7 @@ def test_the_second_python_repeats_the_files_with_or_tools(file, is_repeated):
 
 
 @pytest.mark.slow
+@pytest.mark.solver
 def test_the_second_python_repeats_only_the_marked_cases_of_a_slow_file():
     repeated = collect("--part=solver", "tests/integration/test_live_strategies.py")
     assert {case.rpartition("[")[2].partition("]")[0] for case in repeated} == {"optimal", "optimal-moves", "make-room"}

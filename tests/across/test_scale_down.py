@@ -1,5 +1,7 @@
 """Plugins and strategies choose the replicas that a scale-down removes, after the rules that keep a service safe."""
 
+# Some cases use OR-Tools.
+
 import random
 import re
 import subprocess
@@ -155,6 +157,7 @@ def test_binpack_empties_the_nodes_that_have_no_other_tasks():
     assert len(lab.events("scaled-down")) == 12
 
 
+@pytest.mark.solver
 def test_only_binpack_has_a_rule():
     strategies = {
         name: Host.load(name).strategy for name in load_installed(shipped=True).strategies if name != "learned"

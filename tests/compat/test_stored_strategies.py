@@ -52,6 +52,7 @@ def test_a_study_keeps_its_verdict_fields_and_files(release, tmp_path):
 
 @pytest.mark.slow
 @for_each_release("recording-optimal")
+@pytest.mark.solver
 def test_a_recording_of_optimal_is_replayed_with_the_same_decisions(release, tmp_path):
     release.unpack(tmp_path)
     found = json.loads(run_command(["replay", str(tmp_path / "recording-optimal"), "-o", "json"]).out)

@@ -1,7 +1,5 @@
 """The API tables are generated from docstrings, and cover every public attribute and parameter."""
 
-# Some cases use OR-Tools.
-
 import ast
 import importlib
 import re

@@ -1,7 +1,5 @@
 """Availability in scenarios and manifests, which the oracle does not draw, and beside the metrics of plugins."""
 
-# Some cases use OR-Tools.
-
 import json
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Simulated workloads: metrics, stored results, determinism and errors."""
 
-# Some cases use OR-Tools.
-
 import gzip
 import hashlib
 import json
