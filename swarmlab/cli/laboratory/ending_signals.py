@@ -21,13 +21,18 @@ def interrupt_on_signals() -> Iterator[None]:
 
     wanted = (signal.SIGTERM, signal.SIGHUP) if threading.current_thread() is threading.main_thread() else ()
     numbers = [number for number in wanted if signal.getsignal(number) == signal.SIG_DFL]
+
+    def restore_defaults() -> None:
+        while numbers:
+            signal.signal(numbers.pop(), signal.SIG_DFL)
+
     for number in numbers:
         signal.signal(number, interrupt)
+    os.register_at_fork(after_in_child=restore_defaults)  # A plugin's pool ends its workers by SIGTERM.
     try:
         yield
     finally:
-        for number in numbers:
-            signal.signal(number, signal.SIG_DFL)
+        restore_defaults()
 
 
 def _replace_closed_terminal() -> None:

@@ -196,3 +196,10 @@ def test_a_worker_cannot_read_the_cluster(tmp_path):
     write_strategy(file, EXECUTOR, "read_cluster", before="SETTINGS['view'] = view")
     file.write_text(file.read_text() + "def read_cluster(_):\n    return SETTINGS['view'].all_tasks()\n")
     assert "a child process cannot read the cluster; pass it plain values" in fail(file)
+
+
+@pytest.mark.parametrize("flag", ["-q", "--debug"])
+def test_sigterm_ends_a_worker_quietly(flag, nodes_used, tmp_path):
+    """`Pool.terminate` sends it. The handler of swarmlab's own process would raise KeyboardInterrupt."""
+    check = "import signal; assert open_pool().submit(signal.getsignal, signal.SIGTERM).result() == signal.SIG_DFL"
+    assert simulate(write_strategy(tmp_path / "search.py", EXECUTOR, before=check), flag) == nodes_used
