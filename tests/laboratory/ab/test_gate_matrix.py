@@ -36,6 +36,7 @@ SLOW_CELLS = {
 }
 #: Only these changes leave code that cannot run. For any other, an error would be the gate's own.
 INVALID_CELLS = {
+    "filter/emptied",
     "queue/deleted",
     "options/emptied",
     "options/deleted",
