@@ -148,6 +148,7 @@ def a_reader_learns_what_binpack_would_have_done(plane: KubernetesPlane) -> None
 
 CHAPTERS = (
     the_page_shows_pods_and_predicts_nothing,
-    the_dashboards_show_hints_and_a_lost_api_server,
     a_reader_learns_what_binpack_would_have_done,
+    # Last: after a restart of the API server, the controllers' stale caches can bring back deleted pods.
+    the_dashboards_show_hints_and_a_lost_api_server,
 )
