@@ -75,10 +75,11 @@ class ComparisonResult:
     verdict: str
     #: The sentences with which the report of `ab` begins.
     summary: str
-    #: A dictionary for each candidate, baseline and metric: `arm`, `baseline_arm`, and the JSON report's `effects`
-    #: fields.
+    #: A dictionary for each candidate, baseline and metric: `workload`, `arm`, `title`, `baseline_arm`,
+    #: `baseline_title`, and the JSON report's `effects` fields.
     rows: list[dict[str, Any]]
-    #: A dictionary for each run, with `arm`, `seed` and all metrics. Only the decision times depend on the machine.
+    #: A dictionary for each run, with `workload`, `arm`, `seed`, `title` and all metrics. Only the decision times
+    #: depend on the machine.
     runs: list[dict[str, Any]]
     #: The notes below the table of `ab`.
     notes: tuple[str, ...]
@@ -220,7 +221,7 @@ def _run_trial(experiment: Experiment, plan: TrialPlan, own: _OwnCode, reuse: Re
     outcomes = {arm.name: trial.outcomes(arm.name) for arm in plan.arms}
     report = with_advice(report, trial, own.catalog).with_decision_times(outcomes)
     report = with_next_tests(report, partial(_write_call, plan))
-    result = _to_result(report.for_readers(), backend.reused)
+    result = _to_result(report, backend.reused)
     if report.interrupted:
         raise ComparisonInterrupted(result)
     runs = [run for arm in plan.arms for run in trial.outcomes(arm.name).values()]
@@ -245,7 +246,7 @@ def _write_call(plan: TrialPlan, inputs: Mapping[str, str]) -> str:
 
 def _open_folder(directory: Path, experiment: Experiment, plan: TrialPlan) -> TrialFolder:
     require_own_tables(directory, TRIAL_COLUMNS)
-    folder = TrialFolder(directory, [plan.setting.workload], [arm.name for arm in plan.arms])
+    folder = TrialFolder(directory, [plan.setting.workload], plan.titles)
     check_outputs([("output", path) for path in folder.list_outputs()], experiment.list_inputs)
     folder.begin()
     return folder
@@ -271,7 +272,9 @@ def _run_job(catalog: Catalog, isolation: RunIsolation, job: RunJob) -> RunResul
             return error.to_failed_run()
 
 
-def _to_result(report: TrialReport, reused: int) -> ComparisonResult:
+def _to_result(named: TrialReport, reused: int) -> ComparisonResult:
+    """Return sentences that call each arm by its title, and tables that call it by its name."""
+    report, workload, titles = named.for_readers(), named.plan.setting.workload, named.plan.titles
     lines = [report.replay.describe()] if report.replay else []
     lines += verdict_lines(report) + baseline_lines(report)
     failures = (f"{one.arm} failed at seed {one.seed}: {one.error}" for one in report.failures)
@@ -279,11 +282,21 @@ def _to_result(report: TrialReport, reused: int) -> ComparisonResult:
         verdict=report.verdict,
         summary="\n".join([*lines, describe_conditions(report)]),
         rows=[
-            {"arm": one.candidate, **asdict(effect), "baseline_arm": one.baseline}
-            for one in report.all_comparisons
+            {
+                "workload": workload,
+                "arm": one.candidate,
+                "title": titles[one.candidate],
+                **asdict(effect),
+                "baseline_arm": one.baseline,
+                "baseline_title": titles[one.baseline],
+            }
+            for one in named.without_misleading_intervals().all_comparisons
             for effect in one.effects
         ],
-        runs=[{"arm": run.arm, "seed": run.seed, **run.metrics} for run in report.runs],
+        runs=[
+            {"workload": workload, "arm": run.arm, "seed": run.seed, "title": titles[run.arm], **run.metrics}
+            for run in named.runs
+        ],
         notes=(*failures, *reader_notes(report), *filter(None, to_plain_lines(list_next_tests(report)))),
         winner=tuple(filter(None, to_plain_lines(list_winner_commands(report)))),
         reused=reused,

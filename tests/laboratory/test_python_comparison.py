@@ -52,7 +52,8 @@ def test_a_plugin_with_state_and_a_measure_gets_the_numbers_of_the_command():
         assert repr(result).startswith(f"{comparison['summary']}\n{comparison['aim_summary'][:20]}")
         for own, run in zip(result.runs, report["runs"], strict=True):
             assert 0 < own.pop("decision_ms_p50") <= own.pop("decision_ms_p99")
-            assert own == {"arm": run["arm"].replace("(2)", "+ Mine"), "seed": run["seed"], **run["metrics"]}
+            assert own.pop("title") == run["arm"].replace("(2)", "+ Mine")
+            assert own == {"workload": SETTING[0], "arm": run["arm"], "seed": run["seed"], **run["metrics"]}
         [row] = [row for row in result.rows if row["metric"] == "most"]
         [effect] = [one for one in comparison["effects"] if one["metric"] == "most"]
         assert effect.items() <= row.items()

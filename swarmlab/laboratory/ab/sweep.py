@@ -30,7 +30,9 @@ def runs_csv(workloads: Sequence[str], reports: Sequence[TrialReport]) -> str:
         {name for report in reports for run in report.runs for name in (*run.metrics, *run.failed_estimates)}
     )
     text = io.StringIO()
-    write_csv_rows(text, [("workload", "arm", "seed", *names)])
+    write_csv_rows(text, [("workload", "arm", "seed", *names, "title")])
     for workload, report in zip(workloads, reports, strict=True):
-        write_csv_rows(text, ((workload, run.arm, run.seed, *map(run.metrics.get, names)) for run in report.runs))
+        titles = report.plan.titles
+        for run in report.runs:
+            write_csv_rows(text, [(workload, run.arm, run.seed, *map(run.metrics.get, names), titles[run.arm])])
     return text.getvalue()

@@ -1,14 +1,14 @@
 """Stores all runs of a comparison in a directory with these files.
 
 ARM/seed-N/   the result of a run, as `results.save` writes it, and placements.csv; in a sweep, below workload-N/
-runs.csv      a row for each successful run: workload, arm, seed, folder
+runs.csv      a row for each successful run: workload, arm, seed, folder, title
 jobs.csv      the rows of all runs' jobs, each after its workload, arm and seed
 .runs/        the same runs, from which --resume continues
 """
 
 import csv
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, product
 from pathlib import Path
 from typing import NamedTuple
@@ -50,8 +50,10 @@ class ArmRun(NamedTuple):
 class TrialFolder:
     """Writes each run when it ends, so that the rows of all seeds need not fit in memory, and a kill loses none."""
 
-    def __init__(self, directory: Path, workloads: Sequence[str], arms: Sequence[str]) -> None:
-        self._directory, self._workloads, self._arms = directory, workloads, arms
+    def __init__(self, directory: Path, workloads: Sequence[str], arms: Mapping[str, str]) -> None:
+        """`arms` is {name of an arm: its title}."""
+        self._directory, self._workloads, self._arms = directory, workloads, list(arms)
+        self._titles = arms
         self._names = [re.sub(r"[^\w=@+-]+", "_", arm)[:_NAME] for arm in arms]
         if len({name.casefold() for name in self._names}) < len(arms):
             self._names = [f"{place}-{name}" for place, name in enumerate(self._names)]
@@ -91,10 +93,13 @@ class TrialFolder:
 
     def _write_runs(self) -> None:
         make_output_directory(self._directory)
-        rows = [(*key, str(folder)) for folder, key in self._list_keys().items()]
+        rows = [
+            (workload, arm, seed, str(folder), self._titles[arm])
+            for folder, (workload, arm, seed) in self._list_keys().items()
+        ]
         try:
             (self._directory / JOBS).unlink(missing_ok=True)
-            write_rows(self._directory / RUNS, TRIAL_COLUMNS[RUNS], rows)
+            write_rows(self._directory / RUNS, (*TRIAL_COLUMNS[RUNS], "title"), rows)
         except OSError as error:
             raise api.StateError(f"{self._directory}: cannot write the results: {error.strerror}") from error
 
@@ -135,7 +140,7 @@ def load_runs(directory: PathArgument) -> Iterator[ArmRun]:
     if not table.is_file():
         raise api.NotFound(f"{directory}: no comparison found, wanted: a directory with {RUNS}")
     try:
-        rows = [(workload, arm, int(seed), folder) for workload, arm, seed, folder in read_rows(table)[1:]]
+        rows = [(workload, arm, int(seed), folder) for workload, arm, seed, folder, *_ in read_rows(table)[1:]]
     except (OSError, ValueError, csv.Error) as error:
         raise api.InvalidSpec(f"{table}: cannot read the runs: {error}") from error
     for workload, arm, seed, folder in rows:

@@ -78,6 +78,11 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
         return self.arms[self.baseline_count :]
 
     @property
+    def titles(self) -> dict[str, str]:
+        """{name of an arm, by which tables join: its name on the screen}"""
+        return {arm.name: arm.label for arm in self.arms}
+
+    @property
     def analyses(self) -> tuple[int, ...]:
         """The numbers of seeds after which the verdict is computed."""
         return interim_looks(self.seeds, early=self.early, error=(1.0 - self.rules.confidence) / self.pair_count)
@@ -188,7 +193,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     def for_readers(self) -> TrialReport:
         """Return `without_misleading_intervals`, with the titles of the arms in place of their names."""
         report, plan = self.without_misleading_intervals(), self.plan
-        labels = {arm.name: arm.label for arm in plan.arms}
+        labels = plan.titles
         arms = tuple(replace(arm, name=arm.label, title="") for arm in plan.arms)
         return replace(
             report,

@@ -72,6 +72,7 @@ class _PaperRow(NamedTuple):
 
     workload: str
     arm: str
+    title: str
     #: Empty for a baseline.
     verdict: str
     means: Mapping[str, ArmMean]
@@ -105,18 +106,19 @@ def prepare_directory(directory: Path) -> list[Path]:
 
 
 def write_paper(
-    directory: Path, sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]
+    directory: Path, named: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]
 ) -> list[str]:
-    """Write the files for a report for readers, and return their names. Raises StateError."""
+    """Write the files, and return their names. `outcomes` has the runs by the arms' titles. Raises StateError."""
+    sweep = named.for_readers()
     comparisons = [one for report in sweep.reports for one in report.comparisons]
     gated = [figure.effect.metric for one in comparisons for figure in one.gate_figures]
     labels = {name: label_metric(sweep.reports, name) for name in (*gated, *choose_table_metrics(comparisons))}
-    rows = list(_list_rows(sweep, outcomes, list(labels)))
+    rows = list(_list_rows(named, outcomes, list(labels)))
     tables = {
         "table.tex": _to_latex(sweep, rows, labels),
         "table.csv": _to_csv(sweep, rows, list(labels)),
         "table-changes.tex": _changes_to_latex(sweep, labels),
-        "table-changes.csv": _changes_to_csv(sweep),
+        "table-changes.csv": _changes_to_csv(named),
     }
     stems: list[str] = []
     try:
@@ -169,33 +171,35 @@ def _fit_legend(chart: Chart) -> ChartGrid:
 
 
 def _list_rows(
-    sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]], metrics: Sequence[str]
+    named: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]], metrics: Sequence[str]
 ) -> Iterator[_PaperRow]:
-    for workload, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
+    reports = [report.without_misleading_intervals() for report in named.reports]
+    for workload, report, runs in zip(named.workloads, reports, outcomes, strict=True):
         columns = {metric: compute_means(report, metric) for metric in metrics}
         verdicts = {one.candidate: one.verdict for one in report.comparisons}
         effects = [(one, effect) for one in report.all_comparisons for effect in one.effects]
         bounded = {(getattr(one, side), effect.metric) for one, effect in effects for side in effect.lower_bounds}
-        for arm, own in runs.items():
+        for arm, title in report.plan.titles.items():
+            own = runs[title]
             times = {
                 name: [run.metrics[name] for run in own.values() if name in run.metrics] for name in DECISION_TIMES
             }
             means = {metric: column[arm] for metric, column in columns.items() if arm in column}
             mean_times = {name: fmean(ms) for name, ms in times.items() if ms}
             bounds = [metric for metric in means if (arm, metric) in bounded]
-            yield _PaperRow(workload, arm, verdicts.get(arm, ""), means, mean_times, bounds)
+            yield _PaperRow(workload, arm, title, verdicts.get(arm, ""), means, mean_times, bounds)
 
 
 def _to_csv(sweep: SweepReport, rows: Sequence[_PaperRow], metrics: Sequence[str]) -> str:
     text, first = io.StringIO(), sweep.reports[0]
     names = [metric + suffix for metric in metrics for suffix in ("", "_margin")]
-    last = "seeds", "version", "command", "reused_runs", "lower_bounds"
+    last = "seeds", "version", "command", "reused_runs", "lower_bounds", "title"
     write_csv_rows(text, [("workload", "arm", "role", "verdict", *names, *DECISION_TIMES, *last)])
     reused = {workload: report.reused for workload, report in zip(sweep.workloads, sweep.reports, strict=True)}
     for row in rows:
         head = row.workload, row.arm, "candidate" if row.verdict else "baseline", row.verdict
         numbers = [number for metric in metrics for number in row.means.get(metric, (None, None))[:2]]
-        tail = row.seeds, first.version, first.command, reused[row.workload], " ".join(row.lower_bounds)
+        tail = row.seeds, first.version, first.command, reused[row.workload], " ".join(row.lower_bounds), row.title
         write_csv_rows(text, [(*head, *numbers, *map(row.times.get, DECISION_TIMES), *tail)])
     return text.getvalue()
 
@@ -207,7 +211,7 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
     for workload in sweep.workloads:
         body.append(r"\midrule")
         for row in (block := [row for row in rows if row.workload == workload]):
-            cells = [_escape(workload) if row is block[0] else "", _escape(row.arm)]
+            cells = [_escape(workload) if row is block[0] else "", _escape(row.title)]
             cells += [_format_cell(row, block, metric, label) for metric, label in labels.items()]
             cells += [
                 " / ".join(dict.fromkeys(map(format_number, row.times.values()))) or "--",
@@ -230,15 +234,17 @@ def _to_latex(sweep: SweepReport, rows: Sequence[_PaperRow], labels: Mapping[str
     return _wrap_table(sweep, "swarmlab", caption, f"{'ll'[skipped:]}{'r' * (len(labels) + 1)}l", body)
 
 
-def _changes_to_csv(sweep: SweepReport) -> str:
+def _changes_to_csv(named: SweepReport) -> str:
     text = io.StringIO()
-    write_csv_rows(text, [("workload", "arm", "baseline_arm", "seeds", *_CHANGE_FIELDS, "lower_bounds")])
-    for workload, report in zip(sweep.workloads, sweep.reports, strict=True):
-        for one in report.all_comparisons:
+    last = "lower_bounds", "title", "baseline_title"
+    write_csv_rows(text, [("workload", "arm", "baseline_arm", "seeds", *_CHANGE_FIELDS, *last)])
+    for workload, report in zip(named.workloads, named.reports, strict=True):
+        for one in report.without_misleading_intervals().all_comparisons:
             head = workload, one.candidate, one.baseline, one.seeds
+            titles = report.plan.titles[one.candidate], report.plan.titles[one.baseline]
             for effect in one.effects:
                 values = [getattr(effect, field) for field in _CHANGE_FIELDS]
-                write_csv_rows(text, [(*head, *values, " ".join(effect.lower_bounds))])
+                write_csv_rows(text, [(*head, *values, " ".join(effect.lower_bounds), *titles)])
     return text.getvalue()
 
 

@@ -74,7 +74,7 @@ def test_results_beside_the_file_of_the_cluster_and_with_earlier_columns():
 def test_odd_arms_and_wide_jobs_are_read_back():
     result = run_workload(JOBS, CLUSTER)
     result = replace(result, jobs=(result.jobs[0]._replace(nodes="node-1 " * 30_000),))
-    folder = TrialFolder(Path("out"), ["a", "b"], ["../x", "./X"])
+    folder = TrialFolder(Path("out"), ["a", "b"], {"../x": "x", "./X": "X"})
     for workload in (1, 0):
         for arm in ("../x", "./X"):
             folder.add(workload, arm, result)

@@ -190,7 +190,7 @@ def test_tables_with_decision_times_name_the_reuse():
     assert "reused" not in ab(f"{BUILT_IN} -o wide").out
     assert "times include 2 reused runs" in ab(f"{BUILT_IN} -o wide --paper paper").out
     assert "times include 2 reused runs" in Path("paper/table.tex").read_text()
-    assert Path("paper/table.csv").read_text().endswith(",2,\n")
+    assert Path("paper/table.csv").read_text().endswith(",2,,binpack\n")
 
 
 def test_a_broken_cache_only_costs_time(run_cache, monkeypatch):

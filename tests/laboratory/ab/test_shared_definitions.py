@@ -99,7 +99,7 @@ def test_other_definitions_alone_change_no_metric(seed):
         skip_estimates=True,
         accept_metrics=rng.random() < 0.5,
     )
-    old, new = ({name: run[name] for name in run.keys() - {"arm", *ADVISORY}} for run in result.runs)
+    old, new = ({name: run[name] for name in run.keys() - {"arm", "title", *ADVISORY}} for run in result.runs)
     assert old.keys() >= {"goal_cost", "broken_affinity", "crowded", "noise", "slack"}
     assert old == new, options
     assert result.verdict not in ("better", "worse")

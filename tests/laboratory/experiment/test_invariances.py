@@ -165,7 +165,7 @@ def compare_by(table, name, metric, arm="mine"):
     inputs = "services:count=4,replicas=1,cpu=1,memory=1MiB", "4x2cpu/1GiB"
     candidate = type("Packing", (BinPack,), {"name": arm})
     result = compare(*inputs, candidate=candidate, plugins=[plugin], metrics=metric, seeds=6, skip_estimates=True)
-    return result, next(row for row in result.rows if row["metric"] == name) | {"metric": "", "arm": ""}
+    return result, next(row for row in result.rows if row["metric"] == name) | {"metric": "", "arm": "", "title": ""}
 
 
 @pytest.mark.slow

@@ -151,7 +151,7 @@ def test_a_paper_and_an_evaluation_mark_a_lower_bound(table, tmp_path):
     words = ["--workload", stuck, "--cluster", NODE, "--metric=makespan", "--seeds=2", "--jobs=1"]
     run_command(["ab", *words, "--candidate=binpack", f"--paper={tmp_path}/paper"])
     assert (tmp_path / "paper/table.tex").read_text().count(r"\geq 36031") == 2
-    assert (tmp_path / "paper/table.csv").read_text().count(",makespan_seconds\n") == 2
+    assert (tmp_path / "paper/table.csv").read_text().count(",0,makespan_seconds,") == 2
     assert "only a lower bound" in run_command(["evaluate", "binpack", *words]).out
 
 

@@ -159,7 +159,7 @@ def test_only_a_known_difference_is_plotted(fields):
 
 def test_without_results_there_is_no_figure(tmp_path):
     sweep = SweepReport(verdict="inconclusive", workloads=("w",), reports=(replace(a_report(), runs=()),))
-    assert write_paper(tmp_path, sweep, [{"old": {}}]) == TABLES
+    assert write_paper(tmp_path, sweep, [{"old": {}, ODD: {}}]) == TABLES
     assert "Seeds none;" in (tmp_path / "table.tex").read_text()
 
 
@@ -243,7 +243,7 @@ def test_only_the_built_in_call_metrics_have_labels(plugin, label):
 @pytest.mark.parametrize("movers", [(), ("old",)])
 def test_the_caption_says_what_the_time_of_a_rebalancer_excludes(tmp_path, movers):
     report = replace(a_report(), runs=(), plan=replace(a_report().plan, rebalancing_arms=movers))
-    write_paper(tmp_path, SweepReport(verdict="same", workloads=("w",), reports=(report,)), [{"old": {}}])
+    write_paper(tmp_path, SweepReport(verdict="same", workloads=("w",), reports=(report,)), [{"old": {}, ODD: {}}])
     assert ("search for moves" in (tmp_path / "table.tex").read_text()) == bool(movers)
 
 

@@ -110,7 +110,7 @@ def _prepare_outputs(
         for flag, path in paths:
             if path.name in TRIAL_COLUMNS and path.parent.samefile(directory):
                 raise UsageError(f"{flag} {path}: --output writes that file, wanted: another name", "swarmlab ab")
-        folder = TrialFolder(directory, names, [arm.name for arm in experiment.plans[0].arms])
+        folder = TrialFolder(directory, names, experiment.plans[0].titles)
         paths += [("--output", path) for path in folder.list_outputs()]
     if options.paper:
         from swarmlab.laboratory.reports.paper import prepare_directory
@@ -150,7 +150,7 @@ def _report(
         if paper is not None:
             from swarmlab.laboratory.reports.paper import write_paper
 
-            written = write_paper(paper, sweep.for_readers(), _list_outcomes(trials))
+            written = write_paper(paper, sweep, _list_outcomes(trials))
             print_line(f"Written to {paper}: {', '.join(written)}", error=True)
         series = _series(reports[0], trials[0], options) if series_file or options.grafana else None
         if series is not None and options.grafana:
