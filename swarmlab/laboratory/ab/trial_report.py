@@ -79,7 +79,7 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
 
     @property
     def titles(self) -> dict[str, str]:
-        """{name of an arm, by which tables join: its name on the screen}"""
+        """The name of each arm on the screen, by the name that it has in tables."""
         return {arm.name: arm.label for arm in self.arms}
 
     @property
