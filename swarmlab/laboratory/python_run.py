@@ -57,12 +57,13 @@ def run_workload(
     warmup: str = "0",
     horizon: str = "0",
     skip_estimates: bool = False,
+    period_tables: bool = False,
 ) -> RunResult:
     """Return the result of `swarmlab sim run` with these flags: its `metrics`, `notes`, `jobs`, `periods`, `users`.
 
     `strategy`, `rebalance`, `queue` and each of `plugins` is a name, a file, a class, an instance, a module or a
     function. A function stands for `Strategy.score`, `Strategy.rebalance`, `swarmlab_schedule`, or the hook that it is
-    marked as. `parameters` are the values of `--set`.
+    marked as. `parameters` are the values of `--set`. `period_tables` records `task_periods` and `node_periods`.
 
     Raises:
         NotFound: A file does not exist.
@@ -87,6 +88,7 @@ def run_workload(
         queue=queue_name,
     )
     run = replace(arm.run(inputs.to_setting(), seed), metrics=WITHOUT_ESTIMATES if skip_estimates else ())
+    run = replace(run, period_tables=period_tables)
     if run.rebalance == run.strategy and not isinstance(moving, str) and moving is not chosen:
         raise api.InvalidSpec(f"strategy and rebalance both have the name {run.strategy!r}, wanted: different names")
     own = Catalog({} if isinstance(moving, str) else {moving.name: (moving, "")}, offers)

@@ -207,6 +207,8 @@ class SimCluster:
         self.models = FaultModels(config.network, config.tasks, config.commits)
         #: Called when an agent or the only manager has started or stopped, which no commit shows at once.
         self.on_process_change: Callable[[], None] = lambda: None
+        #: Called when a machine fails (False) or starts (True).
+        self.on_power: Callable[[api.NodeId, bool], None] = lambda _node, _has_power: None
         self._powered_off: set[api.NodeId] = set()
         self._by_name: dict[str, SimWorker] = {}
         self._by_id: dict[str, SimWorker] = {}
@@ -334,6 +336,7 @@ class SimCluster:
         if worker.agent is not None:
             raise api.Precondition(f"worker {name} is already running")
         self._powered_off.discard(worker.node_id)
+        self.on_power(worker.node_id, True)
 
         def timers(fire: Callable[[str, str], None]) -> Timers:
             worker.timers = Timers(self.events, fire)
@@ -374,6 +377,7 @@ class SimCluster:
         worker.timers.close()
         if tasks_too:
             self._powered_off.add(worker.node_id)
+            self.on_power(worker.node_id, False)
             worker.executor.power_off()
             self.network.power_off(worker.node_id)
         else:

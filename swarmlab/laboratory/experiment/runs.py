@@ -1,9 +1,10 @@
 """Arms, settings and results of runs."""
 
+import io
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from msgspec import field
 from msgspec.structs import replace
@@ -13,6 +14,16 @@ from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.virtual.move_obstacles import MoveObstacles
 from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, MAKESPAN, MetricInfo, metric_info
+from swarmlab.laboratory.experiment.period_tables import (
+    NODES,
+    TASKS,
+    PackedTable,
+    RunKey,
+    TableLayout,
+    parse_table,
+    read_table,
+    unpack_csv,
+)
 from swarmlab.laboratory.traces.notes import ABOUT_INPUT, ABOUT_PLACEMENT, ABOUT_PLUGINS, Note, select_texts
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
@@ -148,11 +159,18 @@ class Run(api.Value, frozen=True, kw_only=True):
     scene: bool = False
     #: The same for `RunResult.reasons`.
     reasons: bool = False
+    #: The same for `RunResult.task_periods` and `node_periods`.
+    period_tables: bool = False
 
     @property
     def strategies(self) -> tuple[str, ...]:
         """The strategy that places tasks, and the one that moves them if the run names one."""
         return (self.strategy, self.rebalance) if self.rebalance else (self.strategy,)
+
+    @property
+    def table_key(self) -> RunKey:
+        """The workload, arm and seed in the tables of a run outside an A/B test."""
+        return hide_logins(self.workload), _short(self.queue or self.strategy), self.seed
 
     @property
     def decision_seed(self) -> int:
@@ -388,6 +406,30 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     has_speeds: bool = False
     #: As in `ScenarioResult`; None for other workloads, and in results from before 0.14.0.
     strategy_expectations: Mapping[str, int] | None = None
+    #: The sources of `task_periods` and `node_periods`: {file: its rows}, or in a loaded result their directory.
+    packed_tables: Mapping[str, PackedTable] = {}
+    table_directory: str = ""
+
+    @property
+    def task_periods(self) -> list[dict[str, Any]]:
+        """The rows of `task_periods.csv`. Raises NotFound if the run has not recorded them."""
+        return self._read_table(TASKS)
+
+    @property
+    def node_periods(self) -> list[dict[str, Any]]:
+        """The rows of `node_periods.csv`. Raises NotFound if the run has not recorded them."""
+        return self._read_table(NODES)
+
+    def _read_table(self, layout: TableLayout) -> list[dict[str, Any]]:
+        if self.table_directory:
+            return read_table(Path(self.table_directory, layout.file))
+        if layout.file not in self.packed_tables:
+            raise api.NotFound(
+                f"this result has no {layout.file}, which swarmlab records from 0.14.0 on; "
+                "repeat the run with --output DIR, or with period_tables=True in run_workload"
+            )
+        parts = unpack_csv(layout, self.packed_tables[layout.file], self.run.table_key)
+        return parse_table(line for part in parts for line in io.StringIO(part, newline=""))
 
     @property
     def definitions(self) -> RunDefinitions:

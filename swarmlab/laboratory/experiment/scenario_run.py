@@ -12,8 +12,10 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster, find_sett
 from swarmlab.framework.output_files import OutputTarget
 from swarmlab.laboratory.experiment.meters.job_outcomes import pending_share
 from swarmlab.laboratory.experiment.meters.measures import Period
+from swarmlab.laboratory.experiment.meters.period_meter import PeriodMeter
 from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter, with_decision
 from swarmlab.laboratory.experiment.meters.run_metrics import RunMetrics
+from swarmlab.laboratory.experiment.meters.task_periods import TaskPeriods
 from swarmlab.laboratory.experiment.players.player import RunObserver, record_scene
 from swarmlab.laboratory.experiment.players.trace_player import describe_waiting
 from swarmlab.laboratory.experiment.run_checks import check_scenario, check_times
@@ -54,6 +56,10 @@ def simulate_scenario(
     def follow(cluster: SimCluster) -> None:
         metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
+        if run.period_tables:
+            periods = PeriodMeter(cluster, TaskPeriods(cluster, None), None)
+            cluster.on_power = periods.on_power
+            metrics.add(periods)
         usage = ScenarioMeter(scenario, cluster, run.warmup) if scenario.has_usage else None
         if watch:
             watch(cluster, end)

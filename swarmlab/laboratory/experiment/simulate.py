@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -71,8 +72,9 @@ def simulate_with_host(
     watch: RunObserver | None = None,
     trace: Trace | None = None,
     on_end: Callable[[], None] = lambda: None,
+    spool: Path | None = None,
 ) -> RunResult:
-    """Do what `simulate` does, with strategies and plugins that are loaded already."""
+    """Do what `simulate` does, with strategies and plugins that are loaded already. `spool`: see `simulate_trace`."""
     if is_scenario(run.workload):
         result, _ = simulate_scenario(run, host, log, progress, watch)
         on_end()
@@ -81,7 +83,9 @@ def simulate_with_host(
         trace = _open_workload(run)
     trace, notes = with_cluster(trace, run.cluster, run.seed)
     notes = [*report_notes(trace.about), *notes]
-    return simulate_trace(run, trace, host, log=log, progress=progress, watch=watch, notes=notes, on_end=on_end)
+    return simulate_trace(
+        run, trace, host, log=log, progress=progress, watch=watch, notes=notes, on_end=on_end, spool=spool
+    )
 
 
 @contextmanager
@@ -130,10 +134,12 @@ def simulate_trace(
     notes: Sequence[str] = (),
     on_sample: Callable[[ClusterSample], None] | None = None,
     on_end: Callable[[], None] = lambda: None,
+    spool: Path | None = None,
 ) -> RunResult:
     """Run a loaded trace on its machines. Raises the same as `simulate`.
 
-    `notes` become part of the result. `on_sample` is called with each sample of the cluster.
+    `notes` become part of the result. `on_sample` is called with each sample of the cluster. The period tables are
+    collected in the directory `spool` instead of in memory, so it must last as long as they are needed.
     """
     run = resolve_run(run, host)
     earlier = earlier_period(trace)
@@ -142,4 +148,5 @@ def simulate_trace(
     prepared = prepare_trace(run, trace, host, to_input_notes(notes, trace))
     with nullcontext() if log is None else open_output(log) as file:
         decision_log = DecisionLog(file, run.warmup)
-        return TraceRun(run, prepared, host, decision_log, RunCallbacks(progress, watch, on_sample, on_end)).play()
+        callbacks = RunCallbacks(progress, watch, on_sample, on_end)
+        return TraceRun(run, prepared, host, decision_log, callbacks, spool).play()

@@ -1,6 +1,7 @@
 """Plays a prepared trace on a simulated cluster, and collects its result."""
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
@@ -52,7 +53,13 @@ class TraceRun:
     """The cluster, the player and the meters of one run."""
 
     def __init__(
-        self, run: Run, prepared: PreparedTrace, host: Host, log: DecisionLog, callbacks: RunCallbacks
+        self,
+        run: Run,
+        prepared: PreparedTrace,
+        host: Host,
+        log: DecisionLog,
+        callbacks: RunCallbacks,
+        spool: Path | None = None,
     ) -> None:
         self._run, self._prepared, self._trace = run, prepared, prepared.trace
         self._host, self._log, self._callbacks = host, log, callbacks
@@ -64,7 +71,7 @@ class TraceRun:
         host.run_facts = RunFacts(run.decision_seed, EPOCH, _find_log_start(self._trace))
         self._has_totals = needs_meter(self._trace, host)
         self._cluster, self._player, self._metrics = create_player(
-            run, prepared, host, log, self._spans, self._on_sample, callbacks.watch
+            run, prepared, host, log, self._spans, self._on_sample, callbacks.watch, spool
         )
 
     def play(self) -> RunResult:

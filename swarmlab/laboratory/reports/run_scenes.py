@@ -125,7 +125,7 @@ def _recorded_run(name: str, result: RunResult) -> _RecordedRun:
 def repeat_scene(name: str, result: RunResult) -> RunScene:
     """Return the scene of a result that has none, such as one from a folder."""
     observer = SceneObserver(result.run, of_scenario=is_scenario(result.run.workload), strict=True)
-    run = replace(result.run, metrics=_CHEAP, samples=False, scene=False)
+    run = replace(result.run, metrics=_CHEAP, samples=False, scene=False, period_tables=False)
     if simulate(run, watch=observer.follow, on_end=observer.mark_end).log_sha256 != result.log_sha256:
         raise api.StateError(
             f"{name}: the repeated run decides otherwise, since an input file, the strategy or swarmlab has changed"

@@ -61,7 +61,7 @@ def run(options: argparse.Namespace) -> int:
             with scratch_directory() as scratch:
                 # The file is opened here, because the results of an interrupted run include its log.
                 with open_output(scratch / DECISIONS) as file:
-                    results, summaries = _simulate(runs, file, export, end_state, options)
+                    results, summaries = _simulate(runs, file, export, end_state, options, scratch)
                 _save_results(results[0], directory, scratch / DECISIONS)
         if export is not None:
             export.write([result.log_sha256 for result in results], None if summaries else results[0])
@@ -195,6 +195,7 @@ def _runs(options: argparse.Namespace) -> list[Run]:
         arm.run(inputs.to_setting(), options.seed or 0),
         regret=_objective(options),
         scene=wants_page(options),
+        period_tables=bool(options.results),
         # Naming a metric leaves out the costly ones.
         metrics=("moves",) if options.scenario and not options.results else metrics,
     )
@@ -204,7 +205,8 @@ def _runs(options: argparse.Namespace) -> list[Run]:
 
     first, *others = load_scenario(Path(options.scenario)).strategies
     beside = others if setting.scene or (options.grafana and not setting.parameters) else []
-    return [replace(setting, strategy=first), *(replace(setting, strategy=name, regret="") for name in beside)]
+    other = replace(setting, regret="", period_tables=False)
+    return [replace(setting, strategy=first), *(replace(other, strategy=name) for name in beside)]
 
 
 def _export(options: argparse.Namespace, runs: Sequence[Run]) -> MetricsExport | None:
@@ -239,6 +241,7 @@ def _simulate(
     export: MetricsExport | None,
     end_state: EndState,
     options: argparse.Namespace,
+    spool: Path | None = None,
 ) -> tuple[list[RunResult], list[ScenarioResult]]:
     """Return the result of each run, and with --scenario its summary. `log` and `end_state` are of the first one."""
     from swarmlab.laboratory.experiment.runs import Interrupted
@@ -267,7 +270,7 @@ def _simulate(
             else:
                 try:
                     result = simulate_with_host(
-                        run, host, log=log, progress=progress, watch=observer, trace=trace, on_end=on_end
+                        run, host, log=log, progress=progress, watch=observer, trace=trace, on_end=on_end, spool=spool
                     )
                 except Interrupted as error:
                     result = error.outcome

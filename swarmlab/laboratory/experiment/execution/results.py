@@ -9,6 +9,8 @@ jobs.csv             a row for each job, if the workload has jobs
 periods.csv          a row for each start of a job
 users.csv            a row for each user, if jobs have users
 job_classes.csv      a row for each class of jobs, such as those of one size
+task_periods.csv     a row for each stay of a task on a node, if the run has recorded them
+node_periods.csv     a row for each period in which a node is unchanged, likewise
 decisions.jsonl[.gz] decision log, one JSON object per line
 """
 
@@ -38,6 +40,7 @@ from swarmlab.framework.compressed_files import COMPRESSIONS, split_compression
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.framework.output_files import OutputGroup, OutputTarget, open_output, write_together
 from swarmlab.framework.output_lock import make_output_directory
+from swarmlab.laboratory.experiment.period_tables import LAYOUTS, PRIVATE, RunKey, unpack_csv
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.files.directories import UnreadableFile, expand_glob, is_glob, list_files
@@ -61,6 +64,7 @@ _TABLES: tuple[tuple[str, str, Any], ...] = (
 )
 #: {file: the columns that it has in the results of each version}
 RUN_COLUMNS = {file: [name for name in row._fields if name not in row._field_defaults] for _, file, row in _TABLES}
+RUN_COLUMNS |= {file: list(layout.columns) for file, layout in LAYOUTS.items()}
 #: All files that `save` writes or removes.
 _DECISION_FILES = tuple(DECISIONS + suffix for suffix in ("", *COMPRESSIONS))
 RUN_FILES = (MANIFEST, METRICS, SERIES, HEAT, *_DECISION_FILES, *RUN_COLUMNS)
@@ -124,10 +128,15 @@ def require_own_tables(directory: Path, columns: Mapping[str, Sequence[str]]) ->
 
 
 def save(
-    outcome: RunResult, directory: Path, log: Path | None = None, more_tables: Mapping[str, ResultTable] | None = None
+    outcome: RunResult,
+    directory: Path,
+    log: Path | None = None,
+    more_tables: Mapping[str, ResultTable] | None = None,
+    key: RunKey | None = None,
 ) -> None:
     """Write the result of a run to `directory`, with `more_tables` by their file names, and move `log` there.
 
+    `key` begins each row of the period tables; by default that of a run outside an A/B test.
     Older results stay until all files are written. While they are replaced, the directory has no manifest.
 
     Raises:
@@ -141,8 +150,12 @@ def save(
             for name, (head, rows) in tables.items():
                 with files.open(directory / name) as file:
                     write_rows(file, head, rows)
+            for name, packed in outcome.packed_tables.items():
+                with files.open(directory / name, PRIVATE) as file:
+                    for part in unpack_csv(LAYOUTS[name], packed, key or outcome.run.table_key):
+                        file.write(part.encode(errors="backslashreplace"))
             for name in RUN_COLUMNS:
-                if name not in tables:
+                if name not in tables and name not in outcome.packed_tables:
                     files.remove(directory / name)
             if log is not None:
                 _move_log(log, directory, files)
@@ -221,6 +234,7 @@ def load(directory: PathArgument) -> RunResult:
             heat=tuple(tuple(map(int, row)) for row in list(zip(*counts, strict=True))[1:]),
             # Earlier versions have numbered the columns.
             heat_nodes=tuple(heat_nodes) if (directory / _NODE_IDS).exists() else (),
+            table_directory=str(directory.absolute()) if manifest.run.period_tables else "",
             **_to_shared_fields(manifest),
             **tables,
         )

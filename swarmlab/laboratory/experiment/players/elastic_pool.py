@@ -144,6 +144,9 @@ class ElasticPoolPlayer(PoolPlayer):
             return self.progress.start(job, elapsed, speed)
         return self._sizes.start(job, elapsed, size, speed)
 
+    def _name_stop(self, name: str, /) -> str:
+        return "resized" if self._loop.is_resize(name) else "preempted"
+
     def _stop_job(self, job: int, name: str) -> None:
         elapsed, fields = self._cluster.elapsed, {"job": name, "tasks": self._cluster.sizes[job]}
         if self._loop.is_resize(name):

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple, Protocol
 
 import numpy as np
@@ -15,6 +16,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualClus
 from swarmlab.framework.component import Component, Effect, Event, Propose, Record
 from swarmlab.laboratory.experiment.meters.batch_results import WorkMeter
 from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.period_meter import PeriodMeter
 from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter
 from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample, RunMetrics
 from swarmlab.laboratory.experiment.meters.usage_meter import UsageMeter
@@ -26,6 +28,7 @@ from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.players.trace_objects import to_task_start
+from swarmlab.laboratory.experiment.players.trace_periods import PoolPeriods, TracePeriods
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.power.machine_labels import needs_meter
@@ -102,10 +105,12 @@ def create_player(
     spans: list[int],
     on_sample: Callable[[ClusterSample], None],
     watch: RunObserver | None,
+    spool: Path | None = None,
 ) -> tuple[ObservedCluster, WorkloadPlayer, RunMetrics]:
     """Return a new cluster, its player, and its meters.
 
     `spans` gets the real nanoseconds of each decision. `watch` needs commits, which a pool does not have.
+    `spool` is as for `TablePacker`.
     """
     trace, nodes = prepared.trace, prepared.nodes
     at_best = replace(trace, lifetime=prepared.best_times)
@@ -116,6 +121,9 @@ def create_player(
         metrics = RunMetrics(run, pool, prepared.specs, counts, prepared.end, on_sample)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
         pool_player = play(run, pool, prepared.rejected, metrics, on_record, spans)
+        if run.period_tables:
+            pool_player.periods = PoolPeriods(prepared, pool, spool)
+            metrics.add(PeriodMeter(pool, pool_player.periods, spool))
         metrics.complete(WorkMeter(at_best, pool, pool_player.progress), PluginMeter(pool, metrics.definitions))
         return pool, pool_player, metrics
     settings = find_settings(run.parameters, host)
@@ -138,6 +146,10 @@ def create_player(
     host.scaling_platform = "" if prepared.profile is SWARMLAB else prepared.profile.title
     metrics = RunMetrics(run, cluster, prepared.specs, counts, prepared.end, on_sample)
     cluster.subscribe(metrics.on_commit)
+    if run.period_tables:
+        periods = PeriodMeter(cluster, TracePeriods(prepared, cluster, spool), spool)
+        cluster.subscribe_power(periods.on_power)
+        metrics.add(periods)
     _apply_profile(prepared.profile, cluster, metrics)
     if has_meter and host.hooks.powers:  # Most runs can save this import.
         from swarmlab.laboratory.experiment.power.power_controller import PowerController

@@ -8,7 +8,7 @@ import random
 import time
 from collections.abc import Callable, Mapping, Sequence
 from heapq import heapify, heappop, heappush
-from typing import Any
+from typing import Any, Protocol
 
 import numpy as np
 from msgspec.structs import replace
@@ -159,6 +159,16 @@ class PoolCluster:
         return replace(task, id=self.task_id(job))
 
 
+class PoolObserver(Protocol):
+    """Receives what the commits of another cluster would show. The times are instants."""
+
+    def on_start(self, job: int, since: int, now: int) -> None:
+        """Record the start of a job that has waited since then."""
+
+    def on_stop(self, job: int, now: int, cause: str) -> None:
+        """Record that a job has "finished", or was "preempted" or "resized"."""
+
+
 class PoolPlayer:
     """Sends the arrivals to a `PoolLoop`, and checks and carries out its decisions. It is a `WorkloadPlayer`.
 
@@ -186,6 +196,7 @@ class PoolPlayer:
         trace, description = cluster.trace, cluster.node.description
         self._cluster, self._metrics, self._on_record, self._spans = cluster, metrics, on_record, spans
         self.progress = WorkProgress(trace, rejected, run.preemption_cost, run.checkpoint)
+        self.periods: PoolObserver | None = None
         #: Records the start of a job, and returns the time until its end.
         self._begin_job: Callable[[int, int], int] = self.progress.start
         total = _to_units(description.resources) if description and description.resources else None
@@ -343,7 +354,7 @@ class PoolPlayer:
         cluster, ends = self._cluster, self._ends
         while ends and ends[0][0] <= until:
             end, job = heappop(ends)
-            self._release(job)
+            self._release(job, end, "finished")
             self._preemptions = 0
             self._last_end = cluster.last_change = api.Instant(end)
         while (arrived := self._arrivals[self._arrived]) <= until:
@@ -352,7 +363,9 @@ class PoolPlayer:
             if arrived > cluster.last_change:
                 cluster.last_change = arrived
 
-    def _release(self, job: int) -> None:
+    def _release(self, job: int, now: int, cause: str) -> None:
+        if self.periods is not None:
+            self.periods.on_stop(job, now, cause)
         del self._cluster.running[job]
         free, units = self._free, self._units[job]
         self._free = free[0] + units[0], free[1] + units[1], free[2] + units[2]
@@ -372,6 +385,8 @@ class PoolPlayer:
         self.progress.job_nodes[job] = self._node_name
         heappush(self._ends, (end, job))
         self._placements.append((since, now))
+        if self.periods is not None:
+            self.periods.on_start(job, since, now)
         fields = {
             "group": f"one-off:{cluster.task_id(job)}",
             "job": name,
@@ -391,13 +406,16 @@ class PoolPlayer:
             job = self._numbers.get(name, -1)
             if job not in cluster.running:
                 raise InvalidResult(f"preempts the job {name!r}, wanted: one that runs")
-            self._release(job)
+            self._release(job, now, self._name_stop(name))
             cluster.waiting[job] = now
             cluster.renewals[job] = cluster.renewals.get(job, 0) + 1
             self._stop_job(job, name)
             self._victims.append((name, progress.requested(job) or None, progress.remaining(job)))
         self._ends = [(end, job) for job, end in cluster.running.items()]
         heapify(self._ends)
+
+    def _name_stop(self, _name: str, /) -> str:
+        return "preempted"
 
     def _stop_job(self, job: int, name: str) -> None:
         elapsed = self._cluster.elapsed

@@ -5,6 +5,7 @@ reading removes exactly what writing has added.
 """
 
 import csv
+import io
 import re
 from collections.abc import Iterable
 from types import SimpleNamespace
@@ -12,6 +13,8 @@ from typing import IO
 
 #: Negative numbers and a lone "-" are none.
 _FORMULA = re.compile(r"'*\s*(?:[=+@]|-(?!(?:[0-9]+(?:\.[0-9]*)?(?:e[+-]?[0-9]+)?|inf|)\Z))")
+#: Texts that need neither an apostrophe nor quotes.
+_PLAIN = re.compile(r"(?:\w[\w.-]*)?")
 
 
 def write_csv_rows(file: IO[str], rows: Iterable[Iterable[object]]) -> None:
@@ -21,6 +24,18 @@ def write_csv_rows(file: IO[str], rows: Iterable[Iterable[object]]) -> None:
     csv.writer(lines, lineterminator="\r\n").writerows(
         [f"'{cell}" if isinstance(cell, str) and _FORMULA.match(cell) else cell for cell in row] for row in rows
     )
+
+
+def to_csv_line(cells: Iterable[object]) -> str:
+    """Return a row as `write_csv_rows` writes it, without the end of the line."""
+    text = io.StringIO()
+    write_csv_rows(text, [cells])
+    return text.getvalue()[:-1]
+
+
+def to_csv_cell(text: str) -> str:
+    """Return the same for one cell of a row."""
+    return text if _PLAIN.fullmatch(text) else to_csv_line([text])
 
 
 def unescape_cell(cell: str) -> str:
