@@ -27,6 +27,7 @@ from swarmlab.laboratory.experiment.execution.backends import RunJob, SerialBack
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.experiment.execution.results import require_own_tables
 from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
+from swarmlab.laboratory.experiment.period_tables import NODES, TASKS, read_table
 from swarmlab.laboratory.experiment.platforms.profiles import KUBE
 from swarmlab.laboratory.experiment.run_host import list_specs
 from swarmlab.laboratory.experiment.runs import (
@@ -87,6 +88,23 @@ class ComparisonResult:
     winner: tuple[str, ...] = ()
     #: Number of reused runs. Their decision and run times in `rows` were measured at an earlier time.
     reused: int = field(default=0, compare=False)
+    #: The directory with the runs, if any.
+    output: Path | None = field(default=None, compare=False)
+
+    @property
+    def task_periods(self) -> list[dict[str, Any]]:
+        """The rows of `task_periods.csv` in `output`, of all runs. Raises NotFound without that directory."""
+        return self._read_table(TASKS.file)
+
+    @property
+    def node_periods(self) -> list[dict[str, Any]]:
+        """The same for `node_periods.csv`."""
+        return self._read_table(NODES.file)
+
+    def _read_table(self, file: str) -> list[dict[str, Any]]:
+        if self.output is None:
+            raise api.NotFound(f"this result has no {file}; repeat the A/B test with output=DIR")
+        return read_table(self.output / file)
 
     def __repr__(self) -> str:
         return "\n".join([self.summary, *self.notes, f"verdict: {self.verdict}", *self.winner])
@@ -212,7 +230,8 @@ def _run_trial(experiment: Experiment, plan: TrialPlan, own: _OwnCode, reuse: Re
         digests = [digest for name, digest in objects if name in used]
         return replace(job, objects=(*digests, *(edited if job.sources else ())))
 
-    trial = Trial(plan, create_job, own_chance=own.chance, on_result=partial(folder.add, 0) if folder else None)
+    store = partial(folder.add, 0) if folder else None
+    trial = Trial(plan, create_job, own_chance=own.chance, period_tables=bool(folder), on_result=store)
     run_job = partial(_run_job, own.catalog, RunIsolation(own.arguments, experiment.snapshot.sources))
     with closing(ReusingBackend(lambda: SerialBackend(run_job), RunResult, reuse)) as backend:
         report = trial.run(backend)
@@ -221,7 +240,7 @@ def _run_trial(experiment: Experiment, plan: TrialPlan, own: _OwnCode, reuse: Re
     outcomes = {arm.name: trial.outcomes(arm.name) for arm in plan.arms}
     report = with_advice(report, trial, own.catalog).with_decision_times(outcomes)
     report = with_next_tests(report, partial(_write_call, plan))
-    result = _to_result(report, backend.reused)
+    result = _to_result(report, backend.reused, reuse.directory)
     if report.interrupted:
         raise ComparisonInterrupted(result)
     runs = [run for arm in plan.arms for run in trial.outcomes(arm.name).values()]
@@ -272,7 +291,7 @@ def _run_job(catalog: Catalog, isolation: RunIsolation, job: RunJob) -> RunResul
             return error.to_failed_run()
 
 
-def _to_result(named: TrialReport, reused: int) -> ComparisonResult:
+def _to_result(named: TrialReport, reused: int, output: Path | None) -> ComparisonResult:
     """Return sentences that call each arm by its title, and tables that call it by its name."""
     report, workload, titles = named.for_readers(), named.plan.setting.workload, named.plan.titles
     lines = [report.replay.describe()] if report.replay else []
@@ -300,6 +319,7 @@ def _to_result(named: TrialReport, reused: int) -> ComparisonResult:
         notes=(*failures, *reader_notes(report), *filter(None, to_plain_lines(list_next_tests(report)))),
         winner=tuple(filter(None, to_plain_lines(list_winner_commands(report)))),
         reused=reused,
+        output=output and output.absolute(),
     )
 
 

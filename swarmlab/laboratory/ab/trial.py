@@ -81,6 +81,7 @@ class Trial:
         *,
         samples: bool = False,
         scene: bool = False,
+        period_tables: bool = False,
         on_result: Callable[[str, RunResult], None] | None = None,
         own_chance: Mapping[str, str] | None = None,
     ) -> None:
@@ -91,12 +92,13 @@ class Trial:
             to_job: As `Experiment.create_job`.
             samples: The runs of the first seed record their samples.
             scene: They also record their scene.
+            period_tables: All runs record them, for `on_result`.
             on_result: Called with the arm and the whole result of each successful run.
             own_chance: As `own` of `find_chance`.
         """
         self._own_chance = own_chance
         self._differences = _create_finders(plan)
-        self._samples, self._on_result = samples, on_result
+        self._samples, self._period_tables, self._on_result = samples, period_tables, on_result
         self._scene_arms = [arm.name for arm in plan.arms if scene and not arm.ref]
         self.plan = plan
         self._to_job = to_job
@@ -175,6 +177,7 @@ class Trial:
 
     def _without_unused_rows(self, result: RunResult) -> RunResult:
         """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""
+        result = replace(result, packed_tables={})
         if result.reasons is not None:
             result = replace(result, reasons=replace(result.reasons, placements=(), initial=()))
         if result.run.seed == self.plan.first_seed:
@@ -234,7 +237,7 @@ class Trial:
 
     def _create_job(self, arm: str, seed: int) -> RunJob:
         run = self._arms[arm].run(self.plan.setting_at(seed), seed)
-        run = replace(run, reasons=True, stateful_measures=self._stateful)
+        run = replace(run, reasons=True, period_tables=self._period_tables, stateful_measures=self._stateful)
         if seed == self.plan.first_seed:
             run = replace(run, samples=self._samples, scene=arm in self._scene_arms)
         return self._to_job(arm, run)

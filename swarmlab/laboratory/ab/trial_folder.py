@@ -3,10 +3,12 @@
 ARM/seed-N/   the result of a run, as `results.save` writes it, and placements.csv; in a sweep, below workload-N/
 runs.csv      a row for each successful run: workload, arm, seed, folder, title
 jobs.csv      the rows of all runs' jobs, each after its workload, arm and seed
+*_periods.csv the rows of all runs' task_periods.csv and node_periods.csv
 .runs/        the same runs, from which --resume continues
 """
 
 import csv
+import io
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, product
@@ -14,8 +16,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.framework.output_files import open_output
 from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.execution.results import (
+    MANIFEST,
     RUN_COLUMNS,
     RUN_FILES,
     ResultTable,
@@ -25,15 +29,16 @@ from swarmlab.laboratory.experiment.execution.results import (
     write_rows,
 )
 from swarmlab.laboratory.experiment.meters.reason_recorder import RecordedPlacement, read_placements
+from swarmlab.laboratory.experiment.period_tables import KEYS, LAYOUTS, PRIVATE, merge_tables
 from swarmlab.laboratory.experiment.runs import RunReasons, RunResult
 from swarmlab.plugin import JobResult
 from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
 
 RUNS, JOBS = "runs.csv", "jobs.csv"
 _PLACEMENTS = "placements.csv"
-_KEYS = ("workload", "arm", "seed")
 #: As `RUN_COLUMNS`.
-TRIAL_COLUMNS = {RUNS: [*_KEYS, "folder"], JOBS: [*_KEYS, *RUN_COLUMNS[JOBS]]}
+TRIAL_COLUMNS = {RUNS: [*KEYS, "folder"], JOBS: [*KEYS, *RUN_COLUMNS[JOBS]]}
+TRIAL_COLUMNS |= {file: RUN_COLUMNS[file] for file in LAYOUTS}
 #: Most characters of an arm's name in that of its folder.
 _NAME = 60
 
@@ -59,6 +64,8 @@ class TrialFolder:
             self._names = [f"{place}-{name}" for place, name in enumerate(self._names)]
         #: {(place of the workload, place of the arm, seed): folder of the run}
         self._folders: dict[tuple[int, int, int], Path] = {}
+        #: Titles of the arms whose version records no period tables, as an ordered set.
+        self.arms_without_tables: dict[str, None] = {}
 
     def list_outputs(self) -> list[Path]:
         """Return its tables, and the files of earlier runs that it may replace."""
@@ -78,12 +85,18 @@ class TrialFolder:
         earlier = self._folders.pop((workload, place, seed), None)
         if earlier or not self._folders:
             self._write_runs()  # The table must not list a run while its files are being replaced.
-        save(result, self._directory / folder, more_tables={_PLACEMENTS: _to_placements(result.reasons)})
+        key = self._workloads[workload], arm, seed
+        save(result, self._directory / folder, more_tables={_PLACEMENTS: _to_placements(result.reasons)}, key=key)
+        if not result.packed_tables:
+            self.arms_without_tables[self._titles[arm]] = None
         self._folders[workload, place, seed] = folder
         self._write_runs()
 
     def begin(self) -> None:
         """Let `load_runs` open the directory before its first run. Raises StateError."""
+        for path in (self._directory / file for file in LAYOUTS):
+            if path.exists() and (self._directory / MANIFEST).exists():
+                raise api.StateError(f"{path} is a result of `sim run` and would be lost, wanted: another directory")
         if not (self._directory / RUNS).exists():
             self._write_runs()
 
@@ -98,7 +111,8 @@ class TrialFolder:
             for folder, (workload, arm, seed) in self._list_keys().items()
         ]
         try:
-            (self._directory / JOBS).unlink(missing_ok=True)
+            for file in (JOBS, *LAYOUTS):
+                (self._directory / file).unlink(missing_ok=True)
             write_rows(self._directory / RUNS, (*TRIAL_COLUMNS[RUNS], "title"), rows)
         except OSError as error:
             raise api.StateError(f"{self._directory}: cannot write the results: {error.strerror}") from error
@@ -115,7 +129,13 @@ class TrialFolder:
                 rows = (
                     (*keys[folder], *row) for folder in with_jobs for row in read_rows(directory / folder / JOBS)[1:]
                 )
-                write_rows(directory / JOBS, (*_KEYS, *JobResult._fields), rows)
+                write_rows(directory / JOBS, (*KEYS, *JobResult._fields), rows)
+            for name, layout in LAYOUTS.items():
+                if sources := [path for folder in keys if (path := directory / folder / name).exists()]:
+                    with open_output(directory / name, PRIVATE) as file:
+                        text = io.TextIOWrapper(file, "utf-8", newline="")
+                        merge_tables(layout, sources, text)
+                        text.detach()
         except OSError as error:
             raise api.StateError(f"{directory}: cannot write the results: {error.strerror}") from error
 

@@ -143,6 +143,8 @@ def _report(
     try:
         if folder is not None:
             folder.finish()
+            for arm in folder.arms_without_tables:
+                print_line(f"Note: the period tables lack {arm}, whose swarmlab is older than 0.14.0", error=True)
         for name, path in files.items():
             if path is not None:
                 text = runs_csv(sweep.workloads, reports) if name == "csv" else _report_text(name, result, trials)
@@ -206,7 +208,14 @@ def _run_trials(
         for place, plan in enumerate(plans):
             store = partial(folder.add, place) if folder else None
             trials.append(
-                Trial(plan, experiment.create_job, samples=samples or bool(options.html), scene=scene, on_result=store)
+                Trial(
+                    plan,
+                    experiment.create_job,
+                    samples=samples or bool(options.html),
+                    scene=scene,
+                    period_tables=bool(folder),
+                    on_result=store,
+                )
             )
             title = " / ".join(arm.label for arm in plan.arms)[:40]
             with progress_bar(title, quiet=bool(options.quiet), lines=True) as progress:
