@@ -1,7 +1,7 @@
-"""The form that `docker stack deploy` gives to specs. With it, a later deploy by either program restarts nothing.
+"""The form that `docker stack deploy` gives to specs.
 
-Managers compare specs to the letter: another order of a list, or an empty object in place of none, replaces all tasks.
-So a new service gets exactly the spec that docker would send, and an update keeps each stored part that means the same.
+A new service gets exactly the spec that docker would send. An update keeps each stored part that means the same, so an
+unchanged service needs no update, and an unchanged job does not run again.
 """
 
 from collections.abc import Callable
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.images import familiar_image, without_digest
 from swarmlab.api.service_labels import STACK_LABEL
+from swarmlab.api.spec_meaning import normalize_task_spec
 
 #: Label of a service with the image as its stack file names it.
 IMAGE_LABEL = "com.docker.stack.image"
@@ -41,7 +42,9 @@ def keep_equal_parts(wanted: api.ServiceSpec, present: api.ServiceSpec) -> api.S
         image = stored.image if familiar_image(without_digest(stored.image)) == container.image else container.image
         container = replace(container, image=image, pull_options=container.pull_options or stored.pull_options)
         task = replace(task, container=_keep_fields(container, stored, _container_meaning))
-    return _keep_fields(replace(wanted, task=_keep_fields(task, present.task, _task_meaning)), present, docker_form)
+    return _keep_fields(
+        replace(wanted, task=_keep_fields(task, present.task, normalize_task_spec)), present, docker_form
+    )
 
 
 def _keep_fields[V: api.Value](wanted: V, present: V, meaning: Callable[[V], V]) -> V:
@@ -70,11 +73,6 @@ def _task_form(task: api.TaskSpec) -> api.TaskSpec:
     )
 
 
-def _task_meaning(task: api.TaskSpec) -> api.TaskSpec:
-    """Return `task` in a form that is equal for equal tasks."""
-    return replace(_task_form(task), restart=task.restart and api.restart_policy(task))
-
-
 def _container_form(container: api.ContainerSpec) -> api.ContainerSpec:
     return replace(
         container,
@@ -91,12 +89,7 @@ def _container_form(container: api.ContainerSpec) -> api.ContainerSpec:
 
 
 def _container_meaning(container: api.ContainerSpec) -> api.ContainerSpec:
-    """Return `container` in a form that is equal for equal ones: a config `page` is the file `/page`."""
-    configs = tuple(
-        one if one.file is None else replace(one, file=replace(one.file, name=f"/{one.file.name.lstrip('/')}"))
-        for one in container.configs
-    )
-    return _container_form(replace(container, configs=configs))
+    return normalize_task_spec(api.TaskSpec(container=container)).container or container
 
 
 def _mount_form(mount: api.Mount) -> api.Mount:

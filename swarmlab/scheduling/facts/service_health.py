@@ -5,6 +5,7 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 
 from swarmlab import api
+from swarmlab.api.spec_meaning import normalize_task_spec
 from swarmlab.formats.kubernetes.store_labels import WORKLOAD
 from swarmlab.scheduling.facts.job_labels import has_slot_number
 
@@ -120,7 +121,9 @@ def _describe_outdated(task: api.Task) -> ServiceProblem:
 def _is_outdated_failure(task: api.Task, service: api.Service) -> bool:
     """Return whether the task has failed with a spec that an update or a rollback has replaced."""
     has_failed = task.status.state in _FAILED and task.desired_state > api.TaskState.COMPLETE
-    return has_failed and task.spec_version not in (None, service.spec_version) and task.spec != service.spec.task
+    if not has_failed or task.spec_version in (None, service.spec_version):
+        return False
+    return normalize_task_spec(task.spec) != normalize_task_spec(service.spec.task)
 
 
 def _is_late_report(task: api.Task, successor: api.Task) -> bool:

@@ -10,6 +10,7 @@ from functools import cached_property
 from swarmlab import api
 from swarmlab.api.defaults import ONE_SHOT, is_known_server, is_one_shot, monitor_time, start_timeout
 from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.comparable_specs import is_same_task_spec
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     created_at,
@@ -72,9 +73,9 @@ class OneShotEvidence:
         if not running:
             return not self._has_served(last)
         # This version may be a server after all, unless it is in a crash loop.
-        failures = [task for task in slot if task.status.state is api.TaskState.FAILED and task.spec == last.spec]
+        failed = [task for task in slot if task.status.state is api.TaskState.FAILED]
         is_young = self._now - ended_at(running[0]) <= monitor_time(api.update_config(self._service.spec))
-        return bool(failures) and is_young
+        return is_young and any(is_same_task_spec(task.spec, last.spec, self._view) for task in failed)
 
     @cached_property
     def _has_server(self) -> bool:

@@ -14,6 +14,7 @@ from swarmlab import api
 from swarmlab.api.defaults import may_finish
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import spread_keys
+from swarmlab.scheduling.facts.comparable_specs import to_comparable
 from swarmlab.scheduling.facts.constraint import Constraints, canonical_key, node_attribute
 from swarmlab.scheduling.facts.data_nodes import follows_docker, is_attached
 from swarmlab.scheduling.facts.service_data import ServiceData
@@ -196,7 +197,7 @@ class DirtyCheck:
 
     A task is dirty if its spec differs from that of the service in more than the placement, or if its node no longer
     meets the placement. Tasks of one spec version have the same spec, so each version is compared only once. Source:
-    SwarmKit `manager/orchestrator/task.go`, IsTaskDirty.
+    SwarmKit `manager/orchestrator/task.go`, IsTaskDirty. See `to_comparable` for what counts as a difference.
     """
 
     def __init__(self, service: api.Service, view: Snapshot) -> None:
@@ -212,9 +213,11 @@ class DirtyCheck:
             return False
         difference = None if version is None else self._differences.get(version.index)
         if difference is None:
-            difference = _difference(self._service, task)
+            difference = _difference(self._service, task, self._view)
             if version is not None:
                 self._differences[version.index] = difference
+        if difference.port_order and _runs_processes(self._view.node(task.node_id)):
+            return True
         if difference.none or (
             difference.place_only and task.node_id and self.node_is_suitable(self._view.node(task.node_id))
         ):
@@ -241,17 +244,32 @@ class _Difference(NamedTuple):
     none: bool
     place_only: bool
     pull_only: bool
+    #: The same ports have another order. A process finds the first one in `PORT`.
+    port_order: bool = False
 
 
-def _difference(service: api.Service, task: api.Task) -> _Difference:
-    wanted, present = service.spec.task, task.spec
-    if task.endpoint is not None and task.endpoint.spec != service.spec.endpoint:
+def _difference(service: api.Service, task: api.Task, view: Snapshot) -> _Difference:
+    endpoint = service.spec.endpoint if task.endpoint is None else task.endpoint.spec
+    new = to_comparable(service.spec.task, service.spec.endpoint, view)
+    old = to_comparable(task.spec, endpoint, view)
+    if old.endpoint != new.endpoint:
         return _Difference(none=False, place_only=False, pull_only=False)
+    wanted, present = new.task, old.task
     return _Difference(
         none=present == wanted,
         place_only=replace(present, placement=wanted.placement) == wanted,
         pull_only=_without_pull_options(present) == _without_pull_options(wanted),
+        port_order=_list_ports(endpoint) != _list_ports(service.spec.endpoint),
     )
+
+
+def _list_ports(endpoint: api.EndpointSpec | None) -> tuple[api.PortConfig, ...]:
+    return endpoint.ports if endpoint is not None else ()
+
+
+def _runs_processes(node: api.Node | None) -> bool:
+    engine = node.description.engine if node is not None and node.description is not None else None
+    return engine is not None and engine.engine_version.startswith(api.PROCESS_ENGINE)
 
 
 def _without_pull_options(spec: api.TaskSpec) -> api.TaskSpec:

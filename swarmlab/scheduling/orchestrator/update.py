@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.defaults import is_one_shot, monitor_time, start_timeout
 from swarmlab.framework.store import Snapshot
+from swarmlab.scheduling.facts.comparable_specs import to_comparable
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     created_at,
@@ -55,6 +56,7 @@ class Rollout:
         #: As in the update status, which a new leader reads.
         self.started_at = status.started_at if status is not None else None
         self._begun_at = self.started_at or context.now
+        self._spec = context.service.spec
         self._identity = _update_identity(context)
         self._configure(context)
         #: Slots that have not begun, in order.
@@ -92,6 +94,8 @@ class Rollout:
 
     def is_same_update(self, context: ServiceContext) -> bool:
         """Return whether this is still the requested update. Its rules may have changed."""
+        if context.service.spec is self._spec:  # Most passes need no comparison.
+            return context.rolling_back == self._rollback
         return self._identity == _update_identity(context)
 
     @property
@@ -387,7 +391,7 @@ def _has_succeeded(task: api.Task) -> bool:
 
 def _update_identity(context: ServiceContext) -> tuple[object, ...]:
     spec = context.service.spec
-    return spec.task, spec.endpoint, context.rolling_back
+    return to_comparable(spec.task, spec.endpoint, context.view), context.rolling_back
 
 
 def _started(service: api.Service, now: api.Instant) -> api.Service:

@@ -7,6 +7,7 @@ from itertools import chain
 from swarmlab import api
 from swarmlab.framework.component import Effect
 from swarmlab.plugin.move_rules import ONE_REPLICA, MoveRules
+from swarmlab.scheduling.facts.comparable_specs import is_same_task_spec
 from swarmlab.scheduling.rebalancer.late_failures import (
     find_held_moves,
     find_lost_replicas,
@@ -92,7 +93,11 @@ class PastMoves:
         has_failed = any(
             new.id in (each.service, each.target) for each in (*self._term.state.failures, *self._term.state.retried)
         )
-        is_updated = isinstance(new, api.Service) and isinstance(old, api.Service) and new.spec.task != old.spec.task
+        is_updated = (
+            isinstance(new, api.Service)
+            and isinstance(old, api.Service)
+            and not is_same_task_spec(new.spec.task, old.spec.task, self._term.view)
+        )
         if is_updated and (has_failed or any(each.service == new.id for each in self._term.state.made)):
             self._term.save(lambda state: state.with_new_spec(new.id))
         elif has_failed and change.kind == api.ChangeKind.REMOVED:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules
+from swarmlab.scheduling.facts.comparable_specs import is_same_task_spec
 from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import (
     DataHome,
@@ -111,7 +112,7 @@ class _ExpectedNodes:
         places |= {
             task.slot: task.node_id
             for task in tasks
-            if task.spec == spec.task and not any(find_named_volumes(spec.task).values())
+            if is_same_task_spec(task.spec, spec.task, view) and not any(find_named_volumes(spec.task).values())
         }
         replicas = spec.replicated.replicas if spec.replicated is not None else 1
         self._is_global = api.mode_of(spec).is_global

@@ -233,8 +233,9 @@ def link_mounts(spec: api.ContainerSpec, data: Tree, directories: TaskDirectorie
 
     A missing source of a bind, or a mount type that a process cannot have, is a final `ExecutorError`.
     """
-    for mount in spec.mounts:
-        target = expand(mount.target, data, "mount target")
+    targets = [(expand(mount.target, data, "mount target"), mount) for mount in spec.mounts]
+    # As on an Engine, the outer of two nested mounts comes first.
+    for target, mount in sorted(targets, key=lambda pair: Path(pair[0].lstrip("/")).parts):
         mount_path = directories.mounts / target.lstrip("/")
         if ".." in Path(target).parts or mount_path == directories.mounts:
             raise api.ExecutorError(f"mount target {target!r}, wanted: an absolute path without '..'")
