@@ -154,6 +154,9 @@ class Task(Value, frozen=True, kw_only=True):
     job_iteration: Version | None = None
     #: Cluster volumes selected for its mounts.
     volumes: tuple[VolumeAttachment, ...] = ()
+    #: End of the restart delay, if the task was created with the desired state READY. Docker and swarmlab up to 0.13.0
+    #: do not store it.
+    not_before: Instant | None = None
 
 
 class Service(Value, frozen=True, kw_only=True):

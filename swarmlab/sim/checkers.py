@@ -304,6 +304,7 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
         # The scheduler stops a task that should move to a node where it does not fit, or that blocks its successor.
         "desired_state": _ORCHESTRATORS | {"enforcer", "reaper", "scheduler"},
         "node_id": frozenset({"scheduler"}),
+        "not_before": _ORCHESTRATORS,
         # A queue stores the progress of jobs in labels.
         "annotations": frozenset({"scheduler"}),
         "assigned_generic_resources": frozenset({"scheduler"}),

@@ -110,6 +110,7 @@ KEYS: Mapping[type[api.Value], Mapping[str, str | None]] = {
         "log_driver": None,
         "networks": None,
         "assigned_generic_resources": "GenericResources",
+        "not_before": None,
     },
     api.SwarmJoinRequest: {"token": "JoinToken"},
     api.TaskSpec: {

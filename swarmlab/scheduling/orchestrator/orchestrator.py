@@ -200,6 +200,8 @@ class Orchestrator(ABC):
                 return is_live(task) or key in self._delayed
             if state in (api.TaskState.READY, api.TaskState.RUNNING) and key in self._doubled:
                 return True
+        if task.not_before != old.not_before:
+            return True
         if task.status.err != old.status.err and key in self._doubled:
             return True  # A successor has found no node.
         if task.desired_state != old.desired_state and not is_live(task):
@@ -324,7 +326,9 @@ class Orchestrator(ABC):
         """Create the task of a node that needs one and has none, if the slot has no other changes."""
         if not changes.vacant or changes.actions or needs_no_task(slot, context):
             return changes
-        task = context.new_task(self._ids, key)
+        # A node that was drained or lost during a restart delay has returned.
+        is_delayed = bool(slot) and context.find_open_delay(slot[-1]) is not None
+        task = context.new_task(self._ids, key, api.TaskState.READY if is_delayed else None)
         self._fresh.setdefault(key.service, []).append(task)
         return SlotChanges((api.Create(task),))
 

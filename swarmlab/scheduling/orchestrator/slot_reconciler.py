@@ -18,6 +18,8 @@ import random
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.framework.component import Record
 from swarmlab.framework.store import Snapshot
@@ -57,9 +59,11 @@ from swarmlab.scheduling.moves import (
 from swarmlab.scheduling.orchestrator.slots import (
     RecreatePhase,
     ServiceContext,
+    find_delay_end,
     may_restart,
     must_leave_node,
     restart_time,
+    was_interrupted_while_waiting,
     with_desired_state,
 )
 
@@ -151,6 +155,8 @@ def reconcile_slot(
 
     `slot` has all tasks, oldest first. If it is not `replaceable`, ended ones are not replaced.
     """
+    if updates := _store_delay_ends(slot, context):
+        return SlotChanges(updates)
     pair = find_pair(slot)
     if pair is not None:
         new, old = pair
@@ -172,6 +178,15 @@ def reconcile_slot(
             new = context.new_successor(ids, key, old)
             return SlotChanges((api.Create(new),), (_restart_record(key, old, new, context.view),), doubled=True)
     return _SlotAnalysis(key, slot, context).result(ids, replaceable=replaceable)
+
+
+def _store_delay_ends(slot: Sequence[api.Task], context: ServiceContext) -> tuple[api.Action, ...]:
+    """Return the updates that give the waiting tasks of a leader of version 0.13.0 or earlier the end of their delay."""
+    waiting = [task for task in slot if task.desired_state == api.TaskState.READY and task.not_before is None]
+    if not (waiting and context.stores_delays):
+        return ()
+    ends = [(task, find_delay_end(task, slot, context.view)) for task in waiting]
+    return tuple(api.Update(replace(task, not_before=end)) for task, end in ends if end > context.now)
 
 
 class _SlotAnalysis:
@@ -210,8 +225,8 @@ class _SlotAnalysis:
 
     def _is_early(self, task: api.Task) -> bool:
         """Return whether an ended task may not be restarted yet, because its own restart delay is not over."""
-        if task.desired_state != api.TaskState.READY:
-            return False
+        if task.desired_state != api.TaskState.READY or was_interrupted_while_waiting(task):
+            return False  # The successor of an interrupted task continues its delay.
         return self._is_future(restart_time(task, self._slot, self._context.view))
 
     def _is_future(self, at: api.Instant) -> bool:

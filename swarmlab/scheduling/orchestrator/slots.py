@@ -29,9 +29,11 @@ from swarmlab.scheduling.facts.task_states import (
     may_be_running,
     newest_task,
     node_is_lost,
+    tasks_at,
 )
 from swarmlab.scheduling.moves import (
     MOVE_TIMEOUT,
+    MOVE_TO,
     REPLACES,
     REPLACES_ORDER,
     STOP_FIRST,
@@ -143,7 +145,7 @@ def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> ap
     """
     others = [other for other in slot if other.id != task.id]
     created = created_at(task)
-    earliest = api.after(created, restart_delay(task, newest_task(others), view))
+    earliest = find_delay_end(task, slot, view)
     stopping = [other for other in others if _is_stopping(other, view)]
     if not stopping:
         return earliest
@@ -155,8 +157,22 @@ def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> ap
     return max(earliest, api.after(since, api.Duration(timeout)))
 
 
+def find_delay_end(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> api.Instant:
+    """Return when the restart delay of a task with desired state READY ends. Without a stored end, it is derived."""
+    if task.not_before is not None:
+        return task.not_before
+    before = newest_task([other for other in slot if other.id != task.id])
+    return api.after(created_at(task), restart_delay(task, before, view))
+
+
+def was_interrupted_while_waiting(task: api.Task) -> bool:
+    """Return whether a task with a stored delay was never allowed to start, and has not failed by itself."""
+    is_waiting = task.not_before is not None and task.desired_state == api.TaskState.READY
+    return is_waiting and not ended_without_shutdown(task)
+
+
 def restart_delay(task: api.Task, before: api.Task | None, view: Snapshot) -> api.Duration:
-    """Return the restart delay of the task. `before` is the newest other task of its slot.
+    """Return the restart delay that the present state gives the task. `before` is the newest other task of its slot.
 
     It is the delay of the restart policy if `before` had ended already or its node was lost. It is zero if `before` was
     alive, because then an update or a drained node led to the replacement. A replacement without a predecessor waits
@@ -327,6 +343,11 @@ class ServiceContext:
         return not self.mode.is_job and not follows_docker(self.view)
 
     @cached_property
+    def stores_delays(self) -> bool:
+        """Whether a task stores the end of its restart delay. A simulation of Docker derives it."""
+        return not follows_docker(self.view)
+
+    @cached_property
     def _one_shot(self) -> OneShotEvidence | None:
         if may_finish(self._pattern) and self.prepares_first:
             return OneShotEvidence(self.service, self.view, self.now, self._check, rolls_back=self.rolling_back)
@@ -380,7 +401,7 @@ class ServiceContext:
         """Return a new task for the slot. Its desired state is the goal; READY if it must wait."""
         if self._one_shot is not None:
             labels = {**(labels or {}), **self._one_shot.find_labels(key)}
-        return replace(
+        task = replace(
             self._pattern,
             id=api.TaskId(api.new_id(ids)),
             slot=key.number,
@@ -388,6 +409,26 @@ class ServiceContext:
             desired_state=self.goal if desired is None else desired,
             annotations=api.Annotations(labels=labels) if labels else self._pattern.annotations,
         )
+        if desired == api.TaskState.READY and self.stores_delays:
+            return replace(task, not_before=self._choose_delay_end(task, key))
+        return task
+
+    def _choose_delay_end(self, task: api.Task, key: SlotKey) -> api.Instant:
+        """Return when the restart delay of a new task ends. It continues the delay of a task that has not started."""
+        if MOVE_TO in task.annotations.labels:
+            return self.now
+        before = newest_task(tasks_at(self.view, key))
+        if before is not None and (end := self.find_open_delay(before)) is not None:
+            return end
+        # The clock of an earlier leader may have been ahead.
+        created = replace(task, meta=api.Meta(created_at=max(self.now, ended_at(before)) if before else self.now))
+        return api.after(self.now, restart_delay(created, before, self.view))
+
+    def find_open_delay(self, task: api.Task) -> api.Instant | None:
+        """Return the end of the task's restart delay if its successor inherits that. An update ends the delay."""
+        if task.not_before is None or self.is_dirty(task):
+            return None
+        return task.not_before if task.not_before > self.now or was_interrupted_while_waiting(task) else None
 
     def new_successor(
         self, ids: random.Random, key: SlotKey, old: api.Task, *, is_restart: bool = False, needs_place: bool = False

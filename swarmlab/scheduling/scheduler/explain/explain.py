@@ -15,9 +15,9 @@ from swarmlab.scheduling.facts.data_nodes import list_remedies
 from swarmlab.scheduling.facts.job_labels import HELD_NODE, STOPPED
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause, waits_for_data
 from swarmlab.scheduling.facts.service_health import describe_update, is_pod
-from swarmlab.scheduling.facts.task_states import SlotKey, created_at, is_excluded, newest_task, tasks_at
+from swarmlab.scheduling.facts.task_states import SlotKey, is_excluded, tasks_at
 from swarmlab.scheduling.moves import MOVE_REASON, MOVE_TO, REPLACES, is_stop_first
-from swarmlab.scheduling.orchestrator.slots import restart_delay, restart_time
+from swarmlab.scheduling.orchestrator.slots import find_delay_end, restart_time
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, room_of, to_group
 from swarmlab.scheduling.scheduler.explain.suggestions import suggest_changes
 from swarmlab.scheduling.scheduler.pending.pending_tasks import OBSERVED
@@ -318,11 +318,9 @@ def _start_delay(task: api.Task, view: SchedulerView) -> str:
     at = restart_time(task, slot, view.snapshot)
     if at <= view.now:
         return ""
-    others = [other for other in slot if other.id != task.id]
-    delay = restart_delay(task, newest_task(others), view.snapshot)
-    if api.after(created_at(task), delay) > view.now:
-        when = f"{_format_time(at)}, {api.format_duration(delay)} after it was created"
-        return f"starts at {when}: the restart delay of its service"
+    if find_delay_end(task, slot, view.snapshot) > view.now:
+        delay = api.format_duration(api.restart_policy(task.spec).delay or api.Duration(0))
+        return f"starts at {_format_time(at)}, after the restart delay of its service ({delay})"
     return f"starts when the task before it in its slot has stopped, at {_format_time(at)} at the latest"
 
 
