@@ -131,9 +131,14 @@ def host_ports(endpoint: api.Endpoint | None) -> tuple[tuple[str, int], ...]:
     )
 
 
+def is_unschedulable(task: api.Task) -> bool:
+    """Return whether the scheduler has left the task pending. That of a global service has a node even so."""
+    return task.status.state == api.TaskState.PENDING and bool(task.status.err) and is_live(task)
+
+
 def waits_for_room(task: api.Task) -> bool:
     """Return whether the scheduler has found no node for the task."""
-    return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)
+    return not task.node_id and is_unschedulable(task)
 
 
 def is_failover(task: api.Task, snapshot: Snapshot) -> bool:

@@ -35,6 +35,7 @@ from swarmlab.scheduling.facts.task_states import (
     has_stopped,
     is_excluded,
     is_live,
+    is_pending,
     is_updating,
     may_be_running,
     waits_for_room,
@@ -181,7 +182,7 @@ def reconcile_slot(
 
 
 def _store_delay_ends(slot: Sequence[api.Task], context: ServiceContext) -> tuple[api.Action, ...]:
-    """Return the updates that give the waiting tasks of a leader of version 0.13.0 or earlier the end of their delay."""
+    """Return the updates that store the end of the delay in waiting tasks that version 0.13.0 or earlier wrote."""
     waiting = [task for task in slot if task.desired_state == api.TaskState.READY and task.not_before is None]
     if not (waiting and context.stores_delays):
         return ()
@@ -333,7 +334,7 @@ def replace_tasks(
     if keep is not None and (will_serve or context.can_hand_over(keep)):
         new = context.new_successor(ids, key, keep)
     elif keep is not None and (
-        not context.start_first or is_excluded(keep) or (context.prepares_first and not keep.node_id)
+        not context.start_first or is_excluded(keep) or (context.prepares_first and is_pending(keep))
     ):
         keep, new = None, context.new_task(ids, key, api.TaskState.READY)
     else:

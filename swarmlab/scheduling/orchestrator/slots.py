@@ -26,6 +26,7 @@ from swarmlab.scheduling.facts.task_states import (
     has_stopped,
     host_ports,
     is_live,
+    is_unschedulable,
     may_be_running,
     newest_task,
     node_is_lost,
@@ -367,8 +368,7 @@ class ServiceContext:
             return phases
         for new in filter(is_live, self.view.tasks_of(self.service.id)):
             old = self.view.task(predecessor_of(new))
-            is_refused = new.status.state is api.TaskState.PENDING and new.status.err
-            if old is not None and may_be_running(self.view, old) and self.is_dirty(old) and not is_refused:
+            if old is not None and may_be_running(self.view, old) and self.is_dirty(old) and not is_unschedulable(new):
                 phases.add("stopping")
                 if is_live(old) and new.status.state is not api.TaskState.READY:
                     phases.add("preparing")

@@ -6,7 +6,7 @@ are still in the history of their slots.
 
 Four rules that SwarmKit lacks. A paused rollback stays paused. A one-shot task that exits with 0 has succeeded. A new
 task counts as failed if it does not run within the monitor time plus ten minutes, or plus the service label
-`swarmlab.update.timeout`. And a replica that had no node is replaced first; if it then waits again, the update goes on
+`swarmlab.update.timeout`. And a pending task is replaced first; if its successor is pending too, the update goes on
 without it. So it does without the task of a global service on an excluded node.
 """
 
@@ -30,8 +30,8 @@ from swarmlab.scheduling.facts.task_states import (
     has_stopped_with_daemon,
     is_excluded,
     is_live,
+    is_unschedulable,
     tasks_at,
-    waits_for_room,
 )
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.orchestrator.slots import ServiceContext, ended_without_shutdown, must_leave_node
@@ -61,10 +61,10 @@ class Rollout:
         self._configure(context)
         #: Slots that have not begun, in order.
         self._waiting: dict[SlotKey, None] = {}
-        #: Those of them without a task on a node. They begin at once.
+        #: Those of them whose tasks are all pending. They begin at once.
         self._unplaced: list[SlotKey] = []
-        #: New tasks that wait for a node, and have taken no running task away.
-        self._parked: set[api.TaskId] = set()
+        #: {new task that is pending, and has taken no running task away: whether its node is excluded}
+        self._parked: dict[api.TaskId, bool] = {}
         #: A task of the requested spec ran at the last `sync`, as one that a rollback need not replace.
         self._has_clean_task = False
         #: {slot under way: its new task}
@@ -159,17 +159,17 @@ class Rollout:
             last = mine[-1]
             if self._may_park(last, tasks, context.view):
                 self._begin(key, last)
-                self._parked.add(self._active.pop(key))
+                self._parked[self._active.pop(key)] = is_excluded(last)
             elif is_live(last) and (last.status.state < api.TaskState.RUNNING or self._was_interrupted(last)):
                 self._begin(key, last)
             elif last.status.state == api.TaskState.RUNNING or _has_succeeded(last):
                 self._end(key, ended_at(last))
 
     def _may_park(self, task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> bool:
-        """Return whether the new task waits for a node, and the update has stopped no running task for it."""
+        """Return whether the new task is pending, and the update has stopped no running task for it."""
         if is_excluded(task):
             return True
-        if not (self._passes_waiting and waits_for_room(task)) or sum(map(is_live, slot)) > 1:
+        if not (self._passes_waiting and is_unschedulable(task)) or sum(map(is_live, slot)) > 1:
             return False
         old = view.task(predecessor_of(task))
         return old is None or must_leave_node(view, old)
@@ -211,12 +211,14 @@ class Rollout:
             return True
         new = view.task(self._active[key]) if key in self._active else None
         if new is not None and new.status.err and self._may_park(new, tasks_at(view, key), view):
-            self._parked.add(self._active.pop(key))
+            self._parked[self._active.pop(key)] = is_excluded(new)
             return True
         if task.id in self._parked and (state >= api.TaskState.ASSIGNED or not is_live(task)):
-            self._parked.remove(task.id)
+            del self._parked[task.id]
             self._begin(key, task, now)
             is_active = True
+        elif task.id in self._parked:
+            self._parked[task.id] = is_excluded(task)
         if (
             (state == old.status.state and task.desired_state == old.desired_state)
             or task.id not in self._running_since
@@ -303,7 +305,7 @@ class Rollout:
 
     def _awaits(self, key: SlotKey, task: api.TaskId) -> bool:
         """Return whether the task must start in time. One on an excluded node must, unless another one has."""
-        if key.node and task in self._parked:
+        if self._parked.get(task):
             return self._last_done is None and not self._has_clean_task
         return self._active.get(key) == task
 
@@ -327,7 +329,7 @@ class Rollout:
         if status.state not in IN_PROGRESS:
             return None
         if self.is_finished(now):
-            skipped = len(self._parked) if service.spec.global_ is not None else 0
+            skipped = sum(self._parked.values())
             return RolloutDecision(with_update_completed(service, now, len(self._failures), skipped), stops=True)
         if status.started_at is None:
             return RolloutDecision(replace(service, update_status=replace(status, started_at=now)), stops=False)
@@ -336,7 +338,7 @@ class Rollout:
     def is_finished(self, now: api.Instant) -> bool:
         """Return whether all slots are done and the monitor time of the last one is over.
 
-        Replicas that wait for a node do not count, unless no task of the requested spec has started at all.
+        Pending tasks do not count, unless no task of the requested spec has started at all.
         """
         if self._last_done is None:
             return not self.is_active and (self._has_clean_task or not self._parked)
@@ -382,7 +384,7 @@ class Rollout:
 
 def _is_unplaced(slot: Sequence[api.Task]) -> bool:
     live = [task for task in slot if is_live(task)]
-    return bool(live) and all(waits_for_room(task) or is_excluded(task) for task in live)
+    return bool(live) and all(is_unschedulable(task) or is_excluded(task) for task in live)
 
 
 def _has_succeeded(task: api.Task) -> bool:

@@ -297,8 +297,6 @@ def test_waiting_for_the_old_task_ends_when_its_node_is_lost() -> None:
     assert harness.running(web) == []
     harness.remove_node("n1")
     harness.run(0.5)
-    assert [task.node_id for task in harness.running(web)] == []
-    harness.run(5)
     assert [task.node_id for task in harness.running(web)] == ["n2"]
 
 

@@ -49,6 +49,7 @@ def a_task(
     born: int = 0,
     node: str = "n1",
     restart: RestartPolicy | None = None,
+    until: int | None = None,
 ) -> Task:
     """Return a task. Times are in seconds after START."""
     return Task(
@@ -61,6 +62,7 @@ def a_task(
         spec_version=Version(int(image[1:])),
         status=TaskStatus(state=state, applied_at=Instant(START + born * S + 1)),
         desired_state=desired,
+        not_before=None if until is None else Instant(START + until * S),
     )
 
 
@@ -125,7 +127,7 @@ def test_a_rollback_replaces_tasks_of_the_other_version_whatever_the_restart_pol
 
 def test_a_waiting_task_is_released_when_its_time_has_come() -> None:
     old = a_task("a", TaskState.FAILED, TaskState.SHUTDOWN, born=90)
-    new = a_task("b", TaskState.READY, TaskState.READY, born=95)
+    new = a_task("b", TaskState.READY, TaskState.READY, born=95, until=100)
     assert done(look(old, new, context=a_context(99.9))) == []
     assert look(old, new, context=a_context(99.9)).again == START + 100 * S
     assert done(look(old, new, context=a_context(100))) == ["b>RUNNING"]
@@ -133,7 +135,7 @@ def test_a_waiting_task_is_released_when_its_time_has_come() -> None:
 
 def test_a_waiting_task_that_failed_waits_on() -> None:
     old = a_task("a", TaskState.FAILED, TaskState.SHUTDOWN, born=90)
-    new = a_task("b", TaskState.REJECTED, TaskState.READY, born=95)
+    new = a_task("b", TaskState.REJECTED, TaskState.READY, born=95, until=100)
     early = look(old, new, context=a_context(98))
     assert (early.actions, early.again, early.vacant) == ((), START + 100 * S, False)
     assert done(look(old, new, context=a_context(100))) == ["b>SHUTDOWN", "+READY"]
@@ -200,7 +202,7 @@ def test_one_of_two_old_tasks_that_fails_is_not_replaced_by_a_new_one() -> None:
 
 def test_a_failed_attempt_that_waits_goes_when_another_task_serves() -> None:
     ended = a_task("b", TaskState.FAILED, TaskState.SHUTDOWN, born=98)
-    waiting = a_task("c", TaskState.FAILED, TaskState.READY, born=99)
+    waiting = a_task("c", TaskState.FAILED, TaskState.READY, born=99, until=104)
     assert done(look(ended, waiting)) == []
     assert done(look(a_task("a"), ended, waiting)) == ["c>SHUTDOWN"]
 

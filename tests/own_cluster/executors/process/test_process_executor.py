@@ -267,6 +267,13 @@ async def test_mounts_appear_below_the_tasks_mounts(node: LiveExecutorHarness, t
     assert content(tmp_path / "volumes/keep-web/n") == "x\nx\n"
 
 
+async def test_the_order_of_nested_mounts_has_no_effect(node: LiveExecutorHarness) -> None:
+    mounts = (Mount(type=MountType.TMPFS, target="/outer/inner"), Mount(type=MountType.VOLUME, target="/outer"))
+    for ordered in (mounts, mounts[::-1]):
+        task = node.task("cd $SWARMLAB_MOUNTS_DIR; test -L outer && ls outer/", mounts=ordered)
+        assert [line for line in await node.output(task) if line] == ["inner"]
+
+
 async def test_a_closed_directory_is_not_called_missing(node: LiveExecutorHarness, tmp_path: Path) -> None:
     (tmp_path / "closed").symlink_to("closed")  # Unlike a mode, a loop also keeps root out.
     problem = f"{tmp_path}/closed/data: Too many levels of symbolic links"
