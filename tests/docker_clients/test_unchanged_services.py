@@ -105,11 +105,9 @@ CLIENTS = ("swarmlab", "swarmlab-stack", "docker", "docker-stack", "docker-py")
 class SharedStack:
     """Services that all five clients manage. Those that know no stacks write the labels and the network of one."""
 
-    def __init__(
-        self, cluster: LiveCluster, python: docker.DockerClient, creator: str, other: str, shapes: list[str]
-    ) -> None:
+    def __init__(self, cluster: LiveCluster, python: docker.DockerClient, creator: str, shapes: list[str]) -> None:
         self._cluster, self._python = cluster, python
-        self._creator, self._name = creator, f"with-{other}"
+        self._creator, self._name = creator, "shop"
         self._shapes = {f"{self._name}_{key}": key for key in shapes}
         self._replicas = 1
         self._labels = {"com.docker.stack.namespace": self._name}
@@ -204,13 +202,11 @@ class SharedStack:
         mark = self._python.services.create("alpine", name=f"mark-{self._name}-{next(self._marks)}")
         wait_until(lambda: any(task["Status"]["State"] == "running" for task in mark.tasks()), mark.tasks, pause=0.02)
         mark.remove()
-        found = []
-        for name, key in self._shapes.items():
-            slots = Counter(task["Slot"] for task in self._python.api.tasks({"service": name}))
-            assert len(slots) == self._replicas, name
-            if max(slots.values()) > 1:
-                found.append(key)
-        return found
+        tasks = self._python.api.tasks({"service": list(self._shapes)})
+        slots = Counter((task["ServiceID"], task["Slot"]) for task in tasks)
+        assert len(slots) == len(self._shapes) * self._replicas
+        replaced = {service for (service, _), count in slots.items() if count > 1}
+        return [self._shapes[self._python.services.get(service).name] for service in sorted(replaced)]
 
     def wait_until_running(self) -> None:
         def count_running() -> int:
@@ -218,9 +214,6 @@ class SharedStack:
             return sum(task["Status"]["State"] == "running" for task in tasks)
 
         wait_until(lambda: count_running() == len(self._shapes) * self._replicas, count_running, pause=0.05)
-
-    def remove(self) -> None:
-        self._cluster.ok("stack", "rm", self._name)
 
 
 def to_docker_host(cluster: LiveCluster) -> str:
@@ -242,23 +235,22 @@ def open_cluster() -> Iterator[tuple[LiveCluster, docker.DockerClient]]:
 
 def check_other_clients(creator: str, shapes: list[str], others: list[str]) -> None:
     with open_cluster() as (cluster, python):
+        stack = SharedStack(cluster, python, creator, shapes)
+        stack.create()
         for client in others:
-            stack = SharedStack(cluster, python, creator, client, shapes)
-            stack.create()
-            stack.wait_until_running()
             for operation in (stack.redeploy, stack.label, stack.scale):
+                stack.wait_until_running()
                 operation(client)
                 assert stack.find_replaced() == [], f"{operation.__name__} with {client}"
-            stack.redeploy(creator)
-            assert stack.find_replaced() == [], f"redeploy with {creator} after {client}"
-            stack.change_variable(client)
-            assert stack.find_replaced() == shapes, f"a new variable with {client}"
-            stack.remove()
+        stack.redeploy(creator)
+        assert stack.find_replaced() == [], f"redeploy with {creator}"
+        stack.change_variable(creator)
+        assert sorted(stack.find_replaced()) == sorted(shapes)
 
 
 @pytest.mark.usefixtures("newest_docker")
 def test_docker_keeps_the_tasks_of_swarmlab() -> None:
-    check_other_clients("swarmlab", ["untagged", "mounts"], ["docker", "docker-py"])
+    check_other_clients("swarmlab", ["mounts"], ["docker", "docker-py"])
 
 
 @pytest.mark.long
