@@ -35,6 +35,7 @@ from swarmlab.laboratory.traces.job_logs.dependencies import join_jobs
 from swarmlab.laboratory.traces.nodes.machines import describe_label_conflicts, parse_machines
 from swarmlab.laboratory.traces.nodes.node_columns import with_named_columns
 from swarmlab.laboratory.traces.nodes.start_nodes import join_starts
+from swarmlab.laboratory.traces.task_labels import join_label_fields, with_service_labels
 from swarmlab.laboratory.traces.trace import (
     NO_JOB,
     NOTE_CODES,
@@ -152,7 +153,7 @@ def _open(
             found = source if found is None else _join_sources(found, source)
         else:
             samples += source
-    found = with_valid_services(_with_usage(found, samples))
+    found = with_service_labels(with_valid_services(_with_usage(found, samples)))
     found.about = {"text": text.strip(), "seed": seed, **found.about}
     if progress:
         progress(1.0)
@@ -563,4 +564,5 @@ def _join(one: Trace, other: Trace) -> Trace:
         job=np.concatenate([one.job, np.where(other.job == NO_JOB, other.job, other.job + len(one.jobs))]),
         **join_curves([(one.usage, one.curve), (other.usage, other.curve)]),
         **join_starts(one, other),
+        **join_label_fields(one, other),
     )

@@ -173,6 +173,9 @@ class Trace(Struct, eq=False):
     #: The nodes of the input, and for each task an index in their names or `NO_NODE`. Without them, it may be left out.
     start: TraceStart | None = None
     node: NDArray[np.int32] = field(default_factory=lambda: np.zeros(0, np.int32))
+    #: The distinct sets of task labels, and for each task an index in them. With one set, it may be left out.
+    label_sets: tuple[Mapping[str, str], ...] = ({},)
+    label_set: NDArray[np.int32] = field(default_factory=lambda: np.zeros(0, np.int32))
 
     def __post_init__(self) -> None:
         self.about = dict(self.about or {})
@@ -182,7 +185,9 @@ class Trace(Struct, eq=False):
             self.curve = np.full(len(self.at), NO_CURVE, np.int32)
         if self.start is None:
             self.node = np.full(len(self.at), NO_NODE, np.int32)
-        columns = (self.kind, self.lifetime, self.batch, self.job, self.curve, self.node)
+        if len(self.label_sets) == 1:
+            self.label_set = np.zeros(len(self.at), np.int32)
+        columns = (self.kind, self.lifetime, self.batch, self.job, self.curve, self.node, self.label_set)
         assert all(len(column) == len(self.at) for column in columns), "the columns differ in length"
 
     def __len__(self) -> int:
@@ -251,6 +256,8 @@ def build_trace(
     curve: NDArray[np.int32] | None = None,
     start: TraceStart | None = None,
     node: NDArray[np.int32] | None = None,
+    label_sets: Sequence[Mapping[str, str]] = (),
+    label_set: NDArray[np.int32] | None = None,
 ) -> Trace:
     """Build a trace from tasks in any order. Tasks with equal `at`, `batch` and `job` are one batch.
 
@@ -284,7 +291,17 @@ def build_trace(
         curve=np.zeros(0, np.int32) if curve is None else curve[order],
         start=start,
         node=np.zeros(0, np.int32) if node is None else node[order],
+        **({} if label_set is None or not len(at) else _merge_label_sets(label_sets, label_set[order])),
     )
+
+
+def _merge_label_sets(label_sets: Sequence[Mapping[str, str]], codes: NDArray[np.int32]) -> dict[str, Any]:
+    """Return the fields `label_sets` and `label_set` without unused and repeated sets, sorted by their content."""
+    contents = {code: tuple(sorted(label_sets[code].items())) for code in np.flatnonzero(np.bincount(codes)).tolist()}
+    places = {content: place for place, content in enumerate(sorted(set(contents.values())))}
+    merged = np.zeros(len(label_sets), np.int32)
+    merged[list(contents)] = [places[content] for content in contents.values()]
+    return {"label_sets": tuple(map(dict, places)), "label_set": merged[codes]}
 
 
 def machine_trace(
@@ -452,7 +469,7 @@ def job_bounds(trace: Trace) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
 def with_columns(trace: Trace, *, tasks: NDArray[Any] | None = None, **changes: Any) -> Trace:
     """Return a copy of the trace with changed fields. Columns have an entry for each task in `tasks`."""
     chosen = slice(None) if tasks is None else tasks
-    names = "at", "kind", "lifetime", "batch", "job", "curve", "node"
+    names = "at", "kind", "lifetime", "batch", "job", "curve", "node", "label_set"
     columns = {name: getattr(trace, name)[chosen] for name in names}
     return build_trace(**{**asdict(trace), **columns, **changes})
 

@@ -17,6 +17,7 @@ from swarmlab.laboratory.experiment.players.trace_objects import job_labels, ser
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.jobs import PROCESSORS, split_job
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
+from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     NO_JOB,
@@ -73,7 +74,8 @@ def find_rejected(
     """
     rejected, hooks = _find_oversized(trace, specs, arrives, nodes, Host(host.strategy)), host.hooks
     has_rules = not all(is_shipped(each.function) for each in (*hooks.filters, *hooks.limits, *hooks.affinities))
-    services = {kind.name: kind for kind in trace.kinds if kind.service}
+    kinds = (to_labeled_kind(trace, task) for task in np.unique(trace.kind, return_index=True)[1].tolist())
+    services = {kind.name: kind for kind in kinds if kind.service}
     size = len(services) * (len(services) + len(nodes))
     if not (has_rules and hooks.queues and trace.jobs) or size > _MOST_OBJECTS:
         return rejected
@@ -87,12 +89,14 @@ def find_rejected(
     admitted, names = set[object](), []
     for job, first, after in zip(trace.jobs, *job_bounds(trace), strict=True):
         if arrives[first] and not rejected.mask[first]:
-            parts = Counter(trace.kind[first:after].tolist()).items()
-            key = (*parts, job.user, job.queue, job.priority, job.requested)
+            classes = list(zip(trace.kind[first:after].tolist(), trace.label_set[first:after].tolist(), strict=True))
+            counts = Counter(classes)
+            key = (*counts.items(), job.user, job.queue, job.priority, job.requested, job.details.qos)
+            parts = ((first + classes.index(own), specs[own[0]], count) for own, count in counts.items())
             # Only an admission is reused for equal jobs, since a filter may reject one by its name.
             if key in admitted or all(
-                any(_is_allowed(job, trace.kinds[kind], specs[kind], count, view_with(each)) for each in choices)
-                for kind, count in parts
+                any(_is_allowed(job, to_labeled_kind(trace, task), spec, count, view_with(each)) for each in choices)
+                for task, spec, count in parts
             ):
                 admitted.add(key)
             else:

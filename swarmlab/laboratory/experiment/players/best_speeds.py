@@ -11,6 +11,7 @@ from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.laboratory.experiment.meters.repacking import empty_view
 from swarmlab.laboratory.experiment.players.trace_objects import fill_nodes, job_labels, take_nodes, to_placed_job
 from swarmlab.laboratory.traces import ENDLESS, TaskKind, Trace
+from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import LONGEST, job_bounds
 from swarmlab.plugin import Host, JobNode
 from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
@@ -25,7 +26,7 @@ def find_best_times(trace: Trace, nodes: Sequence[api.Node], host: Host) -> tupl
     def speed_on(first: int, size: int, machine: JobNode) -> float:
         job, taken = trace.jobs[trace.job[first]], take_nodes([machine], size)
         try:
-            return host.speed(to_placed_job(job, job_labels(trace.kinds[trace.kind[first]], job), taken, size))
+            return host.speed(to_placed_job(job, job_labels(to_labeled_kind(trace, first), job), taken, size))
         except LimitExceeded:
             raise
         except api.PluginError:  # A filter may keep the job from this machine. If not, its start raises the error.

@@ -14,6 +14,7 @@ from swarmlab.laboratory.experiment.meters.size_history import SizeHistory
 from swarmlab.laboratory.experiment.players.trace_objects import fill_nodes, job_labels, take_nodes, to_placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import LONGEST, with_columns
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
@@ -48,7 +49,8 @@ class ElasticJobs(SizeModel):
             return size / len(tasks)
         own, kind = self.trace.jobs[job], self.trace.kind.item(tasks[0])
         nodes = take_nodes(self._fill_nodes(kind), size)
-        return self._host.speed(to_placed_job(own, job_labels(self.trace.kinds[kind], own), nodes, len(tasks)))
+        labels = job_labels(to_labeled_kind(self.trace, tasks[0]), own)
+        return self._host.speed(to_placed_job(own, labels, nodes, len(tasks)))
 
     def shrink_oversized(self) -> tuple[Trace, list[str]]:
         """Return the trace and a note, after each job that fits only with fewer tasks has got the most that fit.

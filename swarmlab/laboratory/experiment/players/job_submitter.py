@@ -12,6 +12,7 @@ from swarmlab.laboratory.experiment.players.job_gate import GateChanges, JobGate
 from swarmlab.laboratory.experiment.players.trace_objects import job_labels
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import amounts, job_bounds
 from swarmlab.plugin.hosting.queues.job_placer import JobState
 from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits
@@ -80,7 +81,7 @@ class JobSubmitter:
             user=job.user,
             queue=job.queue,
             priority=job.priority,
-            labels=job_labels(self._trace.kinds[self._trace.kind.item(tasks[0])], job),
+            labels=job_labels(to_labeled_kind(self._trace, tasks[0]), job),
             tasks=len(tasks),
             units=tuple(self._units[self._trace.kind[tasks.start : tasks.stop]].sum(axis=0).tolist()),
             requested=job.requested or None,

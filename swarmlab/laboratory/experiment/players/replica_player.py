@@ -12,6 +12,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask, to_running
 from swarmlab.laboratory.experiment.players.trace_objects import service_spec
 from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import STACK_SERVICES
 from swarmlab.scheduling.facts.task_states import SlotKey, age_key, is_live
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
@@ -71,7 +72,7 @@ class ReplicaPlayer:
 
     def _create(self, kind: int, numbers: Sequence[int]) -> tuple[api.Changes, api.Service]:
         cluster = self._control_plane
-        spec = service_spec(self._trace.kinds[kind], len(numbers))
+        spec = service_spec(to_labeled_kind(self._trace, numbers[0]), len(numbers))
         changes, service = create_service(cluster.view, spec, cluster.ids, cluster.events.now)
         self._services[kind] = service.id
         self._unstarted[service.id] = deque(numbers)

@@ -14,7 +14,8 @@ from swarmlab.laboratory.traces import TaskKind, TraceJob, TraceMachine
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.nodes.machines import to_node_labels
 from swarmlab.laboratory.traces.trace import is_global
-from swarmlab.plugin import JobNode, PlacedJob, TaskStart
+from swarmlab.plugin import Host, JobNode, PlacedJob, TaskStart
+from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
 from swarmlab.plugin.names import NodeLabels
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
 from swarmlab.scheduling.facts.constraint import Constraints
@@ -23,6 +24,8 @@ from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 _PENDING = api.TaskStatus(state=api.TaskState.PENDING)
+#: Hooks that receive no group of pending tasks.
+_MEASURING_HOOKS = ("swarmlab_metrics", "swarmlab_measure", "swarmlab_observe", "swarmlab_usage")
 
 
 def node_of(machine: TraceMachine, node_id: api.NodeId, state: api.NodeState = api.NodeState.READY) -> api.Node:
@@ -149,11 +152,12 @@ def service_spec(kind: TaskKind, replicas: int) -> api.ServiceSpec:
     )
 
 
-def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None) -> api.Task:
-    """Return a task without an id and a service. A job's requested time is its declared run time."""
+def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None, labels: Mapping[str, str] = {}) -> api.Task:
+    """Return a task without an id and a service, with these task labels. A job declares its requested time."""
     task = api.Task(
         spec=spec,
-        service_annotations=api.Annotations(name=kind.name),
+        annotations=api.Annotations(labels=labels),
+        service_annotations=api.Annotations(name=kind.name, labels=kind.labels),
         desired_state=api.TaskState.RUNNING,
         # The task needs no network, so the allocator can be skipped.
         status=_PENDING,
@@ -163,9 +167,22 @@ def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None) -> ap
     own = {JOB_LABEL: job.name, USER_LABEL: job.user, QUEUE_LABEL: job.queue, PRIORITY_LABEL: str(job.priority)}
     return replace(
         task,
-        annotations=api.Annotations(labels=own),
+        annotations=api.Annotations(labels={**labels, **own}),
         service_annotations=api.Annotations(name=kind.name, labels=job_labels(kind, job)),
     )
+
+
+def may_decide_by_labels(host: Host) -> bool:
+    """Return whether a decision may depend on task labels, so that only tasks with equal labels can form a group.
+
+    Built-in code reads none, except in models of speeds. Smaller groups would only change the order in which it places
+    tasks that arrive together. Hooks that only measure get each task with its own labels.
+    """
+    hooks = host.hooks
+    deciding = [each for hook, some in hooks.by_hook.items() if hook not in _MEASURING_HOOKS for each in some]
+    code = [each.function for each in (*deciding, *hooks.start_delays)]
+    code += [type(strategy) for strategy, _ in host.registry.started_strategies]
+    return bool(hooks.speeds) or not all(map(is_shipped, code))
 
 
 def job_labels(kind: TaskKind, job: TraceJob) -> Mapping[str, str]:

@@ -19,10 +19,11 @@ from swarmlab.laboratory.experiment.meters.task_meter import FAILED, SETTLED
 from swarmlab.laboratory.experiment.players.job_submitter import JobSubmitter, needs_submitter
 from swarmlab.laboratory.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.laboratory.experiment.players.started_tasks import AGE, StartedTask, to_running
-from swarmlab.laboratory.experiment.players.trace_objects import pending_task, placed_job
+from swarmlab.laboratory.experiment.players.trace_objects import may_decide_by_labels, pending_task, placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.runs import EndlessPreemption
-from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace
+from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceJob
+from swarmlab.laboratory.traces.task_labels import labels_of, to_labeled_kind
 from swarmlab.laboratory.traces.trace import NO_JOB, is_global, is_service
 from swarmlab.plugin import Host
 from swarmlab.scheduling.facts.job_labels import PREEMPTED
@@ -82,8 +83,9 @@ class TracePlayer:
         #: Number of the queue's timers in a row while no end was in sight, after the planned end of the run.
         self._idle_turns = 0
         self._specs = specs
-        #: {kind: a task without an id and a job}. Tasks that share their parts are grouped faster.
-        self._models: dict[int, api.Task] = {}
+        #: {(kind, set of labels): a task without an id and a job}. Tasks that share their parts are grouped faster.
+        self._models: dict[tuple[int, int], api.Task] = {}
+        self._groups_by_labels = may_decide_by_labels(control_plane.host)
         self._is_service = [*map(is_service, trace.kinds)]
         #: Number of tasks with `is_work` in jobs that have not ended.
         self._open_job_tasks = int((self.progress.times.is_work & (trace.job != NO_JOB)).sum())
@@ -230,7 +232,7 @@ class TracePlayer:
             if is_service(trace.kinds[kind]):
                 replicas.setdefault(kind, {})[number] = place
             else:
-                task = replace(pending_task(trace.kinds[kind], self._specs[kind], None), id=f"t{number:09}")
+                task = replace(self._to_model(number, None), id=f"t{number:09}")
                 tasks.append(to_running(task, place, cluster.events.now))
         for kind, own in replicas.items():
             service, running = self._replicas.create_running(kind, own)
@@ -300,15 +302,21 @@ class TracePlayer:
         actions: list[api.Action] = []
         for name in names:
             number = task_number(name)
-            kind, job = trace.kind.item(number), trace.job.item(number)
+            key, job = (trace.kind.item(number), trace.label_set.item(number)), trace.job.item(number)
             models = by_job.setdefault(job, {})
-            if kind not in models:
+            if key not in models:
                 own = None if job == NO_JOB else replace(trace.jobs[job], requested=self.progress.requested(job))
-                models[kind] = pending_task(trace.kinds[kind], self._specs[kind], own)
+                models[key] = self._to_model(number, own)
             if job != NO_JOB:
                 self._job_tasks.setdefault(job, {})[name] = None
-            actions.append(api.Create(replace(models[kind], id=name)))
+            actions.append(api.Create(replace(models[key], id=name)))
         return actions
+
+    def _to_model(self, number: int, job: TraceJob | None) -> api.Task:
+        """Return the task with this index, without an id. The scheduler groups tasks by the labels of their kind."""
+        trace, place = self._trace, self._trace.kind.item(number)
+        kind = to_labeled_kind(trace, number) if self._groups_by_labels else trace.kinds[place]
+        return pending_task(kind, self._specs[place], job, labels_of(trace, number))
 
     # --- starts, ends and losses
 

@@ -41,7 +41,7 @@ def require_finished(path: Path) -> None:
 def _choose_mode(trace: Trace) -> int | None:
     """If a trace has labels, only the owner may read it: those of proxies often contain passwords and tokens."""
     has_labels = any(machine.labels for machine in trace.machines) or any(map(_has_labels, trace.kinds))
-    return 0o600 if has_labels else None
+    return 0o600 if has_labels or any(trace.label_sets) else None
 
 
 def _has_labels(kind: TaskKind) -> bool:

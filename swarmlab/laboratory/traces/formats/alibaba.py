@@ -23,6 +23,7 @@ from swarmlab.laboratory.traces.nodes.machines import MachineRecord, machines_ov
 from swarmlab.laboratory.traces.tables.column_names import TableSettings
 from swarmlab.laboratory.traces.tables.tables import TextTable, has_columns, is_table, read_table
 from swarmlab.laboratory.traces.tables.unused_columns import note_unused_columns
+from swarmlab.laboratory.traces.task_labels import to_label_fields, to_label_pairs
 from swarmlab.laboratory.traces.task_tables.task_table import read_tasks
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
@@ -98,7 +99,7 @@ def _read_batch_2018(path: Path, settings: TableSettings) -> Trace:
     _add_memory_2018(table, "plan_mem")
     if any(map(_DEPENDENT.match, table.texts("task_name"))):
         table.remark("the dependencies in task_name are not used: tasks arrive at their recorded start")
-    return read_tasks(path, "alibaba2018", table)
+    return read_tasks(path, "alibaba2018", table, label_columns={"task_type": table.texts("task_type")})
 
 
 def _read_containers_2018(path: Path, settings: TableSettings) -> Trace:
@@ -168,7 +169,8 @@ def read_instances_2025(path: Path) -> Trace:
     at = np.round(np.maximum(created, 0) * 10**6).astype(np.int64) * api.MICROSECOND
     about = {"format": "alibaba2025", "file": str(path), **table.left_out.about()}
     lifetime = np.where(deleted < 0, ENDLESS, ran)
-    return build_trace("alibaba2025", deduplicate_names(kinds), at[good], kind, lifetime[good], kind, about=about)
+    fields = {"about": about, **to_label_fields(to_label_pairs({"role": roles}), good)}
+    return build_trace("alibaba2025", deduplicate_names(kinds), at[good], kind, lifetime[good], kind, **fields)
 
 
 def _file(path: Path, word: str) -> Path:

@@ -17,6 +17,7 @@ from swarmlab.laboratory.traces.generation.distributions import PortableRandom
 from swarmlab.laboratory.traces.generation.generators import MAX_TASKS
 from swarmlab.laboratory.traces.tables.column_names import TableSettings
 from swarmlab.laboratory.traces.tables.tables import has_columns, read_table
+from swarmlab.laboratory.traces.task_labels import to_label_fields, to_label_pairs
 from swarmlab.laboratory.traces.trace import SkippedRows, TaskKind, Trace, build_trace
 
 #: Beginnings of the files with calls, durations and memory. The rest of their names is the day.
@@ -70,6 +71,7 @@ def read_calls(path: Path, settings: TableSettings, rng: PortableRandom) -> Trac
         np.maximum(np.array(lifetime, dtype=np.float64).astype(np.int64), api.MILLISECOND)[row],
         np.arange(total),
         about={"format": "functions", "file": str(path), **left_out.about()},
+        **to_label_fields(to_label_pairs({"trigger": table.texts("trigger")}), row),
     )
 
 

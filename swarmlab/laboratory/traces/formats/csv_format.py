@@ -220,6 +220,10 @@ def _tables(trace: Trace) -> dict[str, str]:
     if any(kind.image for kind in trace.kinds):
         task_columns += ("image",)
         task_rows = ((*row, trace.kinds[kind].image) for row, kind in zip(task_rows, trace.kind.tolist(), strict=True))
+    if any(trace.label_sets):
+        task_columns += ("task_labels",)
+        cells = [*map(_task_label_cell, trace.label_sets)]
+        task_rows = ((*row, cells[code]) for row, code in zip(task_rows, trace.label_set.tolist(), strict=True))
     for name, columns, rows in (
         ("tasks.csv", task_columns, task_rows),
         ("machines.csv", MACHINES, _machine_rows(trace)),
@@ -392,6 +396,15 @@ def _seconds(nanoseconds: int) -> str:
 
 def _label_cell(labels: Mapping[str, str]) -> str:
     return "|".join(f"{name}={value}" for name, value in labels.items())
+
+
+def _task_label_cell(labels: Mapping[str, str]) -> str:
+    for key, value in labels.items():
+        if "|" in key + value or "=" in key:
+            raise api.InvalidSpec(
+                f"a table cannot store the task label {key!r} = {value!r}, wanted: a name that ends in .json"
+            )
+    return _label_cell(labels)
 
 
 def _size_cells(resources: api.Resources) -> tuple[str, int | str, str]:

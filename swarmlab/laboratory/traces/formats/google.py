@@ -24,6 +24,7 @@ from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
 from swarmlab.laboratory.traces.nodes.machines import MachineRecord, machines_over_time
 from swarmlab.laboratory.traces.tables.tables import TextTable, first_row, has_columns, read_table
+from swarmlab.laboratory.traces.task_labels import to_label_fields, to_label_pairs
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     SkippedRows,
@@ -127,7 +128,7 @@ _ROWS = {
     "job_events": r"[0-9]+,[0-6]?,[0-9]+,[0-8],[^,]*,[0-3]?,[^,]*,[^,]*",
 }
 #: {column that no run uses: its content}. Tasks of these traces start one by one, so they are no jobs of a queue.
-_UNUSED = {"user": "users", "priority": "priorities", "scheduling_class": "scheduling classes", "disk": "disk requests"}
+_UNUSED = {"user": "users", "disk": "disk requests"}
 #: Nested fields that an export has written into one cell.
 _CELL = re.compile(r"""['"]?(cpus|memory)['"]?: *['"]?([0-9.e-]+)""")
 
@@ -146,9 +147,12 @@ class _TaskEvents(NamedTuple):
     limit: NDArray[np.int64]
     #: Whether the task is in an alloc set.
     inside: NDArray[np.bool_]
+    #: The cells that become task labels.
+    scheduling_class: NDArray[np.str_]
+    priority: NDArray[np.str_]
 
 
-_NO_EVENTS = _TaskEvents(*(np.zeros(0, kind) for kind in ("f8", "i8", "U1", "U1", "f8", "f8", "i8", "?")))
+_NO_EVENTS = _TaskEvents(*(np.zeros(0, kind) for kind in ("f8", "i8", "U1", "U1", "f8", "f8", "i8", "?", "U1", "U1")))
 
 
 def is_google(start: str, form: GoogleFormat) -> bool:
@@ -216,6 +220,7 @@ def read_google(path: Path, form: GoogleFormat) -> Trace:
     columns = (tasks.cpus[first], tasks.memory[first], limits, own)
     kind, different = factorize(zip(*(column.tolist() for column in columns), strict=True))
     about = {"format": form.name, "file": str(path), **({"inside_alloc_sets": inside} if inside else {})}
+    labels = {"scheduling_class": tasks.scheduling_class[first].tolist(), "priority": tasks.priority[first].tolist()}
     return build_trace(
         form.name,
         # The names have six digits, so sizes that differ later would have equal names.
@@ -229,6 +234,7 @@ def read_google(path: Path, form: GoogleFormat) -> Trace:
         machines=machines,
         events=events,
         about={**about, **left_out.about()},
+        **to_label_fields(to_label_pairs(labels), slice(None)),
     )
 
 
@@ -323,7 +329,9 @@ def _read_events(table: TextTable, form: GoogleFormat) -> _TaskEvents:
     jobs, numbers = (np.array(_ids(table, name)) for name in ("collection_id", "instance_index"))
     inside = np.array([cell not in ("", "0") for cell in _ids(table, "alloc_collection_id")], dtype=np.bool_)
     good = table.good & (inside | (time < NEVER))
-    return _TaskEvents._make(column[good] for column in (time, event, jobs, numbers, cpus, memory, apart, inside))
+    labels = (np.array(_ids(table, name), np.str_) for name in ("scheduling_class", "priority"))
+    columns = (time, event, jobs, numbers, cpus, memory, apart, inside, *labels)
+    return _TaskEvents._make(column[good] for column in columns)
 
 
 def _lifetimes(

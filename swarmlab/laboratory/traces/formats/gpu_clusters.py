@@ -44,7 +44,7 @@ def read_pai(path: Path, settings: TableSettings) -> Trace:
     table.use_columns(arrival="start_time", end="end_time", count="inst_num", job="job_name")
     table.use_columns(cpus="plan_cpu:%", memory="plan_mem:gb", gpu="plan_gpu:%")
     table.remark("the table has no times of submission, so tasks arrive at their start")
-    return read_tasks(path, "pai", table)
+    return read_tasks(path, "pai", table, label_columns={"role": table.texts("task_name")})
 
 
 def _read_machines(path: Path) -> Trace:

@@ -21,6 +21,7 @@ from swarmlab.laboratory.traces.files.trace_files import write_trace_file
 from swarmlab.laboratory.traces.formats.detection import TraceReader
 from swarmlab.laboratory.traces.job_logs.dependencies import check_cycles
 from swarmlab.laboratory.traces.notes import NoteCode
+from swarmlab.laboratory.traces.task_labels import check_label_key
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
@@ -61,6 +62,8 @@ _USAGE_VERSION = 3
 _RULES_VERSION = 4
 #: Version of a trace with a `start`.
 _START_VERSION = 5
+#: Version of a trace with task labels.
+_LABELS_VERSION = 6
 _FIRST_FIELDS = frozenset({"name", "user", "queue", "priority", "requested", "recorded_wait"})
 #: With sorted keys, a long list of events comes before the name of the format.
 _START = re.compile(r'"swarmlab-trace"|"events"\s*:\s*\[\s*\{\s*"at"\s*:[^}]*"event"\s*:')
@@ -138,6 +141,7 @@ class _TasksJson(api.Value, frozen=True, kw_only=True):
     job: list[Annotated[int, Meta(ge=NO_JOB)]] | None = None
     curve: list[_Curve] | None = None
     node: list[Annotated[int, Meta(ge=NO_NODE)]] | None = None
+    label_set: list[_Count] | None = None
 
 
 class _UsageJson(api.Value, frozen=True, kw_only=True):
@@ -160,6 +164,7 @@ class _TraceJson(api.Value, frozen=True, kw_only=True):
     tasks: _TasksJson = _TasksJson(at=[], kind=[], lifetime=[], batch=[])
     usage: _UsageJson | None = None
     start: TraceStart | None = None
+    label_sets: tuple[Mapping[str, str], ...] = ()
 
 
 def read_json(path: Path) -> Trace:
@@ -173,8 +178,8 @@ def read_json(path: Path) -> Trace:
         found = _decode(read_text(path))
     except msgspec.DecodeError as error:
         raise api.InvalidSpec(f"{path}: not a trace in JSON: {error}") from error
-    if not VERSION <= found.version <= _START_VERSION:
-        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION} to {_START_VERSION}")
+    if not VERSION <= found.version <= _LABELS_VERSION:
+        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION} to {_LABELS_VERSION}")
     tasks = found.tasks
     lengths = {name: len(column) for name, column in msgspec.structs.asdict(tasks).items() if column is not None}
     if len(set(lengths.values())) > 1:
@@ -182,6 +187,7 @@ def read_json(path: Path) -> Trace:
     if max(tasks.kind, default=-1) >= len(found.kinds):
         raise api.InvalidSpec(f"{path}: a task has kind {max(tasks.kind)}, wanted: below {len(found.kinds)}")
     _check_jobs(path, found)
+    _check_labels(path, found)
     usage = _read_usage(path, found)
     _check_start(path, found, count_curves(usage, np.array(tasks.curve or (), np.int32)))
     places = {machine.name: place for place, machine in enumerate(found.machines)}
@@ -217,6 +223,8 @@ def read_json(path: Path) -> Trace:
         curve=None if tasks.curve is None else np.array(tasks.curve, dtype=np.int32),
         start=found.start,
         node=None if tasks.node is None else np.array(tasks.node, dtype=np.int32),
+        label_sets=found.label_sets,
+        label_set=None if tasks.label_set is None else np.array(tasks.label_set, dtype=np.int32),
     )
 
 
@@ -249,6 +257,19 @@ def _check_start(path: Path, found: _TraceJson, curves: int) -> None:
         raise api.InvalidSpec(f"{path}: `start.containers` has the node {min(unknown)!r}, wanted: one of its names")
     if any(node != NO_NODE and job != NO_JOB for node, job in zip(nodes, found.tasks.job or (), strict=False)):
         raise api.InvalidSpec(f"{path}: a task of a job has a node, wanted: -1")
+
+
+def _check_labels(path: Path, found: _TraceJson) -> None:
+    codes, count = found.tasks.label_set, len(found.label_sets)
+    if codes is None and count:
+        raise api.InvalidSpec(f"{path}: `label_sets`, but no task has one; wanted: a column `label_set`")
+    if codes and max(codes) >= count:
+        raise api.InvalidSpec(f"{path}: a task has label_set {max(codes)}, wanted: below {count}")
+    for key in (key for labels in found.label_sets for key in labels):
+        try:
+            check_label_key(key)
+        except ValueError as error:
+            raise api.InvalidSpec(f"{path}: `label_sets` has the key {key!r}, wanted: {error}") from error
 
 
 def _read_usage(path: Path, found: _TraceJson) -> UsageCurves | None:
@@ -311,9 +332,11 @@ def write_json(trace: Trace, path: Path) -> None:
     is_later = any(getattr(job, one.name) != one.default for one in later for job in trace.jobs)
     version = _USAGE_VERSION if trace.usage else _LATER_VERSION if is_later else VERSION
     version = _RULES_VERSION if any(kind.rules for kind in trace.kinds) else version
+    version = _START_VERSION if trace.start else version
+    has_labels = any(trace.label_sets)
     found = _TraceJson(
         format="swarmlab-trace",
-        version=_START_VERSION if trace.start else version,
+        version=_LABELS_VERSION if has_labels else version,
         name=decode_names(trace.name),
         about=map_texts(decode_names, trace.about),
         machines=tuple(_MachineJson(**_fields(machine)) for machine in trace.machines),
@@ -331,9 +354,11 @@ def write_json(trace: Trace, path: Path) -> None:
             job=trace.job.tolist() if trace.jobs else None,
             curve=trace.curve.tolist() if trace.usage else None,
             node=trace.node.tolist() if trace.start else None,
+            label_set=trace.label_set.tolist() if has_labels else None,
         ),
         usage=_to_usage_json(trace.usage) if trace.usage else None,
         start=map_texts(decode_names, trace.start),
+        label_sets=trace.label_sets if has_labels else (),
     )
     write_trace_file(trace, path, msgspec.json.encode(found))
 

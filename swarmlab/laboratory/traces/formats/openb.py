@@ -1,8 +1,8 @@
 """Reads Alibaba's GPU cluster of 2023: machines and tasks of `cluster-trace-gpu-v2023`, two CSV files.
 
 Machines: sn, cpu_milli, memory_mib, gpu, model. Tasks: name, cpu_milli, memory_mib, num_gpu, gpu_milli, and in most
-lists gpu_spec, and creation_time, deletion_time, scheduled_time in seconds. `gpu_milli` is the share of each GPU, below
-1000 only for a single one. `gpu_spec` lists the accepted models, separated by "|"; empty or missing: all.
+lists gpu_spec, qos, and creation_time, deletion_time, scheduled_time in seconds. `gpu_milli` is the share of each GPU,
+below 1000 only for a single one. `gpu_spec` lists the accepted models, separated by "|"; empty or missing: all.
 
 Each GPU of a machine is a device with 1000 units (gpu_0, gpu_1 ...). Tasks request units of any device (`gpu_any`).
 """
@@ -18,6 +18,7 @@ from swarmlab.laboratory.traces.formats.detection import TraceReader, has_prefix
 from swarmlab.laboratory.traces.job_logs.log_times import note_unscheduled
 from swarmlab.laboratory.traces.tables.tables import TextTable, has_columns, read_table
 from swarmlab.laboratory.traces.tables.unused_columns import note_unused_columns
+from swarmlab.laboratory.traces.task_labels import to_label_fields, to_label_pairs
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     BadRow,
@@ -132,6 +133,7 @@ def read_openb(path: Path) -> Trace:
     for row in np.flatnonzero((deleted >= 0) & (deleted < began)).tolist():
         table.skip_row(row, f"deletion_time is {deleted[row]:.0f}, wanted: at least {began[row]:.0f}")
     note_unscheduled(table, (scheduled < 0) & ("scheduled_time" in table))
+    labels = to_label_pairs({"qos": table.texts("qos")})
     note_unused_columns(table)
     table.report()
     good = table.good
@@ -144,7 +146,8 @@ def read_openb(path: Path) -> Trace:
     at = created[good].astype(np.int64) * api.SECOND
     about = {"format": "openb", "file": str(path), **left_out.about()}
     rows = np.arange(len(at))
-    return build_trace("openb", kinds, at, number, lifetime[good], rows, machines=machines, about=about)
+    fields = to_label_fields(labels, good)
+    return build_trace("openb", kinds, at, number, lifetime[good], rows, machines=machines, about=about, **fields)
 
 
 def _read_requests(table: TextTable) -> list[OpenbTask]:

@@ -82,7 +82,10 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
         size = max(_MEMORY, memory << 10)
         machines = name_machines([(api.Resources(processors * 10**9, size * processors), {})] * nodes)
         table.left_out.note(f"{path}: machines have {api.format_bytes(size)} for each processor; the log has no sizes")
-    return read_tasks(path, "swf", table, split=split, job_keys=range(len(table)), machines=machines)
+    labels = {"partition": _first_known(table, "partition")}
+    return read_tasks(
+        path, "swf", table, split=split, job_keys=range(len(table)), machines=machines, label_columns=labels
+    )
 
 
 def _read_plain(path: Path, columns: Sequence[str], first: int, settings: TableSettings) -> TextTable | None:

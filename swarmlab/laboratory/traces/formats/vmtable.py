@@ -51,7 +51,7 @@ def read_vmtable(path: Path, settings: TableSettings) -> Trace:
     table.use_columns(batch="deploymentid")
     table.add_column("cpus", [LARGEST.get(cell, cell) for cell in cores])
     table.add_column("memory", [LARGEST.get(cell, cell) for cell in memory], "gb")
-    return read_tasks(path, "vmtable", table)
+    return read_tasks(path, "vmtable", table, label_columns={"category": table.texts("vmcategory")})
 
 
 def read_huawei(path: Path, settings: TableSettings) -> Trace:

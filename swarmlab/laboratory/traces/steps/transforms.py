@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -36,7 +37,15 @@ from swarmlab.laboratory.traces.nodes.machines import parse_machines
 from swarmlab.laboratory.traces.nodes.node_columns import find_label
 from swarmlab.laboratory.traces.nodes.start_nodes import redeploy
 from swarmlab.laboratory.traces.steps.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
+from swarmlab.laboratory.traces.steps.overcommit import scale_amount, scale_reservations
+from swarmlab.laboratory.traces.steps.task_classes import (
+    CLASSIFY_SETTINGS,
+    SELECT_SETTINGS,
+    classify_tasks,
+    select_tasks,
+)
 from swarmlab.laboratory.traces.steps.task_jobs import split_batches
+from swarmlab.laboratory.traces.task_labels import labels_of, to_label_fields
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LONGEST,
@@ -132,7 +141,7 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
     arrivals, lives = time * settings["arrivals"], time * settings["lifetime"]
     check_time_limit(max(trace.span * arrivals, int(trace.lifetime.max(initial=0)) * lives), "scale")
     lifetime = np.where(trace.lifetime == ENDLESS, ENDLESS, np.maximum(np.round(trace.lifetime * lives), 1))
-    return with_columns(
+    scaled = with_columns(
         trace,
         at=np.round(trace.at * arrivals).astype(np.int64),
         lifetime=lifetime.astype(np.int64),
@@ -141,6 +150,7 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         jobs=[_with_request(_scale_wait(job, time), job.requested * lives) for job in trace.jobs],
         usage=trace.usage and trace.usage.with_scale(arrivals, size),
     )
+    return scale_reservations(scaled, settings["cpus"], settings["memory"])
 
 
 def _scale_wait(job: TraceJob, time: float) -> TraceJob:
@@ -268,10 +278,7 @@ def _with_details(job: TraceJob, **changes: str) -> TraceJob:
 
 def scale_resources(resources: api.Resources, size: float) -> api.Resources:
     """Multiply CPU, memory and countable resources by `size`. An amount above 0 stays above 0."""
-
-    def scaled(amount: int) -> int:
-        return max(round(amount * size), 1) if amount else 0
-
+    scaled = partial(scale_amount, factor=size)
     generic = tuple(
         api.generic_amount(item.discrete_resource_spec.kind, scaled(item.discrete_resource_spec.value))
         if item.discrete_resource_spec
@@ -393,7 +400,9 @@ def _to_services(trace: Trace, _: Settings, __: PortableRandom) -> Trace:
         if kind[number] == len(kinds):
             kinds.append(own if is_service(own) else replace(own, name=f"{TASK_SERVICE}{number}", labels=MOVABLE))
     at = trace.at + np.arange(len(trace)) - np.searchsorted(trace.at, trace.at)
-    found = replace(trace, kinds=tuple(kinds), kind=kind, at=np.maximum.accumulate(at), jobs=())
+    # A task keeps the QOS of the job that it leaves.
+    labels = to_label_fields((tuple(labels_of(trace, task).items()) for task in range(len(trace))), slice(None))
+    found = replace(trace, kinds=tuple(kinds), kind=kind, at=np.maximum.accumulate(at), jobs=(), **labels)
     return with_note(found, "services: the tasks of jobs now start one by one") if trace.jobs else found
 
 
@@ -427,12 +436,14 @@ STEPS: dict[str, TraceTransform] = {
         _slice,
     ),
     "scale": TraceTransform(
-        "Multiply times, run times or sizes",
+        "Multiply times, run times, sizes or reservations (overcommit)",
         (
             Setting("time", factor, "1", "factor for arrivals, run times and machine events"),
             Setting("arrivals", factor, "1", "factor for arrivals and machine events only: 0.5 doubles the load"),
             Setting("lifetime", factor, "1", "factor for run times only"),
             Setting("size", factor, "1", "factor for the resources that tasks reserve and use"),
+            Setting("cpus", factor, "", "factor for reserved CPUs only, not for usage: 0.5 overcommits by 2"),
+            Setting("memory", factor, "", "factor for reserved memory only, not for usage"),
         ),
         _scale,
     ),
@@ -461,6 +472,8 @@ STEPS: dict[str, TraceTransform] = {
         (Setting("tasks", parse_positive, None, "number of tasks"),),
         _keep_first,
     ),
+    "select": TraceTransform("Keep the tasks with a label's value", SELECT_SETTINGS, select_tasks),
+    "classify": TraceTransform("Give a task label to each task that lacks it", CLASSIFY_SETTINGS, classify_tasks),
     "jitter": TraceTransform(
         "Delay each batch randomly, for sources with coarse timestamps",
         (Setting("within", parse_positive_duration, None, "maximum random delay"),),

@@ -49,6 +49,8 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "throttle": ("arraymaxtasks", "arraytaskthrottle"),
     "account": ("project",),
     "qos": ("idqos", "qosraw"),
+    "class": ("jobtype",),
+    "task_labels": (),
     "dependencies": ("dependency", "depend", "dependson", "deps", "parents", "predecessors"),
     **dict.fromkeys(("cancel_after", "held_for", "nice", "exclusive", "features", "gpu_kind"), ()),
     **_COMMON,

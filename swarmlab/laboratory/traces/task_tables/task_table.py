@@ -1,6 +1,6 @@
 """Converts tables with a row for each task, for several equal ones, or for a job of many processors, to tasks."""
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from operator import add
 from pathlib import Path
 from typing import Any
@@ -46,6 +46,7 @@ from swarmlab.laboratory.traces.tables.cells import (
 from swarmlab.laboratory.traces.tables.completeness import require_complete
 from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.tables.unused_columns import note_unused_columns
+from swarmlab.laboratory.traces.task_labels import QOS, LabelPairs, check_label_key, to_label_fields, to_label_pairs
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     NO_JOB,
@@ -63,6 +64,7 @@ SIZES = ("cpus", "memory", "generic")
 #: Prefix of a second column of a size, with its own unit: what a job held. A row has a cell in one of the two.
 HELD = "held:"
 TIME_WANTED = "seconds or a duration such as 10m, at most 100 years"
+_TASK_LABELS_WANTED = "LABEL=VALUE separated by |, and no label that begins with swarmlab."
 #: Formats of a user's own tables and logs. Public ones have known flaws, which their users cannot correct.
 _OWN_FORMATS = ("csv", "slurm", "pbs")
 #: With more names, they are those of single jobs, not of kinds.
@@ -78,18 +80,20 @@ def read_tasks(
     job_keys: Sequence[Hashable] | None = None,
     machines: Sequence[TraceMachine] = (),
     events: Sequence[MachineEvent] = (),
+    label_columns: Mapping[str, Sequence[str]] | None = None,
 ) -> Trace:
     """Return the trace of a table of tasks or jobs. docs/reference/trace-formats.md lists the columns.
 
     `split` is by default what the user has set, otherwise one task for each node of a job. Rows with equal `job_keys`
-    are one job; by default those with the same `job` and arrival.
+    are one job; by default those with the same `job` and arrival. `label_columns` is {task label: its cells}.
 
     Raises:
         InvalidSpec: Too few rows are valid, no column has a size, or there are too many tasks.
     """
     table.skip_chosen()
     drop_foreign_columns(table)
-    if form == "csv":
+    is_csv = form == "csv"
+    if is_csv:
         check_guessed_columns(table)
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
     at = table.read_times("arrival", parse_instant, TIME_WANTED)
@@ -109,6 +113,7 @@ def read_tasks(
     limits = table.numbers("max_replicas", 0, 10**9, empty=0, whole=True).astype(np.int64)
     constraints_of = table.read("constraints", _parts, "constraints separated by |", ())
     labels_of = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
+    given = table.read("task_labels", _read_task_labels, _TASK_LABELS_WANTED, ()) if is_csv else []
     check_request_unit(table, lifetime)
     jobs, job, at = read_jobs(table, times, lifetime, job_keys)
     if split == NODES:
@@ -116,12 +121,13 @@ def read_tasks(
         limits[(limits == 0) & (np.array(nodes) > 1) & (job != NO_JOB)] = 1
     columns = [table.texts("service"), names, sizes, nodes, constraints_of, limits.tolist(), labels_of]
     columns.append(_read_images(table, columns, job))
+    task_labels = _add_class_columns(table, given, job) if is_csv else to_label_pairs(label_columns or {})
     batches = table.texts("batch")
     lifetime = cut_at_requests(table, lifetime, jobs, job)
     if held := np.count_nonzero((np.minimum(at, times.eligible) > times.submitted) & table.good):
         what = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"
         table.remark(f"{what}: {held:,}", NoteCode.USUAL_INPUT)
-    hosts = _read_hosts(table, at) if form == "csv" and not jobs else []
+    hosts = _read_hosts(table, at) if is_csv and not jobs else []
     note_unused_columns(table)
     table.report()
     if table.unused_columns and not has_sizes:
@@ -131,7 +137,7 @@ def read_tasks(
             f"wanted: cpus, memory or gpu, or their names as in csv:{table.path}?cpus=COLUMN; cpus==1 gives each one"
         )
     if form in _OWN_FORMATS:
-        require_complete(table, count, is_csv=form == "csv")
+        require_complete(table, count, is_csv=is_csv)
     number, different = factorize(zip(*columns, strict=True))
     #: {name, resources and the other properties of a kind: its index}
     kinds: dict[tuple[Any, ...], int] = {}
@@ -186,8 +192,21 @@ def read_tasks(
         about={"format": form, "file": str(path), **table.about, **table.left_out.about()},
         jobs=jobs,
         job=job[rows],
+        **(to_label_fields(task_labels, rows) if any(task_labels) else {}),
         **(_to_start([hosts[row] for row in rows.tolist()], machines, table.path) if hosts else {}),
     )
+
+
+def _read_task_labels(cell: str) -> LabelPairs:
+    return tuple((check_label_key(key), value) for key, value in read_labels(cell))
+
+
+def _add_class_columns(table: TextTable, given: Sequence[LabelPairs], job: NDArray[np.int32]) -> Sequence[LabelPairs]:
+    """Return the task labels of each row: those of the columns `class` and `qos`, unless `given` has these keys."""
+    columns = {"class": table.texts("class")} if "class" in table else {}
+    if QOS in table and (job == NO_JOB).any():  # A job has its QOS in its details.
+        columns[QOS] = [cell if of == NO_JOB else "" for cell, of in zip(table.texts(QOS), job.tolist(), strict=True)]
+    return list(map(add, to_label_pairs(columns), given)) if columns else given
 
 
 def find_empty_counts(table: TextTable) -> NDArray[np.bool_]:

@@ -27,7 +27,7 @@ def place_simple_tasks(
     groups: list[Group] = []
     for batch in batches:
         group = batch.to_group(snapshot)
-        if group.labels or group.job or group.preferences:
+        if (group.labels and _has_rule_labels(group)) or group.job or group.preferences:
             return None
         groups.append(group)
     unplaced: list[UnplacedTasks] = []
@@ -44,6 +44,11 @@ def place_simple_tasks(
         if left.tasks and not (has_waited and _still_waits(group, left, pending, changes.view)):
             unplaced.append(UnplacedTasks(group, left, strategy))
     return unplaced
+
+
+def _has_rule_labels(group: Group) -> bool:
+    """Return whether a label may select a strategy, or set a rule or a priority. Others only describe the tasks."""
+    return any(key.startswith("swarmlab.") for key in group.labels)
 
 
 def _still_waits(group: Group, batch: TaskBatch, pending: PendingTasks, view: SchedulerView) -> bool:
