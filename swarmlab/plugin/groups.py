@@ -45,7 +45,7 @@ class Group(api.Value, frozen=True, kw_only=True):
     service: api.ServiceId = api.ServiceId("")
     #: Full service name, including the stack.
     service_name: str = ""
-    #: Labels of the service.
+    #: Labels of the service, and the task labels from a workload, such as `qos`.
     labels: Mapping[str, str] = field(default_factory=dict)
     #: `TaskSpec` of the tasks.
     spec: api.TaskSpec = api.TaskSpec()

@@ -26,6 +26,7 @@ from swarmlab.laboratory.experiment.players.trace_objects import pending_task
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, Trace
+from swarmlab.laboratory.traces.task_labels import labels_of
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
@@ -155,7 +156,7 @@ class PoolCluster:
 
     def _to_task(self, job: int) -> api.Task:
         kind = self.trace.kind.item(job)
-        task = pending_task(self.trace.kinds[kind], self._specs[kind], self.trace.jobs[job])
+        task = pending_task(self.trace.kinds[kind], self._specs[kind], self.trace.jobs[job], labels_of(self.trace, job))
         return replace(task, id=self.task_id(job))
 
 
@@ -297,6 +298,7 @@ class PoolPlayer:
                 user=job.user,
                 queue=job.queue,
                 priority=job.priority,
+                labels=labels_of(self._cluster.trace, number) or None,
                 tasks=1,
                 units=self._units[number],
                 requested=job.requested or None,

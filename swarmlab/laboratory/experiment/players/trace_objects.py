@@ -152,7 +152,7 @@ def service_spec(kind: TaskKind, replicas: int) -> api.ServiceSpec:
     )
 
 
-def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None, labels: Mapping[str, str] = {}) -> api.Task:
+def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None, labels: Mapping[str, str]) -> api.Task:
     """Return a task without an id and a service, with these task labels. A job declares its requested time."""
     task = api.Task(
         spec=spec,

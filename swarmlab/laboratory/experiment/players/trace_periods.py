@@ -13,6 +13,7 @@ from swarmlab.laboratory.experiment.period_tables import PackedTable
 from swarmlab.laboratory.experiment.players.pool_player import PoolCluster
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task
 from swarmlab.laboratory.experiment.players.trace_player import task_number
+from swarmlab.laboratory.traces.task_labels import labels_of
 from swarmlab.laboratory.traces.trace import NO_JOB
 
 if TYPE_CHECKING:
@@ -52,7 +53,8 @@ class TracePeriods(TaskPeriods):
     def _to_task(self, number: int, name: str) -> api.Task:
         trace = self._trace
         kind, job = trace.kind.item(number), trace.jobs[trace.job.item(number)]
-        task = pending_task(trace.kinds[kind], self._prepared.specs[kind], replace(job, requested=api.Duration(0)))
+        job = replace(job, requested=api.Duration(0))
+        task = pending_task(trace.kinds[kind], self._prepared.specs[kind], job, labels_of(trace, number))
         return replace(task, id=api.TaskId(name))
 
 

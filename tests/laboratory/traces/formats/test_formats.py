@@ -249,7 +249,7 @@ def test_google_2011_without_header(tmp_path: Path) -> None:
     (folder / "part-00001-of-00500.csv.gz").write_bytes(gzip.compress(b"9000000000,,7,0,,5,u,2,9,0.25,0.5,0.1,1\n"))
     trace = open_trace(f"google2011:{tmp_path}")
     assert tasks(trace) == [(0, 8_395, "cpu0_25-memory0_5-job7")]
-    assert [note.split()[1] for note in trace.about["notes"]] == ["users", "priorities", "scheduling", "disk"]
+    assert [note.split()[1] for note in trace.about["notes"]] == ["users", "disk"]
     assert trace.kinds[0].max_replicas == 1
 
 
@@ -361,7 +361,7 @@ def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
         ),
         (b"arrival,cpus\n0,caf\x81\n", "byte 0x81 in line 2 is invalid in utf-8, wanted: a file saved as UTF-8"),
         (b'arrival,cpus\n0,"1\n', "invalid CSV"),
-        (b'{"format": "swarmlab-trace", "version": 6, "name": "x"}', "version is 6, wanted: 1 to 5"),
+        (b'{"format": "swarmlab-trace", "version": 7, "name": "x"}', "version is 7, wanted: 1 to 6"),
         (b'{"format": "swarmlab-trace", "version": 1}', "missing required field `name`"),
         (
             b'{"format":"swarmlab-trace","version":1,"name":"x","kinds":[{"name":"k","cpus":-1}]}',
