@@ -1,15 +1,19 @@
 """Messages between a node process and the overlay process of its machine, and the socket between them."""
 
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
 from msgspec import field
 
 from swarmlab import api
+from swarmlab.framework.installed_version import read_version
 from swarmlab.own_cluster.overlay.state import OverlaySite
 
 #: Only root may enter it. It is empty after a restart of the machine, like the kernel's state.
 _DIRECTORY = Path("/run/swarmlab")
+#: Up to 0.13.0, the version of an overlay process is a file time in nanoseconds. Each later version is higher.
+_ABOVE_FILE_TIMES = 1 << 62
 
 
 class OverlayCommand(api.Value, frozen=True, kw_only=True):
@@ -45,5 +49,6 @@ def socket_path(site: OverlaySite) -> Path:
 
 
 def program_version() -> int:
-    """Return the time at which this version of swarmlab was installed."""
-    return max(path.stat().st_ctime_ns for path in Path(__file__).parent.glob("*.py"))
+    """Return the version of swarmlab as a number that rises with each release."""
+    major, minor, patch = map(int, re.findall(r"\d+", read_version())[:3])
+    return _ABOVE_FILE_TIMES + major * 1_000_000 + minor * 1_000 + patch

@@ -5,7 +5,7 @@ import signal
 import sys
 
 import pytest
-from fleet.earlier_release import LAST_RELEASE, install_this_version, unpack_release
+from fleet.earlier_release import LAST_RELEASE, unpack_release
 from interop.hosts import engine_programs
 
 from swarmlab.studies.bench.engine_hosts import EngineHosts, missing_for_engines
@@ -66,7 +66,8 @@ def test_an_upgrade_replaces_the_overlay_process_and_loses_no_request(tmp_path):
         [app], [first] = cluster.tasks("s_app"), overlay_processes(host)
         loop = "for _ in $(seq 9999); do [ -e /tmp/end ] && break; wget -qO /dev/null http://web/hostname || exit; done"
         client = host.start(host.tool("docker"), "exec", app.container, "sh", "-c", loop, log="client.log")
-        install_this_version(release)
+        # The files of this version are older than those of the unpacked release.
+        cluster["n1"].version = None
         cluster["n1"].stop()
         cluster.start("n1")
         wait_until(lambda: len(now := overlay_processes(host)) == 1 and now != [first], "a new process is alone")
