@@ -33,7 +33,7 @@ KINDS = {
 #: {command: what --wait waits for}
 _UNTIL = {
     "node drain": "no service task is left on the nodes",
-    "node promote": "the nodes are Raft members",
+    "node promote": "the nodes vote as managers",
     "node demote": "they are workers",
     "node rm": "the nodes are removed, which is immediate",
     "node stop": "the nodes are down and their tasks run elsewhere",

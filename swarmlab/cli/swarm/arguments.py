@@ -70,7 +70,7 @@ def join_arguments(parser: Parser) -> None:
 
 def leave_arguments(parser: Parser) -> None:
     _add_target(parser)
-    parser.switch("-f, --force", "leave even if this node is a manager; the swarm can lose its quorum")
+    parser.switch("-f, --force", "leave even if this node is a manager, unless that ends a working quorum")
 
 
 def unlock_arguments(parser: Parser) -> None:

@@ -176,7 +176,9 @@ def _check_combination(what: api.WhatIf) -> None:
 def _predict_lost_quorum(what: api.WhatIf, state: DecisionState, host: Host, managers: Managers) -> api.Forecast | None:
     """Return the forecast of a loss that ends the quorum: the tasks of the lost nodes end, and nothing else happens."""
     reachable = {node for node, status in managers.items() if status.reachability is api.Reachability.REACHABLE}
-    left, needed = len(reachable.difference(what.failed)), len(managers) // 2 + 1
+    # On the leader, only a manager without a vote is of unknown reachability.
+    voters = sum(status.reachability is not api.Reachability.UNKNOWN for status in managers.values())
+    left, needed = len(reachable.difference(what.failed)), voters // 2 + 1
     if left >= needed or reachable.isdisjoint(what.failed):
         return None
     view = state.snapshot

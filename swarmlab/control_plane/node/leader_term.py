@@ -53,6 +53,10 @@ class LeaderTerm:
         """Whether another member was elected, or may have been."""
         return self.term > 0 and not (self._raft.role is Role.LEADER and self._raft.term == self.term)
 
+    @property
+    def has_pending_proposals(self) -> bool:
+        return bool(self._waiting)
+
     def is_wedged(self, tick: int) -> bool:
         """Return whether the disk or the quorum has not answered within the timeout."""
         oldest = self._waiting[0].tick if self._waiting else tick

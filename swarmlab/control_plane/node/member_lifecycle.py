@@ -22,10 +22,21 @@ from swarmlab.control_plane.raft import NO_MEMBER
 RETRY_FIRST, RETRY_LONGEST = 0.5, 15.0
 #: Seconds between two checks whether the Raft group has a manager's address, and reaches it.
 ANNOUNCE_SECONDS = 5.0
+#: Attempts to leave the Raft group, `RETRY_FIRST` apart. They outlast an election timeout with default settings, after
+#: which a leader without a quorum has stepped down.
+LEAVE_ATTEMPTS = 24
 #: What a node that cannot heal has to do.
 REJOIN = (
     "run 'swarmlab swarm leave --force' here, and join again; then remove the node's old id with 'swarmlab node rm', "
     "after 'node demote' if it is still listed as a manager"
+)
+_QUORUM_NEEDS_NODE = (
+    "this node stays in the swarm: the other managers would lose their quorum without it. Start the managers that "
+    "'swarmlab node ls' shows as unreachable, or demote them with 'swarmlab node demote', and then leave again"
+)
+_QUORUM_AT_RISK = (
+    "this node is out of the swarm, but the other managers have not confirmed its removal, and may have lost their "
+    "quorum. If they elect no leader, run 'swarmlab swarm init --force-new-cluster' on one of them"
 )
 
 
@@ -76,6 +87,8 @@ class MemberLifecycle[C: NodeCredentials]:
         #: The replica was removed, and no certificate has shown since whether the node is still a manager.
         self._awaits_certificate = False
         self._is_leaving = False
+        #: Whether the other managers have confirmed `leave`.
+        self.has_left_group = False
         #: Whether the node is to be a worker, and the cluster still counts it as a manager.
         self.is_being_demoted = False
 
@@ -144,17 +157,67 @@ class MemberLifecycle[C: NodeCredentials]:
             # Its tasks have to run even if the promotion fails.
             self._wake_up.set()
 
-    async def leave(self) -> None:
-        """Remove the node's manager from the Raft group, if the others agree."""
+    async def leave(self) -> str:
+        """Remove the node's manager from the Raft group. Return a warning if the others may lose their quorum.
+
+        A manager that reaches no leader can always leave, since nothing else could free its node.
+
+        Raises:
+            Precondition: The group has a quorum, and would have none without this manager. Nothing has changed.
+        """
         self._is_leaving = True
         replica = self._ports.replica
         if replica is None or len(replica.members()) <= 1 or replica.status().removed:
-            return
+            return ""
+        # Of two voters, the other one is no majority.
+        may_be_needed = replica.leader is not None or (len(replica.voters) == 2 and replica.status().is_voter)
+        error = await self._leave_group(replica)
+        if error is None:
+            self.has_left_group = True
+            # The worker moves to another manager, to which it reports that its tasks end.
+            await self._stop_manager(replica)
+            return ""
+        self._ports.record_event("group-not-left", raft_id=replica.member.raft_id, error=str(error))
+        if isinstance(error, api.Precondition):
+            self._is_leaving = False
+            self._wake_up.set()
+            raise api.Precondition(_QUORUM_NEEDS_NODE) from error
+        return _QUORUM_AT_RISK if may_be_needed else ""
+
+    async def _leave_group(self, replica: Replica) -> Exception | None:
+        """Request the removal of this manager, again while the group has a leader. Return the last error, if any."""
+        error: Exception | None = None
+        for _ in range(LEAVE_ATTEMPTS):
+            had_leader = replica.leader is not None
+            error = await self._request_removal(replica)
+            if error is None or isinstance(error, api.NotFound) or replica.status().removed:
+                return None
+            # These requests have waited for an election or for their timeout already.
+            if isinstance(error, api.ProposalUnknown) or not (had_leader or replica.leader):
+                break
+            await self._ports.sleep(RETRY_FIRST)
+        return error
+
+    async def _request_removal(self, replica: Replica) -> Exception | None:
+        """Request the removal of this manager once, and return the error. A leader only begins to transfer the lead."""
         raft_id = replica.member.raft_id
+        if replica.is_leader:
+            errors: list[Exception | None] = []
+            replica.leave(raft_id, errors.append)
+            return errors[0]
+
+        async def request(address: str) -> Exception | None:
+            try:
+                await self._ports.leave_group(address, raft_id)
+            except (api.NotFound, api.Precondition) as error:
+                # The leader has decided, so no other manager is called.
+                return error
+            return None
+
         try:
-            await self._call_managers(lambda address: self._ports.leave_group(address, raft_id))
+            return await self._call_managers(request)
         except api.SwarmlabError as error:
-            self._ports.record_event("group-not-left", raft_id=raft_id, error=str(error))
+            return error
 
     # Keys
 

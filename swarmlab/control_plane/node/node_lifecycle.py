@@ -163,18 +163,21 @@ class NodeLifecycle[C: NodeCredentials, M: RunningMember]:
             self._set_state(api.DaemonState.LOCKED, str(error))
             raise
 
-    async def leave(self, force: bool) -> None:
-        """Leave the swarm. Raises `Precondition` if the node has none, or if it is a manager and `force` is false."""
+    async def leave(self, force: bool) -> str:
+        """Leave the swarm. Return a warning if the other managers may have lost their quorum.
+
+        Raises:
+            Precondition: The node has no swarm; or it is a manager, and `force` is false or the quorum needs it.
+        """
         if self._storage.record() is None and not (force and self._storage.has_log()):
             raise api.Precondition("this node is not part of a swarm")
         if not force:
             self._require_worker()
-        if self.member is not None:
-            await self.member.remove_tasks()
-            await self.member.lifecycle.leave()
-        await self.stop_member()
+        warning = await self.member.lifecycle.leave() if self.member is not None else ""
+        await self.remove_member()
         self._storage.delete_all()
         self._set_state(api.DaemonState.INACTIVE)
+        return warning
 
     async def recover(self, listen_addr: str = "", advertise_addr: str = "") -> None:
         """Continue the cluster with this manager as its only member. An empty address keeps the present one.
@@ -255,8 +258,7 @@ class NodeLifecycle[C: NodeCredentials, M: RunningMember]:
                 "this message"
             )
         raise api.Precondition(
-            f"{attempt}Demote the node first with 'swarmlab node demote', or use '--force' to suppress this message: "
-            "the other managers may then lose their quorum"
+            f"{attempt}Demote the node first with 'swarmlab node demote', or use '--force' to suppress this message"
         )
 
     async def _resume_member(self, stored: NodeRecord, unlock_key: bytes | None) -> None:

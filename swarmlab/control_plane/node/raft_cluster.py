@@ -140,18 +140,24 @@ class RaftCluster:
         )
         return f"no manager leads: {reached} of {len(voters)} managers are reached, {needed} are needed; {remedy}"
 
-    def statuses(self, leader: RaftId, tick: int) -> Mapping[api.NodeId, api.ManagerStatus]:
+    def statuses(self, leader: RaftId, voters: Sequence[RaftId], tick: int) -> Mapping[api.NodeId, api.ManagerStatus]:
         """Return {node: its status in the group}.
 
-        Followers do not exchange messages, so only a leader can detect unreachable members.
+        Followers do not exchange messages, so only a leader can detect unreachable members. A learner that
+        responds is `UNKNOWN`, since it does not count toward the quorum yet.
         """
-        silent = api.Reachability.UNREACHABLE if leader == self._own.raft_id else api.Reachability.UNKNOWN
+
+        def to_reachability(raft_id: RaftId) -> api.Reachability:
+            if self.is_reachable(raft_id, tick):
+                return api.Reachability.REACHABLE if raft_id in voters else api.Reachability.UNKNOWN
+            return api.Reachability.UNREACHABLE if leader == self._own.raft_id else api.Reachability.UNKNOWN
+
         return {
             member.node_id: api.ManagerStatus(
                 raft_id=member.raft_id,
                 addr=member.addr,
                 leader=member.raft_id == leader,
-                reachability=api.Reachability.REACHABLE if self.is_reachable(member.raft_id, tick) else silent,
+                reachability=to_reachability(member.raft_id),
             )
             for member in self.roster.members
         }
@@ -219,6 +225,8 @@ class ReplicaStatus(api.Value, frozen=True, kw_only=True):
     leader: RaftMember | None
     #: This replica leads and takes proposals.
     is_leader: bool
+    #: Its promotion from learner to voter is committed.
+    is_voter: bool
     commit: int
     applied: int
     log_size: int

@@ -128,6 +128,8 @@ class Replica:
             on_disk_result=self._on_disk_result,
         )
         self._leader_term = LeaderTerm(self._raft, self._pipeline, config.wedge_ticks, record)
+        #: The member that gets the lead as soon as no proposal is pending.
+        self._successor = NO_MEMBER
         self._failure: Exception | None = None
         self._removed = False
         self._refusal = ""
@@ -145,6 +147,11 @@ class Replica:
     def is_leader(self) -> bool:
         """Whether it takes proposals."""
         return self._leader_term.term > 0
+
+    @property
+    def is_handing_over(self) -> bool:
+        """Whether it drops proposals, since it transfers the lead."""
+        return self._successor != NO_MEMBER or self._raft.is_transferring
 
     @property
     def roster(self) -> MemberList:
@@ -168,7 +175,7 @@ class Replica:
 
     def managers(self) -> Mapping[api.NodeId, api.ManagerStatus]:
         """Return {node: its status in the group}. Only a leader can detect unreachable members."""
-        return self._group.statuses(self._leader_id, self._ticks)
+        return self._group.statuses(self._leader_id, self._raft.committed_members.voters, self._ticks)
 
     def count_reached(self) -> tuple[int, int]:
         """Return how many voters this member reaches, itself included, and the number of all voters."""
@@ -187,6 +194,7 @@ class Replica:
             term=self._raft.term,
             leader=self.leader,
             is_leader=self.is_leader,
+            is_voter=self._is_voter,
             commit=self._raft.log.commit,
             applied=self._pipeline.index,
             log_size=self._raft.log_size,
@@ -197,12 +205,16 @@ class Replica:
         )
 
     @property
+    def _is_voter(self) -> bool:
+        return self.member.raft_id in self._raft.committed_members.voters
+
+    @property
     def _leader_id(self) -> RaftId:
         """The leader's raft id. None after a stop: the last known leader may be this replica itself."""
         return NO_MEMBER if self._failure is not None or self._removed else self._raft.leader
 
     def subscribe(self, on_change: Callable[[ReplicaStatus], None]) -> None:
-        """Call `on_change` whenever role, leader, members or failure have changed."""
+        """Call `on_change` whenever role, leader, handover, members or failure have changed."""
         self._subscribers.append(on_change)
 
     # Start, stop and messages
@@ -316,6 +328,9 @@ class Replica:
         if not self._leader_term.term:
             done(self._not_leader())
             return
+        if self._successor != NO_MEMBER:
+            done(api.ProposalDropped(f"leadership is being handed over to raft member {self._successor}"))
+            return
         try:
             log_index = self._raft.propose(entry.data())
         except api.NotLeader:
@@ -391,7 +406,10 @@ class Replica:
             self._process_ready()
 
     def transfer(self, among: Collection[api.NodeId] = ()) -> None:
-        """Transfer the lead to the reachable voter with the longest log, if any. `among` limits the choice."""
+        """Transfer the lead to the reachable voter with the longest log, if any. `among` limits the choice.
+
+        Pending proposals are committed first. Otherwise their result would be unknown.
+        """
         others = {member.raft_id for member in self.members() if among and member.node_id not in among}
         matches = {
             raft_id: progress.match
@@ -401,8 +419,16 @@ class Replica:
         target = self._group.choose_successor(matches, self._ticks)
         if target is not None:
             self._record("transfer", {"to": target, "term": self._raft.term})
-            self._raft.transfer(target)
+            self._successor = target
+            self._transfer_if_idle()
             self._process_ready()
+
+    def _transfer_if_idle(self) -> None:
+        if self._successor != NO_MEMBER and not self._leader_term.has_pending_proposals:
+            successor, self._successor = self._successor, NO_MEMBER
+            # The successor may have been removed meanwhile.
+            if successor in self.voters:
+                self._raft.transfer(successor)
 
     # Processing
 
@@ -416,6 +442,7 @@ class Replica:
                 if self._leader_term.is_lost:
                     self._resign(api.ProposalUnknown("the leadership was lost meanwhile"))
                 self._leader_term.begin_if_caught_up(self._ticks)
+                self._transfer_if_idle()
                 if self._pipeline.step(self._ticks):
                     continue
                 if self._pipeline.is_busy or not (self._leader_term.term and self._changes.propose_next()):
@@ -481,6 +508,7 @@ class Replica:
 
     def _resign(self, error: Exception) -> None:
         """End the term; pending proposals and changes fail."""
+        self._successor = NO_MEMBER
         self._leader_term.end(error)
         self._changes.fail_all(self._not_leader())
 
@@ -520,6 +548,8 @@ class Replica:
             self._failure,
             self._removed,
             self._group.roster,
+            self._is_voter,
+            self.is_handing_over,
         )
         if fields != self._last_notified:
             self._last_notified = fields

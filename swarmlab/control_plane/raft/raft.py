@@ -99,6 +99,16 @@ class Raft:
         return self._memberships.newest
 
     @property
+    def committed_members(self) -> ConfState:
+        """The membership that no later leader can undo."""
+        return self._memberships.at(self.log.commit)
+
+    @property
+    def is_transferring(self) -> bool:
+        """Whether this member leads, and drops proposals since it transfers the leadership."""
+        return self._leader_role is not None and self._leader_role.transferee != NO_MEMBER
+
+    @property
     def log_size(self) -> int:
         """Number of entries after the newest snapshot."""
         return self.log.last - self.log.snapshot.index

@@ -103,6 +103,11 @@ class ReplicatedControlPlane:
         return self._replica.is_leader
 
     @property
+    def is_handing_over(self) -> bool:
+        """Whether this manager takes no writes, since it transfers the lead."""
+        return self._replica.is_handing_over
+
+    @property
     def leader_addr(self) -> str:
         """host:port of another manager that leads; empty if there is none."""
         leader = self._replica.leader

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from typing import Any, Self
 
 import grpc
@@ -11,6 +11,7 @@ import grpc
 from swarmlab import api
 from swarmlab.edges.grpc.authorisation import KEYS, Caller, forwarding_metadata
 from swarmlab.edges.grpc.control_plane import ReplicatedControlPlane
+from swarmlab.edges.grpc.errors import from_status
 from swarmlab.edges.grpc.handlers import Context
 from swarmlab.edges.grpc.read_methods import is_read
 
@@ -25,6 +26,10 @@ _REDIRECTED_TWICE = "more than one redirect to the leader"
 #: Time in which a former leader may still respond: one that has just handed over may have responses on the way, for
 #: instance to the request that demoted it.
 GRACE_SECONDS = 1.0
+#: Time for the open writes of clients when this manager stops.
+DRAIN_SECONDS = 3.0
+#: Each write of this service is one proposal. So it has changed nothing if that proposal has definitely failed.
+_CONTROL = "/docker.swarmkit.v1.Control/"
 #: Opens a connection to the manager at an address, with the certificate of this node.
 Channels = Callable[[str], grpc.aio.Channel]
 
@@ -71,11 +76,15 @@ class Forwarder:
         #: Tasks that close old connections.
         self._closing: set[asyncio.Task[None]] = set()
         self._stopping = asyncio.Event()
+        #: One future for each open write of a client.
+        self._writes: set[asyncio.Future[None]] = set()
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *failure: object) -> None:
+        if self._writes:
+            await asyncio.wait(self._writes, timeout=DRAIN_SECONDS)
         self._stopping.set()
         self._leader_changed.set()
         self._close_channels(0)
@@ -85,6 +94,10 @@ class Forwarder:
     def is_leader(self) -> bool:
         """Whether this manager leads, so that nothing is forwarded."""
         return self._leadership.is_leader
+
+    @property
+    def _has_leader(self) -> bool:
+        return self.is_leader or bool(self._leadership.leader_addr)
 
     def election_deadline(self, context: Context) -> float:
         """Return the time until which a new call waits for a leader, by the clock of the event loop."""
@@ -107,8 +120,28 @@ class Forwarder:
             raise api.TooLarge(f"{method}: {_REDIRECTED_TWICE}; this manager has stopped")
         raise api.NotLeader(reason="it has stopped")
 
-    async def wait_for_leader(self, until: float, gone: str = "") -> None:
-        """Wait until this manager leads, or another leader is known.
+    @contextlib.contextmanager
+    def track_write(self) -> Iterator[None]:
+        """Let a stop wait for the end of this context, so that the client learns the result of its write."""
+        ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._writes.add(ended)
+        try:
+            yield
+        finally:
+            self._writes.remove(ended)
+            ended.set_result(None)
+
+    def refuse_if_handing_over(self, method: str, caller: Caller) -> None:
+        """Return a forwarded write to its sender during a handover, where it waits for the next leader.
+
+        Raises:
+            TooLarge: As in `refuse_if_failed`.
+        """
+        if caller.redirected and self._leadership.is_handing_over:
+            raise api.TooLarge(f"{method}: {_REDIRECTED_TWICE}; this manager hands over the lead")
+
+    async def wait_for_leader(self, until: float, gone: str = "", *, is_write: bool = False) -> None:
+        """Wait until this manager leads, or another leader is known. A write also waits for the end of a handover.
 
         A leader at the address `gone` was not reached: it counts again after a pause.
 
@@ -119,7 +152,7 @@ class Forwarder:
             async with asyncio.timeout_at(until):
                 if gone:
                     await self._wait_for_leader_change(gone)
-                while not self.is_leader and not self._leadership.leader_addr:
+                while not self._has_leader or (is_write and self._leadership.is_handing_over):
                     await self._wait_for_leader_change()
         except TimeoutError:
             raise api.NotLeader(reason=self._leadership.missing_leader) from None
@@ -247,7 +280,7 @@ class Forwarder:
             LeaderUnavailable: The leader was not reached, or no longer leads. For a read: also if it was lost later.
             ProposalUnknown: The connection to it was closed meanwhile.
         """
-        if isinstance(error, grpc.aio.AioRpcError) and addr and _reached_no_leader(error):
+        if isinstance(error, grpc.aio.AioRpcError) and addr and _reached_no_leader(method, error):
             raise LeaderUnavailable(addr) from error
         task = asyncio.current_task()
         cancelled = task is not None and task.cancelling() > 0
@@ -277,6 +310,10 @@ _BROKEN = frozenset({grpc.ChannelConnectivity.TRANSIENT_FAILURE, grpc.ChannelCon
 _CONNECTION_KEYS = frozenset({"user-agent", "te", "content-type", "host"})
 
 
-def _reached_no_leader(error: grpc.aio.AioRpcError) -> bool:
-    """Return whether the call reached a manager that does not lead, so that nothing was executed."""
-    return error.code() is grpc.StatusCode.RESOURCE_EXHAUSTED and _REDIRECTED_TWICE in (error.details() or "")
+def _reached_no_leader(method: str, error: grpc.aio.AioRpcError) -> bool:
+    """Return whether the call reached a manager that does not lead or takes no writes, so that nothing was executed."""
+    code, message = error.code(), error.details() or ""
+    if code is grpc.StatusCode.RESOURCE_EXHAUSTED and _REDIRECTED_TWICE in message:
+        return True
+    raised = from_status(code, message, error.trailing_metadata() or ())
+    return method.startswith(_CONTROL) and isinstance(raised, api.NotLeader | api.ProposalDropped)

@@ -3,7 +3,7 @@
 import logging
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Collection, Iterator
-from contextlib import aclosing, contextmanager
+from contextlib import ExitStack, aclosing, contextmanager
 from contextvars import ContextVar
 from functools import cache
 from inspect import isasyncgenfunction
@@ -16,6 +16,7 @@ from swarmlab.control_plane.ca import ConnectionPeer
 from swarmlab.edges.grpc.authorisation import Caller, Forwarding, Rule, authorise, rule_of
 from swarmlab.edges.grpc.forwarding import Forwarder, LeaderUnavailable
 from swarmlab.edges.grpc.handlers import Behaviour, Context, WrappedHandler, abort, replace_behaviour
+from swarmlab.edges.grpc.read_methods import is_read
 
 _log = logging.getLogger(__name__)
 
@@ -137,16 +138,21 @@ class AuthInterceptor:
 
         def handler(behaviour: Behaviour) -> Behaviour:
             streams = isasyncgenfunction(behaviour)
+            # Calls of nodes do not wait for a handover: heartbeats must go on if it fails.
+            is_write = rule.forwarding is Forwarding.LOCAL and not streams and not is_read(method)
 
             async def generate(request: Any, context: Context) -> AsyncGenerator[Any]:
                 """Yield the responses: one, unless the method streams."""
                 try:
-                    with self.authorise(method, context) as caller:
+                    with self.authorise(method, context) as caller, ExitStack() as stack:
                         forwarder, gone = self._forwarder_for(rule, caller), ""
                         until = forwarder.election_deadline(context) if forwarder is not None else 0.0
+                        if forwarder is not None and is_write:
+                            forwarder.refuse_if_handing_over(method, caller)
+                            stack.enter_context(forwarder.track_write())
                         while forwarder is not None:
                             forwarder.refuse_if_failed(method, caller)
-                            await forwarder.wait_for_leader(until, gone)
+                            await forwarder.wait_for_leader(until, gone, is_write=is_write)
                             if forwarder.is_leader:
                                 break
                             forwarded = forwarder.forward(method, request, caller, context, streams=streams)

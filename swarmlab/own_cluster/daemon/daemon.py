@@ -282,17 +282,19 @@ class Daemon(StackedContext):
             return api.SwarmJoinResponse(identity.node_id, identity.role)
 
     async def leave(self, force: bool) -> None:
-        """Leave the swarm. Raises `Precondition` if the node has none, or if it is a manager and `force` is false."""
+        """Leave the swarm. Raises as `NodeLifecycle.leave`, and at the end `StateError` with its warning."""
         if self.config.standalone:
             raise api.Precondition("this cluster runs in one process; stop the process to end it")
         async with self._changing:
             record = self.directory.record()
-            await self.lifecycle.leave(force)
+            warning = await self.lifecycle.leave(force)
             if self.relay is not None:
                 if record is not None and self.executor.name == "docker" and not self.executor.lacks:
                     # A node that is locked or has failed has not opened them, and they may run since an earlier start.
                     self.relay.overlays.open(record.cluster_id, api.NodeNetwork())
                 await self.relay.leave()
+        if warning:
+            raise api.StateError(warning)
 
     async def unlock(self, key: str) -> None:
         """Unlock and start the manager. Raises `Precondition` if it is not locked, `InvalidSpec` for a wrong key."""
@@ -312,14 +314,15 @@ class Daemon(StackedContext):
         record = member.record if member is not None else self.directory.record()
         if record is None:
             return replace(status, error=_NO_RECORD) if self._has_log_without_record() else status
+        # Only managers are locked. The certificate with the role is sealed, or not loaded while no member runs.
+        is_manager = self.state is api.DaemonState.LOCKED or self.directory.has_log()
         status = replace(
             status,
             node_id=record.node_id,
             cluster_id=record.cluster_id,
             listen_addr=record.listen_addr,
             advertise_addr=record.advertise_addr,
-            # Only managers are locked. The certificate with the role is sealed.
-            role=api.NodeRole.MANAGER if self.state is api.DaemonState.LOCKED else status.role,
+            role=api.NodeRole.MANAGER if is_manager else status.role,
         )
         if member is None:
             return status
@@ -384,14 +387,25 @@ class Daemon(StackedContext):
                 return LOCKED
             case api.DaemonState.FAILED:
                 return api.Precondition(f"this node is not a swarm manager now: {self._error}")
-            case api.DaemonState.INACTIVE:
-                return local_services.INACTIVE
+        if self._is_manager_between_runs():
+            phase = "stopping" if self.state is api.DaemonState.ACTIVE else "starting"
+            return api.NotLeader(reason=f"this manager is {phase}: try again, or use another manager")
+        if self.state is api.DaemonState.INACTIVE:
+            return local_services.INACTIVE
         lifecycle = self.member.lifecycle if self.member is not None else None
+        if lifecycle is not None and lifecycle.has_left_group:
+            return api.Precondition("this node is not a swarm manager now: it leaves the swarm")
         if lifecycle is not None and lifecycle.role is api.NodeRole.MANAGER and not self._manager_failure:
             return api.Precondition(f"this node is not a swarm manager now: {lifecycle.error or 'it joins the others'}")
         return (
             api.Precondition(f"{_STOPPED}: {self._manager_failure}") if self._manager_failure else local_services.WORKER
         )
+
+    def _is_manager_between_runs(self) -> bool:
+        """Return whether the node is a manager whose member starts or stops."""
+        if self._lifecycle is None or self.member is not None:
+            return False
+        return self.directory.record() is not None and self.directory.has_log()
 
     @property
     def _manager_failure(self) -> str:
@@ -452,7 +466,12 @@ class Daemon(StackedContext):
                 await member.wait_ready()
         except TimeoutError:
             known = ", ".join(peer.addr for peer in member.managers)
-            missing = "no leader among the managers" if member.session_opened.is_set() else "no answer of a manager"
+            if not member.session_opened.is_set():
+                missing = "no answer of a manager"
+            elif member.replica is None or member.replica.leader is None:
+                missing = "no leader among the managers"
+            else:
+                missing = "it has no vote yet among the managers"
             raise api.Precondition(
                 f"timeout was reached before node joined: {missing} at {known}. The attempt to join the swarm will "
                 "continue in the background. Use 'swarmlab swarm status' to see the current swarm status of your node"

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 
 import grpc
 
@@ -27,6 +27,8 @@ from swarmlab.own_cluster.daemon.worker_runner import WorkerMembership, WorkerRu
 
 #: Timeout of a request to join or leave the Raft group.
 GROUP_SECONDS = 25.0
+#: Time for the worker of a manager that has left the Raft group to find another manager.
+RECONNECT_SECONDS = 5.0
 #: Least time between two starts of a failed manager.
 RESTART_SECONDS = 15.0
 #: Space that a manager needs on its disk to start again after a failure. With less, it could soon fail as the leader.
@@ -129,14 +131,21 @@ class SwarmMember(StackedContext):
         stack.push_async_callback(cancel_and_wait, roles)
 
     async def wait_ready(self) -> None:
-        """Wait for a session with a manager. On a manager, also wait until its group has a leader."""
+        """Wait for a session with a manager. On a manager, also wait until it votes and has a leader."""
         await self.session_opened.wait()
         if self.manager is not None:
-            await self.manager.wait_until(lambda status: status.leader is not None)
+            await self.manager.wait_until(lambda status: status.leader is not None and status.is_voter)
 
     async def remove_tasks(self) -> None:
-        if self.worker is not None:
-            await self.worker.leave()
+        if self.worker is None:
+            return
+        if self.lifecycle.has_left_group:
+            # Without a session, the other nodes would still send requests to the tasks.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RECONNECT_SECONDS):
+                    while not self.worker.connected:  # noqa: ASYNC110 - the agent has no event for this
+                        await asyncio.sleep(0.05)
+        await self.worker.leave()
 
     async def stop(self) -> None:
         await self.__aexit__()

@@ -99,6 +99,7 @@ def managers_of(*reachable: str, unreachable: str = "") -> dict[NodeId, ManagerS
         (managers_of("n1", "n2", unreachable="n3"), "n2", True),
         (managers_of("n1", "n2", unreachable="n3"), "n3", False),
         (managers_of("n1", "n2", "n3", unreachable="n4"), "n1", True),
+        (managers_of("n1", "n2", "n3") | {NodeId("n4"): ManagerStatus()}, "n1", False),
         ({}, "n1", False),
     ],
 )

@@ -9,6 +9,7 @@ from swarmlab.api import (
     NotFound,
     NotLeader,
     Precondition,
+    ProposalDropped,
     Reachability,
 )
 
@@ -52,9 +53,11 @@ def test_a_learner_without_any_entry_is_not_promoted() -> None:
     group = ReplicaGroup(1)
     founder, on_its_way = group.leader, []
     group.mesh.send_snapshot = lambda message, image: on_its_way.append((message, image))
-    group.join("m2")
+    learner = group.join("m2")
     group.run(5)
     assert on_its_way
+    assert founder.replica.managers()[learner.name].reachability is Reachability.UNKNOWN
+    assert not learner.replica.status().is_voter
     assert founder.replica.voters == (founder.raft_id,)
     founder.propose("a")
     group.until(lambda: "a" in founder.outcomes)
@@ -62,6 +65,9 @@ def test_a_learner_without_any_entry_is_not_promoted() -> None:
     del group.mesh.send_snapshot
     group.mesh.send_snapshot(*on_its_way.pop())
     group.until(lambda: len(founder.replica.voters) == 2)
+    assert founder.replica.managers()[learner.name].reachability is Reachability.UNKNOWN, "the vote is not committed"
+    group.until(lambda: learner.replica.status().is_voter)
+    assert founder.replica.managers()[learner.name].reachability is Reachability.REACHABLE
     group.agree()
 
 
@@ -133,6 +139,23 @@ def test_a_leader_transfers_the_lead_before_it_leaves() -> None:
     group.run(5)
     assert ends[1] is None
     assert old.replica.status().removed
+
+
+def test_pending_proposals_are_committed_before_a_transfer() -> None:
+    """The disk of the leader is slow, so its successor has the entry first. Later proposals are dropped meanwhile."""
+    group = ReplicaGroup(2)
+    old, [new] = group.leader, group.followers
+    old.disk.stalled = True
+    old.propose("pending")
+    old.replica.transfer()
+    old.propose("late")
+    group.run(0.5)
+    assert old.replica.is_handing_over
+    old.disk.resume()
+    group.until(lambda: group.leading == [new])
+    assert old.outcomes["pending"].error is None
+    assert isinstance(old.outcomes["late"].error, ProposalDropped)
+    assert (new.tasks(), old.replica.is_handing_over) == (["pending"], False)
 
 
 def test_only_a_leader_knows_who_is_reachable() -> None:

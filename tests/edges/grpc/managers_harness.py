@@ -170,6 +170,7 @@ class ManagerFixture:
 
     #: Whether its replica has stopped.
     has_failed = False
+    is_handing_over = False
 
     @property
     def missing_leader(self) -> str:

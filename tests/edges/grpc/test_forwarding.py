@@ -1,7 +1,7 @@
 """Calls to a manager that does not lead: forwarded unchanged, on behalf of their callers."""
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from types import SimpleNamespace
 
 import grpc
@@ -22,6 +22,7 @@ from swarmlab.api import (
     NodeId,
     NotLeader,
     Precondition,
+    ProposalDropped,
     ProposalUnknown,
     PublishLogsMessage,
     PublishLogsResponse,
@@ -32,6 +33,7 @@ from swarmlab.api import (
     TaskSpec,
     seconds,
 )
+from swarmlab.api.proto import control_pb2
 from swarmlab.api.wire import from_bytes, to_bytes
 from swarmlab.control_plane.ca import CARequest, ConnectionPeer, Identity
 from swarmlab.edges.grpc import forwarding
@@ -345,6 +347,43 @@ async def test_only_a_read_without_a_response_is_repeated(short_path, monkeypatc
     await server.stop(0)
 
 
+@pytest.mark.parametrize(
+    ("error", "is_repeated"),
+    [(ProposalDropped("handed over"), True), (NotLeader(), True), (ProposalUnknown("the lead was lost"), False)],
+)
+async def test_a_write_is_repeated_only_if_it_has_changed_nothing(three, monkeypatch, error, is_repeated):
+    """A leader of 0.13.0 fails the writes that arrive during a handover."""
+    leader, follower, other = three
+    plane, attempts = leader.cluster.plane, []
+    mutate = plane.mutate
+
+    async def fail_once(request):
+        attempts.append(leader.cluster.leader)
+        if len(attempts) == 1:
+            other.lead()
+            raise error
+        return await mutate(request)
+
+    monkeypatch.setattr(plane, "mutate", fail_once)
+    monkeypatch.setattr(forwarding, "GRACE_SECONDS", PATIENCE_SECONDS)
+    request = control_pb2.CreateConfigRequest(spec={"annotations": {"name": "c"}, "data": b"x"}).SerializeToString()
+    interceptor = AuthInterceptor(local_peer, follower, follower.forwarder)
+    forwarded = interceptor._intercept(f"{V1}.Control/CreateConfig", grpc.unary_unary_rpc_method_handler(abort_call))
+    context = SimpleNamespace(peer=str, time_remaining=lambda: None, invocation_metadata=tuple, abort=abort_call)
+    with nullcontext() if is_repeated else pytest.raises(AbortedCall):
+        await forwarded.unary_unary(request, context)
+    assert attempts == ([leader, other] if is_repeated else [leader])
+
+
+async def test_a_stop_waits_for_an_open_write(three):
+    forwarder = three[1].forwarder
+    with forwarder.track_write():
+        stopping = asyncio.ensure_future(forwarder.__aexit__())
+        await asyncio.sleep(0)
+        assert not forwarder._stopping.is_set()
+    await stopping
+
+
 async def test_a_manager_that_has_stopped_refuses_at_once(three):
     """A worker tries another manager. A follower repeats what it has forwarded, although that is no read."""
     leader, follower, other = three
@@ -356,10 +395,10 @@ async def test_a_manager_that_has_stopped_refuses_at_once(three):
         repeated = asyncio.Event()
         wait_for_leader = follower.forwarder.wait_for_leader
 
-        async def note_repetition(until, gone):
+        async def note_repetition(until, gone, is_write):
             if gone:
                 repeated.set()
-            await wait_for_leader(until, gone)
+            await wait_for_leader(until, gone, is_write=is_write)
 
         follower.forwarder.wait_for_leader = note_repetition
         beat = asyncio.ensure_future(code(call(made, f"{V1}.Dispatcher/Heartbeat")))
