@@ -178,7 +178,8 @@ class MemberLifecycle[C: NodeCredentials]:
             await self._stop_manager(replica)
             return ""
         self._ports.record_event("group-not-left", raft_id=replica.member.raft_id, error=str(error))
-        if isinstance(error, api.Precondition):
+        # The only voter leaves like a last manager, also if a learner never catches up.
+        if isinstance(error, api.Precondition) and len(replica.voters) > 1:
             self._is_leaving = False
             self._wake_up.set()
             raise api.Precondition(_QUORUM_NEEDS_NODE) from error
