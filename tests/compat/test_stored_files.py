@@ -9,6 +9,7 @@ import pytest
 from compat.releases import RELEASES, ROOT, find_lost_fields, find_releases, for_each_file, for_each_release
 from support.command_line import run_command
 
+from swarmlab import api
 from swarmlab.laboratory import load_result, load_runs
 from swarmlab.laboratory.experiment.meters import run_metrics
 
@@ -82,6 +83,9 @@ def test_results_are_read_whole(release, name, unpacked):
     assert ({"seconds", *result.series}, len(result.at)) == (series[0].keys(), len(series))
     for table, rows in (("jobs.csv", result.jobs), ("periods.csv", result.periods)):
         assert len(rows) == (len(read_table(folder / table)) if (folder / table).exists() else 0)
+    if not (folder / "task_periods.csv").exists():
+        with pytest.raises(api.NotFound, match=r"records from 0\.14\.0 on; repeat the run with --output"):
+            _ = result.task_periods
 
 
 @pytest.mark.parametrize(

@@ -81,5 +81,12 @@ def test_two_nodes_give_the_report_of_the_local_backend(two_nodes: str) -> None:
     assert compare("--jobs=1") == compare("--backend=ray", nodes=2, RAY_ADDRESS=two_nodes)
 
 
+def test_ray_gives_the_period_tables_of_the_local_backend() -> None:
+    compare("--jobs=1", "--output=local")
+    compare("--backend=ray", "--jobs=2", "--output=ray", nodes=1)
+    for table in "task_periods.csv", "node_periods.csv":
+        assert Path("ray", table).read_text() == Path("local", table).read_text()
+
+
 def test_without_an_address_a_running_cluster_is_left_alone(two_nodes: str) -> None:
     assert compare("--jobs=1") == compare("--backend=ray", "--jobs=2", nodes=1)

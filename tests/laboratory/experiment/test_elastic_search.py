@@ -118,6 +118,7 @@ def test_the_pool_equals_the_full_simulation(seed, tmp_path, monkeypatch):
     rng, pools = random.Random(seed), []
     run = random_run(rng, tmp_path, "1x12cpu/8GiB/gpu=6", 1)
     run = replace(run, checkpoint=rng.choice((0, 7 * api.SECOND)), horizon=rng.choice((0, 0, 100 * api.SECOND)))
+    run = replace(run, period_tables=True)
     monkeypatch.setattr(player, "ElasticPoolPlayer", lambda *given: pools.append(1) or ElasticPoolPlayer(*given))
     pool = simulate(run, queue=random_queue(seed, in_pool := []))
     full = simulate(run, queue=random_queue(seed, in_full := []), watch=check_nodes)
@@ -129,6 +130,7 @@ def test_the_pool_equals_the_full_simulation(seed, tmp_path, monkeypatch):
         full.users,
         full.log_sha256,
     )
+    assert sorted(pool.task_periods, key=str) == sorted(full.task_periods, key=str)
     assert pool.metrics | dict.fromkeys(ADVISORY) == full.metrics | dict.fromkeys(ADVISORY)
 
 

@@ -132,6 +132,8 @@ class ElasticPoolPlayer(PoolPlayer):
         for name, size in self._loop.sizes.items():
             job = self._numbers[name]
             if size != (old := cluster.sizes[job]):
+                if self.periods is not None and name not in victims:
+                    self.periods.on_waiting_resize(job, cluster.waiting[job], now)
                 cpus, memory, gpus = (amount // old * size for amount in self._units[job])
                 self._units[job], cluster.sizes[job] = (cpus, memory, gpus), size
                 cluster.renewals[job] = cluster.renewals.get(job, 0) + (name not in victims)

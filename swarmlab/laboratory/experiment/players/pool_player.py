@@ -169,6 +169,9 @@ class PoolObserver(Protocol):
     def on_stop(self, job: int, now: int, cause: str) -> None:
         """Record that a job has "finished", or was "preempted" or "resized"."""
 
+    def on_waiting_resize(self, job: int, since: int, now: int) -> None:
+        """Record that a job which has waited since then is about to get another size."""
+
 
 class PoolPlayer:
     """Sends the arrivals to a `PoolLoop`, and checks and carries out its decisions. It is a `WorkloadPlayer`.

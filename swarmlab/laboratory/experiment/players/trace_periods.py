@@ -64,9 +64,9 @@ class PoolPeriods(TracePeriods):
     def __init__(self, prepared: PreparedTrace, pool: PoolCluster, spool: Path | None) -> None:
         super().__init__(prepared, pool, spool)
         self._pool = pool
-        #: {running job: its tasks}, and {job that was stopped: the ids of the tasks that it had}
+        #: {running job: its tasks}, and {job that was stopped: when, and the ids of the tasks that it had}
         self._running: dict[int, list[TaskStay]] = {}
-        self._stopped: dict[int, list[str]] = {}
+        self._stopped: dict[int, tuple[int, list[str]]] = {}
 
     def on_start(self, job: int, since: int, now: int) -> None:
         """Record the start of a job that has waited since then."""
@@ -81,7 +81,12 @@ class PoolPeriods(TracePeriods):
         for stay in stays:
             self.write(stay, now, cause)
         if cause != "finished":
-            self._stopped[job] = [stay.task for stay in stays]
+            self._stopped[job] = now, [stay.task for stay in stays]
+
+    def on_waiting_resize(self, job: int, since: int, now: int) -> None:
+        """Record that a job which has waited since then is about to get another size."""
+        self._running[job] = self._begin_job(job, since)
+        self.on_stop(job, now, "resized")
 
     def finish(self) -> PackedTable:
         now = self._events.now
@@ -97,8 +102,8 @@ class PoolPeriods(TracePeriods):
         first = self._pool.task_id(job)
         base, dot, turn = first.partition(".")
         names = [first, *(f"{base}x{place:07}{dot}{turn}" for place in range(1, self._pool.sizes[job]))]
+        since, earlier = self._stopped.pop(job, (since, []))
         stays = [self.begin(self._to_task(job, name), since) for name in names]
-        earlier = self._stopped.pop(job, [])
         for place, stay in enumerate(stays if earlier else ()):
             stay.arrival_cause = "replacement"
             stay.predecessor = earlier[place] if place < len(earlier) else ""

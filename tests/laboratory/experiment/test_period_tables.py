@@ -1,0 +1,245 @@
+"""`task_periods.csv` and `node_periods.csv`: their rows, and the ways to get them."""
+
+import csv
+import gc
+import stat
+import tracemalloc
+from pathlib import Path
+
+import pandas as pd
+import pytest
+from support.command_line import run_command
+
+from swarmlab import api
+from swarmlab.laboratory import compare, load_result, load_runs, run_workload
+from swarmlab.laboratory.experiment import period_tables
+from swarmlab.laboratory.experiment.players import player
+
+TABLES = ("task_periods", "node_periods")
+TASKS, CLUSTER = "poisson:rate=1/s,tasks=12,lifetime=exponential:5s", "2x2cpu/8GiB"
+POLICIES = Path(__file__).parents[3] / "examples" / "policies"
+JOBS = "poisson:rate=30/h,tasks=30,lifetime=exponential:10m | jobs:request=uniform:1:2"
+
+
+@pytest.fixture(autouse=True)
+def in_own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def record(workload, cluster="", **options):
+    return run_workload(workload, cluster, period_tables=True, skip_estimates=True, **options)
+
+
+def play(services, *events, nodes=2, strategy="spread"):
+    text = (
+        f"nodes: [{{name: w, count: {nodes}}}]\nservices: {{{services}}}\nevents: [{', '.join(events)}]\nuntil: 90s\n"
+    )
+    Path("story.yml").write_text(text)
+    return record("story.yml", strategy=strategy)
+
+
+def play_table(text, cluster, **options):
+    Path("input.csv").write_text(text)
+    return record("input.csv", cluster, **options)
+
+
+def select(rows, *columns):
+    return sorted((tuple(row[column] for column in columns) for row in rows), key=str)
+
+
+def run_sim(*flags, workload=TASKS, cluster=CLUSTER):
+    return run_command(["sim", "run", "--workload", workload, "--cluster", cluster, "--skip-estimates", *flags])
+
+
+def run_ab(*flags):
+    words = ["ab", "--workload", TASKS, "--cluster", CLUSTER, "--candidate=binpack", "--seeds=2", "--report-only"]
+    return run_command([*words, "--skip-estimates", *flags])
+
+
+# --- rows
+
+
+def test_the_rows_of_a_backlog():
+    result = play_table("arrival,lifetime,cpus\n1,10,2\n2,100,2\n3,5,2\n4,5,9\n", "1x2cpu/8GiB", horizon="20s")
+    times = "arrival_seconds", "placed_seconds", "start_seconds", "end_seconds", "release_seconds"
+    assert select(result.task_periods, *times, "node", "cpus", "mode", "end_cause") == [
+        (1, 1, 1, 11, 11, "node-1", 2, "standalone", "finished"),
+        (2, 11, 11, 20, 20, "node-1", 2, "standalone", "run_ended"),
+        (3, None, None, 20, None, None, 2, "standalone", "run_ended"),
+        (4, None, None, 20, None, None, 9, "standalone", "rejected"),
+    ]
+    assert select(result.node_periods, "node", "start_seconds", "end_seconds", "state", "failed", "cpus", "memory") == [
+        ("node-1", 0, 20, "ready", False, 2, 8 << 30)
+    ]
+
+
+def test_jobs_that_never_enter_the_cluster_have_rows():
+    head = "job,arrival,lifetime,cpus,dependencies,cancel_after\n"
+    result = play_table(head + "a,0,50,2,,\nhuge,1,5,9,,\nafter,2,5,1,huge,\nhasty,3,5,1,,10\n", "1x2cpu/8GiB")
+    assert select(result.task_periods, "job", "arrival_seconds", "end_seconds", "end_cause") == [
+        ("a", 0, 50, "finished"),
+        ("after", 2, 2, "never_eligible"),
+        ("hasty", 3, 13, "cancelled"),
+        ("huge", 1, 1, "rejected"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("events", "cause"),
+    [
+        (["{at: 10s, stop: w1}"], "node_lost"),
+        (["{at: 10s, stop: w1}", "{at: 12s, start: w1}"], "node_lost"),
+        (["{at: 10s, drain: w1}"], "drained"),
+        (["{at: 10s, update: {web: {image: 'app:2'}}}"], "updated"),
+    ],
+)
+def test_a_replacement_names_its_predecessor(events, cause):
+    result = play("web: {}", "{at: 5s, join: {name: x}}", *events, nodes=1)
+    old, new = sorted(result.task_periods, key=lambda row: row["arrival_seconds"])
+    assert (old["arrival_cause"], old["end_cause"], old["predecessor"]) == ("new", cause, None)
+    assert (new["arrival_cause"], new["end_cause"], new["predecessor"]) == ("replacement", "run_ended", old["task"])
+
+
+def test_a_move_and_a_new_replica_in_a_freed_slot():
+    events = "{at: 5s, join: {name: x}}", "{at: 40s, scale: {web: 0}}", "{at: 50s, scale: {web: 1}}"
+    result = play("web: {replicas: 2}", *events, nodes=1, strategy="rebalance")
+    assert select(result.task_periods, "arrival_cause", "end_cause") == [
+        ("move", "scaled_down"),
+        ("new", "moved"),
+        ("new", "run_ended"),
+        ("new", "scaled_down"),
+    ]
+
+
+def test_the_periods_of_a_node():
+    events = ["{at: 10s, label: {w1: {rack: a}}}", "{at: 20s, pause: w1}", "{at: 25s, drain: w1}"]
+    events += ["{at: 30s, activate: w1}", "{at: 40s, stop: w1}", "{at: 80s, start: w1}"]
+    result = play("agent: {mode: global}", *events, nodes=1)
+    rows = [row for row in result.node_periods if row["end_seconds"] - row["start_seconds"] > 1]
+    assert [(row["state"], row["failed"], row["label.rack"]) for row in rows] == [
+        ("ready", False, None),
+        ("ready", False, "a"),
+        ("paused", False, "a"),
+        ("drained", False, "a"),
+        ("ready", False, "a"),
+        ("ready", True, "a"),
+        ("down", True, "a"),
+        ("ready", False, "a"),
+    ]
+    assert set(select(result.task_periods, "mode", "slot")) == {("global", None)}
+
+
+@pytest.mark.parametrize(
+    ("workload", "queue", "cause"),
+    ids=["rigid", "elastic"],
+    argvalues=[(JOBS, "srtf", "preempted"), (f"{JOBS} | elastic:max=3", str(POLICIES / "equal_shares.py"), "resized")],
+)
+def test_a_pool_has_the_rows_of_a_whole_cluster(workload, queue, cause, monkeypatch):
+    def list_stays():
+        rows = record(workload, "1x3cpu/64GiB", queue=queue, horizon="1h").task_periods
+        return sorted(rows, key=lambda row: row["task"])
+
+    monkeypatch.setattr(player, "found_virtual_cluster", None)
+    of_pool = list_stays()
+    monkeypatch.undo()
+    monkeypatch.setattr(player, "is_pool_run", lambda *_: False)
+    assert of_pool == list_stays()
+    assert {cause, "finished", "run_ended"} <= {row["end_cause"] for row in of_pool}
+
+
+# --- ways to get them
+
+
+def test_recording_changes_no_result_and_needs_a_request():
+    plain, recorded = run_workload(TASKS, CLUSTER, skip_estimates=True), record(TASKS, CLUSTER)
+    assert (plain.log_sha256, plain.series) == (recorded.log_sha256, recorded.series)
+    assert not plain.packed_tables
+    with pytest.raises(api.NotFound, match=r"no task_periods\.csv.*period_tables=True"):
+        _ = plain.task_periods
+    with pytest.raises(api.NotFound, match=r"no node_periods\.csv.*output=DIR"):
+        _ = compare(TASKS, CLUSTER, candidate="binpack", seeds=2, skip_estimates=True).node_periods
+
+
+def test_all_ways_give_the_same_tables(monkeypatch):
+    wanted = record(TASKS, CLUSTER, strategy="binpack", seed=2)
+    monkeypatch.setattr(period_tables, "_BLOCK_ROWS", 4)
+    assert run_sim("--strategy=binpack", "--seed=2", "--output=sim").code == 0
+    assert run_ab("--jobs=2", "--output=ab").code == 0
+    compared = compare(TASKS, CLUSTER, candidate="binpack", seeds=2, skip_estimates=True, output="python", cache=False)
+    for table in TABLES:
+        rows = getattr(wanted, table)
+        assert getattr(load_result("sim"), table) == getattr(load_result("ab/binpack/seed-2"), table) == rows
+        assert getattr(compared, table) == [row for run in load_runs("ab") for row in getattr(run.result, table)]
+        assert Path(f"ab/{table}.csv").read_bytes() == Path(f"python/{table}.csv").read_bytes()
+        frame = pd.read_csv(f"sim/{table}.csv").dropna(axis=1, how="all")
+        pd.testing.assert_frame_equal(frame, pd.DataFrame(rows).dropna(axis=1, how="all"))
+        for folder in "sim", "ab", "ab/binpack/seed-2":
+            assert stat.S_IMODE(Path(folder, f"{table}.csv").stat().st_mode) == 0o600
+
+
+@pytest.mark.parametrize("flags", [["--output=second"], ["--output=first", "--resume", "--no-cache"]])
+def test_reused_runs_have_their_tables(flags, run_cache):
+    run_ab("--jobs=1", "--output=first")
+    wanted = [Path(f"first/{table}.csv").read_text() for table in TABLES]
+    for path in Path("first").rglob("*_periods.csv"):
+        path.unlink()
+    assert "Reused 4 of 4 runs" in run_ab("--jobs=1", *flags).err
+    assert [Path(flags[0].partition("=")[2], f"{table}.csv").read_text() for table in TABLES] == wanted
+    assert wanted[0].count("\n") == 1 + 4 * 12
+
+
+def test_runs_with_other_labels_and_resources_share_one_table():
+    run_ab("--jobs=1", f"--candidate-cluster={CLUSTER}/gpu=2@rack=-a", "--output=ab")
+    rows = period_tables.read_table(Path("ab/node_periods.csv"))
+    assert set(select(rows, "resource.gpu", "label.rack")) == {(0, None), (2, "-a")}
+
+
+def test_text_of_users_is_no_formula():
+    name = '=1+1,"x"\ny'
+    with Path("input.csv").open("w", newline="") as file:
+        csv.writer(file).writerows([("job", "arrival", "lifetime", "cpus"), (name, 0, 5, 1)])
+    assert run_sim("--output=sim", workload="input.csv", cluster="1x2cpu/8GiB@rack=-a").code == 0
+    assert pd.read_csv("sim/task_periods.csv").job.tolist() == [f"'{name}"]
+    assert pd.read_csv("sim/node_periods.csv")["label.rack"].tolist() == ["'-a"]
+    assert load_result("sim").task_periods[0]["job"] == name
+
+
+@pytest.mark.parametrize("command", [run_sim, run_ab])
+@pytest.mark.parametrize("table", TABLES)
+def test_a_table_of_the_user_stays(command, table):
+    own = Path(f"{table}.csv")
+    own.write_text("node,start_seconds\na,1\n")
+    assert "would be lost" in command("--output=.").err
+    assert own.read_text() == "node,start_seconds\na,1\n"
+
+
+def test_an_ab_test_keeps_the_tables_of_a_single_run():
+    run_sim("--output=results")
+    assert "is a result of `sim run` and would be lost" in run_ab("--output=results").err
+    assert len(load_result("results").task_periods) == 12
+
+
+@pytest.mark.parametrize(
+    ("text", "error"), [(None, api.NotFound), ("", api.InvalidSpec), ("a,b\n1\n", api.InvalidSpec)]
+)
+def test_a_damaged_table_is_named(text, error):
+    run_sim("--output=sim")
+    path = Path("sim/task_periods.csv")
+    path.unlink() if text is None else path.write_text(text)
+    with pytest.raises(error, match=r"sim/task_periods\.csv: "):
+        _ = load_result("sim").task_periods
+
+
+def test_spooled_rows_take_no_memory(tmp_path):
+    packer = period_tables.TablePacker(period_tables.NODES, tmp_path)
+    tracemalloc.start()
+    for number in range(10_000):
+        packer.add(f"n{number**3},0,1,ready,False", (("cpus", number),), dict)
+    table = packer.finish()
+    gc.collect()  # It empties the interpreter's free lists.
+    size, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert size < Path(table.spool).stat().st_size / 2
+    assert (
+        sum(part.count("\n") for part in period_tables.unpack_csv(period_tables.NODES, table, ("w", "a", 0))) == 10_001
+    )
