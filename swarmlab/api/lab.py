@@ -418,6 +418,19 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     held_count: int = 0
 
 
+class UnsafeRollback(Value, frozen=True, kw_only=True):
+    """A service of a Docker Swarm whose rollback would restore the temporary settings of a move."""
+
+    service: ServiceId
+    name: str
+    why: str
+    remedy: str
+
+    def format(self) -> str:
+        """Return the service, the risk and the remedy in one line."""
+        return f"service {self.name}: {self.why}; {self.remedy}"
+
+
 class LabStatus(Value, frozen=True, kw_only=True):
     """Summary of a cluster."""
 
@@ -436,6 +449,8 @@ class LabStatus(Value, frozen=True, kw_only=True):
     kubernetes: KubernetesStatus | None = None
     #: Why the last reading of a Docker Swarm failed; empty if it did not.
     reading_error: str = ""
+    #: Rollbacks of a Docker Swarm that can stall, because no `attach` runs.
+    unsafe_rollbacks: tuple[UnsafeRollback, ...] = ()
 
 
 class RebalanceMove(Value, frozen=True, kw_only=True):

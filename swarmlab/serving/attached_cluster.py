@@ -238,11 +238,15 @@ class AttachedCluster(StackedContext):
     def _run_until_exit(self, stack: AsyncExitStack, work: Coroutine[Any, Any, Any], name: str) -> None:
         stack.callback(self._group.create_task(work, name=name).cancel)
 
+    def _has_work(self) -> bool:
+        """Return whether the end of the process has to wait."""
+        return self.core.is_moving
+
     async def _finish_moves(self) -> None:
         """Let the moves under way end, so that nothing of them is left in the cluster."""
         self.core.stop_moves()
         for _ in range(_FINISH_POLLS):
-            if not self.core.is_moving:
+            if not self._has_work():
                 return
             await asyncio.sleep(_FINISH_POLL_SECONDS)
         self.event_log.record("attach", "moves-left", {"why": "they take too long; the next start ends them"})

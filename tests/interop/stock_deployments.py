@@ -3,6 +3,7 @@
 import contextlib
 import json
 import random
+import re
 import shlex
 import time
 from collections.abc import Iterator
@@ -105,15 +106,67 @@ def docker_rolls_back_a_deployment_in_a_move(stage: Stage) -> None:
     stage.swarm.docker("stack", "rm", "broken")
 
 
+def _deploy_and_stop_attach(stage: Stage, stack: str, version: int, order: str) -> list[str]:
+    """Deploy during a move, and stop `attach`. Return the commands in its error, which `doctor` shows, too."""
+    with attached(stage.swarm.manager, stack, "--auto") as swarmlab:
+        name = _begin_move(stage, stack, order)
+        _wait_for_new_task(stage, name)
+        _deploy(stage, stack, version, order)
+        if version:
+            _wait_version(stage, name, version)
+        else:
+            until(lambda: stage.read(name)["UpdateStatus"]["State"] == "paused", what="the deployment is paused")
+        stage.steps.checked(swarmlab.stop() == 1, "attach exits with an error")
+    error = stage.steps.shown("swarmlab attach", stage.swarm.manager.tail("swarmlab.log", 1))
+    stage.says(stage.type("doctor", check=False), error.removeprefix("Error: "))
+    stage.steps.checked(has_remains(stage.read(name)), "the rollback is kept")
+    return re.findall(r"run '([^']*)'", error)
+
+
+def _wait_for_new_task(stage: Stage, name: str) -> None:
+    """Wait until the temporary spec is that of the move itself, and no longer that of the login test."""
+    target = stage.node("worker2")
+    until(lambda: any(task.get("NodeID") == target for task in stage.swarm.live_tasks(name)), what="a task moves")
+
+
+def _type_remedy(stage: Stage, remedy: str) -> None:
+    for command in remedy.split(" && "):
+        program, *words = shlex.split(command)
+        if program == "docker":
+            stage.docker(*words)
+        else:
+            stage.steps.shown(command, stage.type(*words, check=False))
+
+
+def a_restart_of_attach_keeps_the_rollback(stage: Stage) -> None:
+    stage.steps.step("attach is restarted between a deployment in a move and its rollback")
+    _deploy_and_stop_attach(stage, "restart", 2, "start-first")
+    with attached(stage.swarm.manager, "restart") as swarmlab:
+        stage.docker("service", "rollback", "--detach", "restart_web")
+        _wait_version(stage, "restart_web", 1)
+        stage.wait_restored("restart_web")
+        stage.steps.checked(swarmlab.stop() == 0, "attach ends without an error")
+    stage.swarm.docker("stack", "rm", "restart")
+
+
+def the_printed_command_rolls_back_a_paused_deployment(stage: Stage) -> None:
+    stage.steps.step("attach ends while a deployment in a move has crashed")
+    [roll_back] = _deploy_and_stop_attach(stage, "crashed", 0, "stop-first")
+    _type_remedy(stage, roll_back)
+    _wait_version(stage, "crashed_web", 1)
+    stage.steps.checked(not has_remains(stage.read("crashed_web")), "nothing of the move is left")
+    stage.swarm.docker("stack", "rm", "crashed")
+
+
 def attach_leaves_a_service_to_docker(stage: Stage) -> None:
-    stage.steps.step("attach ends while it keeps a rollback")
-    with attached(stage.swarm.manager, "ending", "--auto"):
-        name = _begin_move(stage, "ending", "start-first")
-        time.sleep(2)
-        _deploy(stage, "ending", 2, "start-first")
-        _wait_version(stage, name, 2)
-        stage.steps.checked(has_remains(stage.read(name)), "the rollback is kept")
+    stage.steps.step("attach ends for good while it keeps a rollback")
+    name = "ending_web"
+    _, give_up = _deploy_and_stop_attach(stage, "ending", 2, "start-first")
+    before = stage.swarm.placement(name)
+    _type_remedy(stage, give_up)
     stage.steps.checked(not has_remains(stage.read(name)), "nothing of the move is left")
+    stage.steps.checked("rollback" not in stage.type("doctor", check=False), "doctor no longer reports it")
+    stage.steps.checked(stage.swarm.placement(name) == before, "no task was replaced")
     _deploy(stage, "ending", 3, "start-first")
     _wait_version(stage, name, 3)
     stage.docker("service", "rollback", "--detach", name)
@@ -161,6 +214,8 @@ CHAPTERS = (
     an_image_with_a_digest_moves_by_default,
     a_local_image_moves_after_the_printed_command,
     docker_rolls_back_a_deployment_in_a_move,
+    a_restart_of_attach_keeps_the_rollback,
+    the_printed_command_rolls_back_a_paused_deployment,
     attach_leaves_a_service_to_docker,
     deployments_in_a_move_can_be_rolled_back,
 )

@@ -25,6 +25,11 @@ from swarmlab.attached.swarm.swarm_connection import Lists, SwarmConnection, con
 from swarmlab.attached.swarm.swarm_core import SwarmCore
 from swarmlab.attached.swarm.swarm_logs import read_logs
 from swarmlab.attached.swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
+from swarmlab.attached.swarm.unsafe_rollbacks import (
+    describe_held_rollback,
+    describe_unfinished_move,
+    may_roll_back_by_itself,
+)
 from swarmlab.edges.docker.image_reader import ImageReader
 from swarmlab.edges.loop_driver import new_seed
 from swarmlab.framework.component import Event, effect_handler
@@ -52,10 +57,6 @@ _DOCKERS = (
     "rebalance apply' moves tasks"
 )
 _ROLLBACK_UNSAFE = "rollback-unsafe"
-_MAY_STALL = (
-    "it was deployed during a move, so a rollback can stall while no 'swarmlab attach' runs; to go back, do not roll "
-    "back, but deploy the previous version"
-)
 
 
 class SwarmConfig(AttachmentConfig, frozen=True, kw_only=True):
@@ -68,7 +69,7 @@ class SwarmConfig(AttachmentConfig, frozen=True, kw_only=True):
     #: Look up the images that the manager lacks.
     reads_registries: bool = True
     #: At the end, remove the temporary specs that stay for rollbacks, unless an `attach` goes on.
-    gives_up_rollbacks: bool = True
+    gives_up_rollbacks: bool = False
 
 
 class AttachedSwarm(AttachedCluster):
@@ -108,6 +109,8 @@ class AttachedSwarm(AttachedCluster):
         self._reading = asyncio.Lock()
         #: {image: why it cannot be read}
         self.image_errors: Mapping[str, str] = {}
+        #: After the exit: the rollbacks that can stall, because no instance is left.
+        self.unsafe_rollbacks: tuple[api.UnsafeRollback, ...] = ()
 
     @property
     def description(self) -> str:
@@ -157,27 +160,45 @@ class AttachedSwarm(AttachedCluster):
         stack.push_async_callback(self._finish_moves)
 
     async def _finish_moves(self) -> None:
-        """Also remove the temporary specs that stay for rollbacks, unless another `attach` keeps them."""
+        """With `gives_up_rollbacks`, also remove the temporary specs for rollbacks, unless an `attach` keeps them."""
         await self.shared.synchronize()
         if self.config.gives_up_rollbacks and not self.shared.has_other_process:
             self.core.report(RollbacksGivenUp(tuple(sorted(self._mirror.held_rollbacks))))
         await super()._finish_moves()
 
+    def _has_work(self) -> bool:
+        """The last `attach` also waits for a deployment that Docker may roll back to a temporary spec."""
+        is_last = self.config.state_dir is not None and not self.shared.has_other_process
+        held = self._find_services(self._mirror.held_rollbacks)
+        return super()._has_work() or (is_last and any(map(may_roll_back_by_itself, held)))
+
+    def _find_services(self, ids: Collection[api.ServiceId]) -> list[api.Service]:
+        return sorted(filter(None, map(self.core.view.service, ids)), key=api.name_of)
+
+    def _list_held_rollbacks(self) -> tuple[api.UnsafeRollback, ...]:
+        return tuple(map(describe_held_rollback, self._find_services(self._mirror.held_rollbacks)))
+
     def _report_unsafe_rollbacks(self) -> None:
-        """Log the services that keep a temporary spec for rollbacks, although no instance is left to restore it."""
-        if not self.shared.has_other_process:
-            for service in sorted(self._mirror.held_rollbacks):
-                self.event_log.record("attach", _ROLLBACK_UNSAFE, {"service": service, "why": _MAY_STALL})
+        """Log the services that keep a temporary spec, although no instance is left to restore it."""
+        if self.shared.has_other_process:
+            return
+        unfinished = map(describe_unfinished_move, self._find_services(self._mirror.remains.services))
+        self.unsafe_rollbacks = (*self._list_held_rollbacks(), *unfinished)
+        for each in self.unsafe_rollbacks:
+            self.event_log.record("attach", _ROLLBACK_UNSAFE, {"service": each.service, "why": each.why})
 
     def list_rollback_warnings(self) -> Iterator[str]:
-        """Return a text for each rollback that was logged as lost or unsafe. They are complete after the exit."""
+        """Return a text for each rollback that is lost or unsafe. They are complete after the exit."""
         for event in self.event_log.since():
-            if event.name in (ROLLBACK_LOST, _ROLLBACK_UNSAFE):
+            if event.name == ROLLBACK_LOST:
                 fields = json.loads(event.fields)
                 yield f"service {self._find_name(fields['service']) or fields['service']}: {fields['why']}"
+        yield from (each.format() for each in self.unsafe_rollbacks)
 
     def _complete_status(self, status: api.LabStatus) -> api.LabStatus:
-        return replace(status, attached=self._connection.engine.url, reading_error=self._error)
+        is_attach_running = self.config.state_dir is not None or self.shared.has_other_process
+        unsafe = () if is_attach_running else self._list_held_rollbacks()
+        return replace(status, attached=self._connection.engine.url, reading_error=self._error, unsafe_rollbacks=unsafe)
 
     def _reading_error(self) -> str:
         return self._error

@@ -10,9 +10,9 @@ The owner's spec returns only if no running task then stops for one that does no
 waited too long.
 
 A deployment during a move makes a temporary spec the one for rollbacks. Only a write of the earlier version could put
-that version there, and Docker would run it. So the temporary spec stays while an instance runs: if a rollback brings it
-back, that instance restores it like any other. Without one, the rollback could stall, so the last instance removes it.
-It cannot if the deployment is unfinished: any write resumes a paused update, and so replaces more of the good tasks.
+that version there, and Docker would run it. So the temporary spec stays: if a rollback brings it back, any instance
+restores it like any other. Without one, the rollback could stall; see `unsafe_rollbacks`. So `rebalance apply` removes
+it, unless the deployment is unfinished: any write resumes a paused update, and so replaces more of the good tasks.
 """
 
 from msgspec import Struct, field

@@ -229,8 +229,18 @@ def _find_unwatched_stops(view: Snapshot, spec: Json | None, reading: ServiceRea
     for node in sorted(find_move_nodes(spec, reading)):
         for task in view.tasks_on(node):
             is_during = any(0 <= (task.meta.updated_at or 0) - at <= MOVE_TIMEOUT for at in begins)
-            if is_during and _is_stopped_by_check(task, view):
+            if is_during and _is_stopped_by_check(task, view) and not _is_replaced_by_update(task, view, min(begins)):
                 yield task
+
+
+def _is_replaced_by_update(task: api.Task, view: Snapshot, since: api.Instant) -> bool:
+    """Return whether an update that began after `since` explains the stop, as that of a stack deployed in a move."""
+    service = view.service(task.service_id)
+    update = service.update_status if service is not None else None
+    if update is None or task.status.state == api.TaskState.REJECTED:
+        return False
+    is_paused = update.state in (api.UpdateState.PAUSED, api.UpdateState.ROLLBACK_PAUSED)
+    return not is_paused and (update.started_at or 0) > since
 
 
 def _find_further_stops(history: _EvictionHistory, reading: ServiceReading) -> Iterator[Json]:

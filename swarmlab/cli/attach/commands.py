@@ -17,6 +17,7 @@ from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, metrics_config, stop_event
 from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.formats.kubernetes import watchdog
+from swarmlab.formats.notation.errors import CommandError
 from swarmlab.formats.notation.key_values import labels
 from swarmlab.formats.notation.terminal import printable
 
@@ -56,7 +57,11 @@ def _say(text: str) -> None:
 
 @asynccontextmanager
 async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator[AttachedCluster]:
-    """Attach to a Docker Swarm, and print what happens there. `shared`: fields of every configuration."""
+    """Attach to a Docker Swarm, and print what happens there. `shared`: fields of every configuration.
+
+    Raises:
+        CommandError: After the end, a rollback can stall.
+    """
     from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 
     state_dir = state_directory(options.state_dir or str(state_directory() / "attached"))
@@ -73,6 +78,11 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
         if status.advice:
             _say(status.advice)
         yield swarm
+    if swarm.unsafe_rollbacks:
+        lines = [each.format() for each in swarm.unsafe_rollbacks]
+        if config.docker:
+            lines.append(f"These commands need DOCKER_HOST={config.docker}")
+        raise CommandError("\n".join(lines))
 
 
 @asynccontextmanager

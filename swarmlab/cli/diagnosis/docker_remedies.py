@@ -18,6 +18,8 @@ def with_docker_commands(text: str, status: api.LabStatus) -> str:
     """Return the text with the commands that work on this cluster."""
     if not status.attached or status.kubernetes is not None:
         return text
+    for each in status.unsafe_rollbacks:  # The plain rollback would stall.
+        text = text.replace(f"'swarmlab service rollback {each.name}'", "the command of the check 'rollback'")
     # Docker's default is a bridge on one machine, which no service can use.
     return _CHANGE.sub("'docker ", text).replace("'docker network create", "'docker network create --driver overlay")
 

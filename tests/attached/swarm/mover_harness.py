@@ -346,7 +346,7 @@ class AttachedHarness:
         self._read_at = api.after(swarm.now, self.PERIOD)
 
     def end(self) -> None:
-        """Stop as the last instance does."""
+        """Stop as `rebalance apply` does while no `attach` runs."""
         self.core.report(RollbacksGivenUp(tuple(sorted(self._mirror.held_rollbacks))))
         self.core.stop_moves()
         while self.core.is_moving:

@@ -10,6 +10,7 @@ from attached.swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 from swarmlab import api
 from swarmlab.attached.swarm.mover_messages import RollbacksGivenUp
 from swarmlab.attached.swarm.spec_edits import find_label, has_remains
+from swarmlab.formats.docker_json import format_time
 
 
 class _Shop:
@@ -35,6 +36,17 @@ class _Shop:
     def update(self, image: str) -> None:
         self.swarm.edit("shop", lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(Image=image))
 
+    def restart(self, downtime: float = 0) -> None:
+        """Stop `attach` in an orderly way, and start it again."""
+        self.attached.core.stop_moves()
+        while self.attached.core.is_moving:
+            self.attached.run(0.1)
+        end = api.after(self.swarm.now, api.seconds(downtime))
+        while self.swarm.now < end:
+            if not self.swarm.step():
+                self.swarm.pass_time(end)
+        self.attached = AttachedHarness(self.swarm, {"mode": "plan"}, self.attached.state)
+
     @property
     def images(self) -> list[str]:
         running = (task for task in self.swarm.live("shop") if task["Status"]["State"] == "running")
@@ -54,6 +66,41 @@ def test_a_deployment_at_any_time_of_a_move_can_be_rolled_back(seed: int) -> Non
         shop.swarm.roll_back("shop")
     shop.attached.run(120)
     assert (shop.images, shop.service["Spec"], has_remains(shop.service)) == (["v1"] * replicas, shop.first, False)
+
+
+@pytest.mark.search(24)
+def test_a_restart_at_any_time_of_the_deployment_keeps_its_rollback(seed: int) -> None:
+    rng = random.Random(seed)
+    replicas, image = rng.choice((2, 3)), rng.choice(("v2", "bad"))
+    shop = _Shop(seed, rng.choice(("start-first", "stop-first")), "pause", replicas)
+    shop.attached.run(rng.uniform(0, 8))
+    shop.deploy(image)
+    shop.attached.run(rng.choice((0, 2, 5, 60)))
+    shop.restart(rng.choice((0, 30)))
+    shop.attached.run(60)
+    shop.swarm.roll_back("shop")
+    shop.attached.run(180)
+    assert (shop.images, shop.service["Spec"], has_remains(shop.service)) == (["v1"] * replicas, shop.first, False)
+
+
+@pytest.mark.parametrize(
+    ("update", "is_older", "halts"), [("completed", False, False), ("paused", False, True), ("updating", True, True)]
+)
+def test_a_restart_takes_no_update_of_a_global_service_for_harm(update: str, is_older: bool, halts: bool) -> None:
+    """The stack has also replaced a global task on a node of the move. An older or paused update would not have."""
+    shop = _Shop()
+    begin = shop.swarm.now
+    shop.attached.run(3)
+    shop.deploy("v2")
+    shop.attached.run(60)
+    agent = shop.swarm.services[shop.swarm.create_global("agent", update)]
+    if is_older:
+        agent["UpdateStatus"]["StartedAt"] = format_time(api.Instant(begin - api.MINUTE))
+    shop.swarm.change_node("a")
+    shop.restart()
+    shop.swarm.roll_back("shop")
+    shop.attached.run(120)
+    assert (shop.images, "agent" in shop.attached.core.rebalance_status().halted) == (["v1"] * 3, halts)
 
 
 def _deploy_during_the_move(**fields: Json) -> _Shop:
@@ -76,7 +123,7 @@ def test_a_stack_that_changes_no_task_can_be_rolled_back(fields: Json) -> None:
     assert (shop.service["Spec"], has_remains(shop.service)) == (shop.first, False)
 
 
-def test_the_last_instance_leaves_no_temporary_spec_and_says_so() -> None:
+def test_a_single_command_leaves_no_temporary_spec_and_says_so() -> None:
     shop = _deploy_during_the_move()
     assert (has_remains(shop.service), shop.attached.fields_of("rollback-lost")) == (True, [])
     tasks = shop.swarm.live("shop")
@@ -85,7 +132,7 @@ def test_the_last_instance_leaves_no_temporary_spec_and_says_so() -> None:
     assert (shop.swarm.live("shop"), shop.images) == (tasks, ["v2"] * 3)
 
 
-def test_the_last_instance_waits_for_the_deployment() -> None:
+def test_a_single_command_waits_for_the_deployment() -> None:
     shop = _Shop()
     shop.attached.run(3)
     shop.deploy("v2")
@@ -119,7 +166,7 @@ def test_an_overtaken_write_loses_no_rollback() -> None:
     assert (shop.images, shop.attached.fields_of("rollback-lost")) == (["v1"] * 3, [])
 
 
-def test_the_last_instance_rolls_out_no_more_of_a_paused_deployment() -> None:
+def test_a_single_command_rolls_out_no_more_of_a_paused_deployment() -> None:
     shop = _Shop(order="stop-first")
     shop.attached.run(3)
     shop.deploy("bad")
