@@ -262,7 +262,8 @@ def owner_deploys_during_a_move(stage: Stage) -> None:
             lambda: stage.read("shop_web").get("UpdateStatus", {}).get("State") != "updating",
             what="the deployment ends",
         )
-    spec, tasks = stage.spec("shop_web"), stage.swarm.placement("shop_web")
+    # Unless another move has followed, the rollback target is still the temporary spec.
+    spec, tasks = stage.read("shop_web")["Spec"], stage.swarm.placement("shop_web")
     container = spec["TaskTemplate"]["ContainerSpec"]
     stage.steps.checked(container["Env"] == ["COLOUR=red"], "the new stack is deployed")
     deploy(9, "red")
