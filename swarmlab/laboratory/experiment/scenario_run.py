@@ -12,10 +12,8 @@ from swarmlab.control_plane.virtual.simulation import ObservedCluster, find_sett
 from swarmlab.framework.output_files import OutputTarget
 from swarmlab.laboratory.experiment.meters.job_outcomes import pending_share
 from swarmlab.laboratory.experiment.meters.measures import Period
-from swarmlab.laboratory.experiment.meters.period_meter import PeriodMeter
 from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter, with_decision
 from swarmlab.laboratory.experiment.meters.run_metrics import RunMetrics
-from swarmlab.laboratory.experiment.meters.task_periods import TaskPeriods
 from swarmlab.laboratory.experiment.players.player import RunObserver, record_scene
 from swarmlab.laboratory.experiment.players.trace_player import describe_waiting
 from swarmlab.laboratory.experiment.run_checks import check_scenario, check_times
@@ -42,7 +40,9 @@ def simulate_scenario(
 
     `every_plan` is as for `RunMetrics`, the rest as for `simulate`.
     """
+    from swarmlab.laboratory.experiment.meters.period_meter import PeriodMeter
     from swarmlab.laboratory.experiment.meters.scenario_meter import ScenarioMeter
+    from swarmlab.laboratory.experiment.meters.task_periods import TaskPeriods
     from swarmlab.sim import Regret, load_scenario, play_scenario
 
     check_scenario(run, host)

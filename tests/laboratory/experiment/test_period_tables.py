@@ -12,6 +12,7 @@ from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory import compare, load_result, load_runs, run_workload
+from swarmlab.laboratory.ab.trial_folder import TrialFolder
 from swarmlab.laboratory.experiment import period_tables
 from swarmlab.laboratory.experiment.players import player
 
@@ -111,6 +112,36 @@ def test_a_move_and_a_new_replica_in_a_freed_slot():
     ]
 
 
+def test_a_job_that_loses_one_of_its_nodes():
+    Path("trace").mkdir()
+    Path("trace/machines.csv").write_text("name,cpus,memory\na,2,8GiB\nb,2,8GiB\n")
+    Path("trace/tasks.csv").write_text("job,arrival,lifetime,cpus,count\npair,0,100,2,2\n")
+    Path("trace/events.csv").write_text("at,machine,event\n10,a,stop\n40,a,start\n")
+    rows = record("trace").task_periods
+    assert select(rows, "node", "arrival_cause", "arrival_seconds", "start_seconds", "end_cause") == [
+        ("a", "new", 0, 0, "node_lost"),
+        ("a", "replacement", 25, 40, "finished"),
+        ("b", "new", 0, 0, "peer_lost"),
+        ("b", "replacement", 25, 40, "finished"),
+    ]
+
+
+def test_a_global_task_restarts_on_its_node_after_a_sleep():
+    Path("stack.yml").write_text("services:\n  agent: {image: a, deploy: {mode: global}}\n")
+    Path("late.csv").write_text("arrival,lifetime,cpus\n500,10,1\n")
+    result = record(
+        "stack.yml + late.csv", "1x2cpu/8GiB@boot_time=20s", plugins="sleep", parameters={"sleep.idle_seconds": 60}
+    )
+    first, second = [row for row in result.task_periods if row["mode"] == "global"][:2]
+    assert (first["end_cause"], second["arrival_cause"], second["predecessor"]) == (
+        "node_off",
+        "restart",
+        first["task"],
+    )
+    assert second["start_seconds"] == 520
+    assert [row["state"] for row in result.node_periods][:4] == ["ready", "off", "booting", "ready"]
+
+
 def test_the_periods_of_a_node():
     events = ["{at: 10s, label: {w1: {rack: a}}}", "{at: 20s, pause: w1}", "{at: 25s, drain: w1}"]
     events += ["{at: 30s, activate: w1}", "{at: 40s, stop: w1}", "{at: 80s, start: w1}"]
@@ -192,6 +223,15 @@ def test_runs_with_other_labels_and_resources_share_one_table():
     run_ab("--jobs=1", f"--candidate-cluster={CLUSTER}/gpu=2@rack=-a", "--output=ab")
     rows = period_tables.read_table(Path("ab/node_periods.csv"))
     assert set(select(rows, "resource.gpu", "label.rack")) == {(0, None), (2, "-a")}
+
+
+def test_an_arm_of_an_earlier_release_is_named_as_missing():
+    folder = TrialFolder(Path("ab"), [TASKS], {"old": "spread@v1", "new": "spread"})
+    folder.add(0, "old", run_workload(TASKS, CLUSTER, skip_estimates=True))
+    folder.add(0, "new", record(TASKS, CLUSTER))
+    folder.finish()
+    assert list(folder.arms_without_tables) == ["spread@v1"]
+    assert set(pd.read_csv("ab/task_periods.csv").arm) == {"new"}
 
 
 def test_text_of_users_is_no_formula():

@@ -258,9 +258,8 @@ def _find_shutdown_cause(task: api.Task, view: Snapshot) -> str:
         return "moved"
     if node is not None and node.spec.availability is api.Availability.DRAIN:
         return "drained"
-    if service is not None and service.spec_version != task.spec_version:
-        return "updated" if service.spec.task != task.spec else "stopped"
-    return "stopped"
+    is_outdated = service is not None and service.spec_version != task.spec_version and service.spec.task != task.spec
+    return "updated" if is_outdated else "stopped"
 
 
 def _name_mode(service: api.Service | None) -> str:

@@ -16,7 +16,6 @@ from swarmlab.control_plane.virtual.virtual_cluster import Recorder, VirtualClus
 from swarmlab.framework.component import Component, Effect, Event, Propose, Record
 from swarmlab.laboratory.experiment.meters.batch_results import WorkMeter
 from swarmlab.laboratory.experiment.meters.meter import Meter
-from swarmlab.laboratory.experiment.meters.period_meter import PeriodMeter
 from swarmlab.laboratory.experiment.meters.plugin_results import PluginMeter
 from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample, RunMetrics
 from swarmlab.laboratory.experiment.meters.usage_meter import UsageMeter
@@ -28,7 +27,6 @@ from swarmlab.laboratory.experiment.players.elastic_work import ElasticJobs
 from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.laboratory.experiment.players.started_tasks import StartedTask
 from swarmlab.laboratory.experiment.players.trace_objects import to_task_start
-from swarmlab.laboratory.experiment.players.trace_periods import PoolPeriods, TracePeriods
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.power.machine_labels import needs_meter
@@ -121,9 +119,10 @@ def create_player(
         metrics = RunMetrics(run, pool, prepared.specs, counts, prepared.end, on_sample)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
         pool_player = play(run, pool, prepared.rejected, metrics, on_record, spans)
-        if run.period_tables:
-            pool_player.periods = PoolPeriods(prepared, pool, spool)
-            metrics.add(PeriodMeter(pool, pool_player.periods, spool))
+        if run.period_tables:  # Most runs can save this import.
+            from swarmlab.laboratory.experiment.players.trace_periods import follow_pool
+
+            metrics.add(follow_pool(prepared, pool, pool_player, spool))
         metrics.complete(WorkMeter(at_best, pool, pool_player.progress), PluginMeter(pool, metrics.definitions))
         return pool, pool_player, metrics
     settings = find_settings(run.parameters, host)
@@ -146,10 +145,10 @@ def create_player(
     host.scaling_platform = "" if prepared.profile is SWARMLAB else prepared.profile.title
     metrics = RunMetrics(run, cluster, prepared.specs, counts, prepared.end, on_sample)
     cluster.subscribe(metrics.on_commit)
-    if run.period_tables:
-        periods = PeriodMeter(cluster, TracePeriods(prepared, cluster, spool), spool)
-        cluster.subscribe_power(periods.on_power)
-        metrics.add(periods)
+    if run.period_tables:  # Most runs can save this import.
+        from swarmlab.laboratory.experiment.players.trace_periods import follow_cluster
+
+        metrics.add(follow_cluster(prepared, cluster, spool))
     _apply_profile(prepared.profile, cluster, metrics)
     if has_meter and host.hooks.powers:  # Most runs can save this import.
         from swarmlab.laboratory.experiment.power.power_controller import PowerController

@@ -8,9 +8,11 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
+from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
+from swarmlab.laboratory.experiment.meters.period_meter import PeriodMeter
 from swarmlab.laboratory.experiment.meters.task_periods import TaskPeriods, TaskStay
 from swarmlab.laboratory.experiment.period_tables import PackedTable
-from swarmlab.laboratory.experiment.players.pool_player import PoolCluster
+from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, PoolPlayer
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task
 from swarmlab.laboratory.experiment.players.trace_player import task_number
 from swarmlab.laboratory.traces.task_labels import labels_of
@@ -108,3 +110,16 @@ class PoolPeriods(TracePeriods):
             stay.arrival_cause = "replacement"
             stay.predecessor = earlier[place] if place < len(earlier) else ""
         return stays
+
+
+def follow_cluster(prepared: PreparedTrace, cluster: VirtualCluster, spool: Path | None) -> PeriodMeter:
+    """Return the meter of a cluster that has not begun to run. `spool` is as for `TablePacker`."""
+    meter = PeriodMeter(cluster, TracePeriods(prepared, cluster, spool), spool)
+    cluster.subscribe_power(meter.on_power)
+    return meter
+
+
+def follow_pool(prepared: PreparedTrace, pool: PoolCluster, player: PoolPlayer, spool: Path | None) -> PeriodMeter:
+    """Return the same for a pool."""
+    player.periods = tasks = PoolPeriods(prepared, pool, spool)
+    return PeriodMeter(pool, tasks, spool)
