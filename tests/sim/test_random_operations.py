@@ -28,6 +28,11 @@ def test_nodes_heal_after_random_operations(seed: int) -> None:
     check(seed)
 
 
+@pytest.mark.parametrize("seed", [92, 328], ids=["only-voter", "needed-for-quorum"])
+def test_a_manager_of_a_second_cluster_can_leave(seed: int) -> None:
+    check(seed)
+
+
 def test_a_seed_has_the_same_events_in_each_run() -> None:
     first, second = list[str](), list[str]()
     assert run_operations(5, trace=first.append) == run_operations(5, trace=second.append)

@@ -30,7 +30,8 @@ REJOIN = (
     "run 'swarmlab swarm leave --force' here, and join again; then remove the node's old id with 'swarmlab node rm', "
     "after 'node demote' if it is still listed as a manager"
 )
-_QUORUM_NEEDS_NODE = (
+#: Why a manager cannot leave.
+QUORUM_NEEDS_NODE = (
     "this node stays in the swarm: the other managers would lose their quorum without it. Start the managers that "
     "'swarmlab node ls' shows as unreachable, or demote them with 'swarmlab node demote', and then leave again"
 )
@@ -182,7 +183,7 @@ class MemberLifecycle[C: NodeCredentials]:
         if isinstance(error, api.Precondition) and len(replica.voters) > 1:
             self._is_leaving = False
             self._wake_up.set()
-            raise api.Precondition(_QUORUM_NEEDS_NODE) from error
+            raise api.Precondition(QUORUM_NEEDS_NODE) from error
         return _QUORUM_AT_RISK if may_be_needed else ""
 
     async def _leave_group(self, replica: Replica) -> Exception | None:

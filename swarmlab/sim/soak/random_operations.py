@@ -36,10 +36,11 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.manager.controlapi import remove_node, update_cluster, update_node
 from swarmlab.control_plane.node import ReplicaConfig
+from swarmlab.control_plane.node.member_lifecycle import QUORUM_NEEDS_NODE
 from swarmlab.control_plane.node.node_lifecycle import DEMOTION_WAITS
 from swarmlab.framework.component import derived_rng
 from swarmlab.sim.checkers import InvariantViolation
-from swarmlab.sim.soak.node_process import SimRaftManager
+from swarmlab.sim.soak.node_process import SimNodeProcess, SimRaftManager
 from swarmlab.sim.soak.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of
 from swarmlab.sim.soak.operation_checks import (
     has_quorum,
@@ -110,7 +111,7 @@ class SwarmOperator:
                 self._check_write()
         self._repair()
 
-    def _operations(self) -> Mapping[Callable[[NodeMachine], None], float]:
+    def _operations(self) -> Mapping[Callable[[NodeMachine], object], float]:
         return {
             self._stop: 2,
             self._start: 3,
@@ -214,10 +215,14 @@ class SwarmOperator:
         has_voter = any(log.member.raft_id in leader.replica.voters for log in whole)
         return has_voter and len(whole) == len(others) and missing == {log.member.raft_id for log in whole}
 
-    def _leave(self, machine: NodeMachine, force: bool | None = None) -> None:
+    def _leave(self, machine: NodeMachine, force: bool | None = None) -> str | None:
         forced = self._rng.random() < 0.7 if force is None else force
         self._has_destroyed |= forced
-        self.swarm.command(machine, lambda process: process.lifecycle.leave(forced))
+
+        async def leave(process: SimNodeProcess) -> None:
+            await process.lifecycle.leave(forced)
+
+        return self.swarm.command(machine, leave)
 
     def _recover(self, machine: NodeMachine) -> None:
         """Run `swarm init --force-new-cluster`, mostly while the other nodes are off."""
@@ -269,7 +274,7 @@ class SwarmOperator:
         self.swarm.run(self._rng.choice(PAUSES))
         self._set_role(machine.node_id, MANAGER)
 
-    def _set_role(self, node_id: api.NodeId | None, role: api.NodeRole) -> None:
+    def _set_role(self, node_id: api.NodeId | None, role: api.NodeRole, at: SimRaftManager | None = None) -> None:
         def request(leader: SimRaftManager) -> api.Changes:
             node = leader.store.view.node(node_id) if node_id is not None else None
             if node is None:
@@ -277,7 +282,15 @@ class SwarmOperator:
             spec = replace(node.spec, desired_role=role)
             return update_node(leader.store.view, node.id, node.meta.version.index, spec, leader.replica.managers())[0]
 
-        self._request(request)
+        self._request(request, at)
+
+    def _demote_unreachable(self, machine: NodeMachine) -> None:
+        """Demote the managers that `node ls` on this machine shows as unreachable. It may be of a second cluster."""
+        known = machine.manager.replica.leader if machine.manager is not None else None
+        leader = self.swarm.listeners.get(known.addr) if known is not None else None
+        for node_id, status in leader.replica.managers().items() if leader is not None else ():
+            if status.reachability is api.Reachability.UNREACHABLE:
+                self._set_role(node_id, WORKER, leader)
 
     def _remove(self, machine: NodeMachine) -> None:
         if machine.node_id is not None:
@@ -305,12 +318,12 @@ class SwarmOperator:
         if self.swarm.leader is not None:
             self.swarm.leader.replica.transfer()
 
-    def _request(self, request: Callable[[SimRaftManager], api.Changes]) -> bool:
-        """Send a request to the leader, if one is elected soon. Return whether it was acknowledged in a short time."""
+    def _request(self, request: Callable[[SimRaftManager], api.Changes], at: SimRaftManager | None = None) -> bool:
+        """Send a request to `at`, or else to the leader if one is elected soon. Return whether it was acknowledged."""
         swarm, ends = self.swarm, list[Exception | None]()
         if swarm.leader is None and has_quorum(swarm):
             swarm.run_until(lambda: swarm.leader, 3 * ELECTION_TICKS)
-        leader = swarm.leader
+        leader = at or swarm.leader
         if leader is None:
             return False
         try:
@@ -453,7 +466,9 @@ class SwarmOperator:
             return
         swarm.record("operator", "rejoin", machine.name)
         node_id, role = machine.node_id, MANAGER if machine.content.has_log_file else WORKER
-        self._leave(machine, force="'swarmlab swarm leave'" not in message_of(machine))
+        if self._leave(machine, force="'swarmlab swarm leave'" not in message_of(machine)) == QUORUM_NEEDS_NODE:
+            self._demote_unreachable(machine)
+            self._leave(machine, force=True)
         if machine.content.record is not None:
             raise InvariantViolation(f"{machine.name} refuses to leave, although it has advised that")
         if node_id is not None:
