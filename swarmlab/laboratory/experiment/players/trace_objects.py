@@ -180,7 +180,8 @@ def may_decide_by_labels(host: Host) -> bool:
     """
     hooks = host.hooks
     deciding = [each for hook, some in hooks.by_hook.items() if hook not in _MEASURING_HOOKS for each in some]
-    code = [each.function for each in (*deciding, *hooks.start_delays)]
+    code = [hooks.plugins[each.plugin] for each in deciding]
+    code += [each.function for each in hooks.start_delays]  # Some are those of the other arm.
     code += [type(strategy) for strategy, _ in host.registry.started_strategies]
     return bool(hooks.speeds) or not all(map(is_shipped, code))
 

@@ -56,6 +56,15 @@ def test_labels_change_no_decision_and_no_metric_of_built_in_code(tmp_path, stra
     assert labeled == read_outcome(write_tasks(tmp_path, "remark")[0] + steps, strategy, queue=queue)
 
 
+@pytest.mark.parametrize("queue", ["", "easy"])
+def test_labels_do_not_split_the_group_of_a_job_under_built_in_code(tmp_path, queue):
+    def run(column: str) -> object:
+        (tmp_path / "job.csv").write_text(f"job,arrival,lifetime,cpus,{column}\na,0,9,1,x\na,0,9,1,y\na,0,9,1,x")
+        return read_outcome(str(tmp_path / "job.csv"), "spread", queue=queue)
+
+    assert run("class") == run("remark")
+
+
 def test_a_metric_reads_labels_and_changes_no_decision(tmp_path):
     workload, classes = write_tasks(tmp_path, count=4)
     metric = "def swarmlab_measure(cluster): return {'be': sum(task.labels['qos'] == 'BE' for task in cluster.tasks)}"
