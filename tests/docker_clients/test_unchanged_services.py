@@ -249,6 +249,7 @@ def check_other_clients(creator: str, shapes: list[str], others: list[str]) -> N
 
 
 @pytest.mark.usefixtures("newest_docker")
+@pytest.mark.slow
 def test_docker_keeps_the_tasks_of_swarmlab() -> None:
     check_other_clients("swarmlab", ["mounts"], ["docker", "docker-py"])
 
