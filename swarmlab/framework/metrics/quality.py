@@ -33,9 +33,15 @@ def _sum(values: NDArray[Any], axis: int = -1) -> NDArray[Any]:
     return sums
 
 
-def _mean(values: Floats) -> Floats:
-    """Return the mean of the nodes; 0 without any."""
-    mean: Floats = _sum(values) / max(values.shape[-1], 1)
+def _count(values: Floats, counted: Flags | None) -> NDArray[Any]:
+    """Return the number of the nodes that count."""
+    return np.asarray(values.shape[-1]) if counted is None else _sum(counted)
+
+
+def _mean(values: Floats, counted: Flags | None) -> Floats:
+    """Return the mean of the nodes that count; 0 without any."""
+    own = values if counted is None else values * counted
+    mean: Floats = _sum(own) / np.maximum(_count(values, counted), 1)
     return mean
 
 
@@ -49,10 +55,13 @@ def allocation(total: Amounts, free: Amounts) -> Floats:
     return shares(_sum(total), _sum(free))
 
 
-def imbalance(load: Floats) -> Floats:
-    """Return the coefficient of variation of the nodes' loads; 0 if all are equal, or there is no load."""
-    mean = _mean(load)
-    return _ratio(np.sqrt(_mean(np.square(load - mean[..., None]))), mean)
+def imbalance(load: Floats, counted: Flags | None = None) -> Floats:
+    """Return the coefficient of variation of the nodes' loads; 0 if all are equal, or there is no load.
+
+    `counted` selects the nodes that have the resource; the others have the load 0. By default, all nodes count.
+    """
+    mean = _mean(load, counted)
+    return _ratio(np.sqrt(_mean(np.square(load - mean[..., None]), counted)), mean)
 
 
 def is_unequal(size: NDArray[np.int64]) -> NDArray[np.bool_]:
@@ -74,14 +83,14 @@ def density_imbalance(tasks: NDArray[np.float64], sizes: Iterable[NDArray[np.int
     return np.where(np.isfinite(least), least, imbalance(tasks))
 
 
-def peak(load: Floats) -> Floats:
+def peak(load: Floats, counted: Flags | None = None) -> Floats:
     """Return the largest load divided by the mean load; 1 if all are equal, or there is no load."""
-    return _ratio(load.max(axis=-1, initial=0.0), _mean(load), 1.0)
+    return _ratio(load.max(axis=-1, initial=0.0), _mean(load, counted), 1.0)
 
 
-def fairness(load: Floats) -> Floats:
+def fairness(load: Floats, counted: Flags | None = None) -> Floats:
     """Return Jain's fairness index: 1 if all loads are equal or zero, 1/N if one node has the whole load."""
-    return _ratio(_sum(load) ** 2, load.shape[-1] * _sum(load * load), 1.0)
+    return _ratio(_sum(load) ** 2, _count(load, counted) * _sum(load * load), 1.0)
 
 
 def typical(counts: Amounts) -> tuple[NDArray[np.intp], Floats]:

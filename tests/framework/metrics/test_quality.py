@@ -27,6 +27,12 @@ def test_imbalance_peak_and_fairness(load: list[float], imbalance: float, peak: 
     assert found == pytest.approx((imbalance, peak, fairness))
 
 
+def test_a_node_without_the_resource_is_no_idle_node() -> None:
+    load, counted = np.array([0.75, 0.0, 0.25]), np.array([True, False, True])
+    found = (quality.imbalance(load, counted), quality.peak(load, counted), quality.fairness(load, counted))
+    assert found == pytest.approx((0.5, 1.5, 0.8))
+
+
 def test_allocated_shares() -> None:
     """Nodes that have none of a resource do not count."""
     total, free = ints(4, 8, 0), ints(1, 8, 0)

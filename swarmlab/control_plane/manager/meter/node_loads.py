@@ -118,7 +118,8 @@ class NodeLoads:
         """Return {"tasks" or a resource: imbalance of the ready nodes that a workload may use}."""
         found = {"tasks": float(quality.imbalance(self.tasks[self._usable].astype(np.float64)))}
         for resource, (total, free) in self.resources.items():
-            found[resource] = float(quality.imbalance(quality.shares(total, free)[self._usable]))
+            load = quality.shares(total, free)[self._usable]
+            found[resource] = float(quality.imbalance(load, total[self._usable] > 0))
         return found
 
     def arm_sample(

@@ -279,7 +279,10 @@ class LoadSeries:
         series = {"allocation": quality.allocation(total, left)}
         if self._all_series:
             load = quality.shares(total, left).compress(usable, axis=1)
-            series.update(imbalance=quality.imbalance(load), peak=quality.peak(load), fairness=quality.fairness(load))
+            counted = total.compress(usable, axis=1) > 0
+            series["imbalance"] = quality.imbalance(load, counted)
+            series["peak"] = quality.peak(load, counted)
+            series["fairness"] = quality.fairness(load, counted)
         requested, zeros = typical.requests(name), np.zeros(len(total))
         is_wanted = requested.any()  # Capacity that no typical task requests cannot be fragmented.
         uses = fits & (requested > 0)[:, None]
