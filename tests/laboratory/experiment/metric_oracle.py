@@ -389,7 +389,13 @@ class Oracle:
         dropped = [one.gone for one in self.attempts if one.waits(end) and one.gone != NEVER and not one.is_move]
         last_chance = max(end, max([self.given_up if self._list_unstarted() else 0, *dropped]) - 30 * SECOND)
         unplaced = [last_chance - one.created for one in attempts if one.waits(end) and not one.is_move]
-        waits = [one.placed - one.created for one in attempts if one.placed <= end] + unplaced
+        waits = [one.placed - one.created for one in attempts if one.placed <= end and not one.is_move] + unplaced
+        never_placed = [one for one in attempts if one.slot and one.placed == NEVER and not one.is_move]
+        waits += [
+            min(one.unwanted, one.gone) - one.created
+            for one in never_placed
+            if not one.waits(end) and one.created <= end
+        ]
         found = {f"pending_seconds_p{share}": percentile(waits, share) / SECOND for share in (50, 90, 99)}
         found["unplaced"] = ratio(len(unplaced), len(waits))
         found["rejected"] = fmean(task.is_rejected for task in self.tasks)

@@ -13,6 +13,7 @@ from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.plugin import Ints
 from swarmlab.scheduling.facts.task_states import created_at, is_excluded, is_live, is_pending
 from swarmlab.scheduling.moves import is_move
 
@@ -34,6 +35,10 @@ class TaskMeter(Meter):
         self._cluster, self._since = cluster, api.after(cluster.events.start, warmup)
         #: Creation times and waiting times of all tasks that got a node.
         self._created, self._wait_times = array("q"), array("q")
+        #: The places of the moves in those columns. A replica runs during its move, so that is no wait.
+        self._move_places = array("q")
+        #: Creation times and end times of the services' tasks that were removed while they were pending.
+        self._withdrawn_created, self._withdrawn_ended = array("q"), array("q")
         #: Whether a task also waits while its machine prepares it.
         self._has_start_delays = bool(cluster.host.hooks.start_delays)
         #: {task that is being prepared: its place in those columns}, and {place: the time that this has taken}
@@ -74,12 +79,16 @@ class TaskMeter(Meter):
             if change.kind is not _UPDATED:
                 if type(new) is api.Task and new.status.state < _ASSIGNED and is_pending(new):
                     self.waiting += 1 if change.kind is _CREATED else -1
+                    if change.kind is not _CREATED:
+                        self._count_withdrawal(new)
                 continue
             if type(new) is api.Task:
                 assert isinstance(old, api.Task)
                 state, before = new.status.state, old.status.state
                 if before < _ASSIGNED:
                     self.waiting += (state < _ASSIGNED and is_pending(new)) - is_pending(old)
+                    if not is_live(new) and is_pending(old):
+                        self._count_withdrawal(old)
                 if state is before:
                     continue
                 if before < _ASSIGNED <= state < _COMPLETE and new.service_id not in self.uncounted:
@@ -87,7 +96,9 @@ class TaskMeter(Meter):
                     created = now if old.status.cause and is_excluded(old) else new.meta.created_at
                     assert now is not None, "the store sets it"
                     assert created is not None, "the store sets it"
-                    if self._has_start_delays and not is_move(new):
+                    if new.service_id and is_move(new):
+                        self._move_places.append(len(self._created))
+                    elif self._has_start_delays:
                         self._preparing[new.id] = len(self._created)
                     self._created.append(created)
                     self._wait_times.append(now - created)
@@ -98,6 +109,16 @@ class TaskMeter(Meter):
                 if new.status.state is api.NodeState.DOWN and old.status.state is not api.NodeState.DOWN:
                     tasks = event.view.tasks_on(new.id)
                     self.restarts += sum(task.status.state is _RUNNING and is_live(task) for task in tasks)
+
+    def _count_withdrawal(self, task: api.Task) -> None:
+        """Keep the wait of a pending replica that is removed. Otherwise, the longest waits would be missing."""
+        if task.service_id and task.service_id not in self.uncounted and not is_move(task):
+            self._withdrawn_created.append(created_at(task))
+            self._withdrawn_ended.append(self._cluster.events.now)
+
+    def _list_withdrawn_waits(self, now: api.Instant) -> Ints:
+        created, ended = np.array(self._withdrawn_created, np.int64), np.array(self._withdrawn_ended, np.int64)
+        return (ended - created)[(created >= self._since) & (ended <= now)]
 
     def _end_start_delays(self, event: Committed) -> None:
         """End the wait of each task that has started, or has lost its place during its delay."""
@@ -132,16 +153,17 @@ class TaskMeter(Meter):
         is_placed = created + wait_times <= now
         delays = self._start_delays | {one: self._count_since_placement(one, now) for one in self._preparing.values()}
         wait_times[list(delays)] += np.array([*delays.values()], np.int64)
-        created, wait_times = created[is_placed], wait_times[is_placed]
+        has_waited = is_placed & (created >= self._since)
+        has_waited[self._move_places.tolist()] = False
         waiting = [created_at(task) for task in tasks if is_pending(task) and not is_move(task)]
         still = waited_until - np.array([at for at in waiting if at >= self._since], np.int64)
-        waits = np.concatenate([wait_times[created >= self._since], still]) / 1e9
+        waits = np.concatenate([wait_times[has_waited], self._list_withdrawn_waits(now), still]) / 1e9
         return {
             "pending_seconds_p50": percentile(waits, 0.5),
             "pending_seconds_p90": percentile(waits, 0.9),
             "pending_seconds_p99": percentile(waits, 0.99),
             "unplaced": len(still) / len(waits) if len(waits) else 0.0,
-            "placed": float(len(created) - self._warmup_placements),
+            "placed": float(np.count_nonzero(is_placed) - self._warmup_placements),
             "restarts": float(self.restarts),
             "moves": float(self._cluster.moves - self._warmup_moves),
         }
