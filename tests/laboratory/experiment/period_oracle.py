@@ -242,7 +242,7 @@ def compute_job_metrics(stays: list[Stay], periods: list[NodePeriod]) -> dict[st
         "completion_seconds_p99": _compute_percentile(completions, 99),
         "slowdown_mean": fmean(slowdowns),
         "makespan_seconds": max(stay.end for stay in stays) - min(arrivals.values()),
-        "preemptions": len({(stay.job, stay.start, stay.end) for stay in stays if stay.end_cause == "preempted"}),
+        "preemptions": len({(stay.job, stay.placed, stay.end) for stay in stays if stay.end_cause == "preempted"}),
     }
 
 
