@@ -1,10 +1,12 @@
 """The rows of `task_periods.csv` that no commit shows: tasks that a trace never submits, and the jobs of a pool."""
 
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import numpy as np
 from msgspec.structs import replace
+from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import ObservedCluster
@@ -16,16 +18,26 @@ from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, Pool
 from swarmlab.laboratory.experiment.players.trace_objects import pending_task
 from swarmlab.laboratory.experiment.players.trace_player import task_number
 from swarmlab.laboratory.traces.task_labels import labels_of
-from swarmlab.laboratory.traces.trace import NO_JOB
+from swarmlab.laboratory.traces.trace import NO_JOB, Trace
 
-if TYPE_CHECKING:
-    from swarmlab.laboratory.experiment.players.player import PreparedTrace
+
+class AdmittedTrace(Protocol):
+    """The part of `PreparedTrace` that the rows need."""
+
+    @property
+    def trace(self) -> Trace: ...
+
+    @property
+    def specs(self) -> Sequence[api.TaskSpec]: ...
+
+    @property
+    def rejected(self) -> NDArray[np.bool_]: ...
 
 
 class TracePeriods(TaskPeriods):
     """The tasks of a run of a trace."""
 
-    def __init__(self, prepared: PreparedTrace, cluster: ObservedCluster, spool: Path | None) -> None:
+    def __init__(self, prepared: AdmittedTrace, cluster: ObservedCluster, spool: Path | None) -> None:
         super().__init__(cluster, spool)
         self._prepared, self._trace = prepared, prepared.trace
         #: For each task of the trace: whether it belongs to a job, and has no row yet.
@@ -63,7 +75,7 @@ class TracePeriods(TaskPeriods):
 class PoolPeriods(TracePeriods):
     """The tasks of a pool, whose player reports each start and stop of a job."""
 
-    def __init__(self, prepared: PreparedTrace, pool: PoolCluster, spool: Path | None) -> None:
+    def __init__(self, prepared: AdmittedTrace, pool: PoolCluster, spool: Path | None) -> None:
         super().__init__(prepared, pool, spool)
         self._pool = pool
         #: {running job: its tasks}, and {job that was stopped: when, and the ids of the tasks that it had}
@@ -112,14 +124,14 @@ class PoolPeriods(TracePeriods):
         return stays
 
 
-def follow_cluster(prepared: PreparedTrace, cluster: VirtualCluster, spool: Path | None) -> PeriodMeter:
+def follow_cluster(prepared: AdmittedTrace, cluster: VirtualCluster, spool: Path | None) -> PeriodMeter:
     """Return the meter of a cluster that has not begun to run. `spool` is as for `TablePacker`."""
     meter = PeriodMeter(cluster, TracePeriods(prepared, cluster, spool), spool)
     cluster.subscribe_power(meter.on_power)
     return meter
 
 
-def follow_pool(prepared: PreparedTrace, pool: PoolCluster, player: PoolPlayer, spool: Path | None) -> PeriodMeter:
+def follow_pool(prepared: AdmittedTrace, pool: PoolCluster, player: PoolPlayer, spool: Path | None) -> PeriodMeter:
     """Return the same for a pool."""
     player.periods = tasks = PoolPeriods(prepared, pool, spool)
     return PeriodMeter(pool, tasks, spool)
