@@ -8,6 +8,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.cli.connection import convergence, milestones
+from swarmlab.scheduling.facts.service_health import newest_first
 
 UPDATE = "service update --wait --image v2 web"
 
@@ -159,6 +160,19 @@ def test_a_periodic_task_is_updated_and_outlives_its_node(cluster):
     cluster.pass_time("1m")
     result = cluster.run("service scale --wait web=2")
     assert (result.code, result.err) == (0, "web: 0 of 2 tasks running, 2 waiting for the next run\n")
+
+
+@pytest.mark.parametrize("flags", ["--replicas 1", "--mode global --constraint node.hostname==w1"])
+def test_a_periodic_task_is_not_awaited_after_more_drains_than_its_history_holds(cluster, flags):
+    cluster.model("cron", "v1", run="1ms")
+    cluster.type(f"service create --name cron {flags} --restart-delay 24h v1")
+    for _ in range(6):
+        node = newest_first(list(cluster.cluster.view.all(api.Task)))[0].node_id
+        cluster.type(f"node drain {node}")
+        cluster.type(f"node update --availability active {node}")
+    result = cluster.run("service update --wait --label-add a=b cron")
+    assert (result.code, result.err) == (0, "cron: 0 of 1 tasks running, 1 waiting for the next run\n")
+    assert len(list(cluster.cluster.view.all(api.Task))) == 5
 
 
 def write_stack(tmp_path, **services):

@@ -23,6 +23,7 @@ from swarmlab.scheduling.facts.data_nodes import follows_docker
 from swarmlab.scheduling.facts.task_states import (
     SlotKey,
     age_key,
+    created_at,
     has_stopped,
     is_live,
     is_overlay_attachment,
@@ -31,7 +32,12 @@ from swarmlab.scheduling.facts.task_states import (
 )
 from swarmlab.scheduling.moves import predecessor_of, shares_room
 from swarmlab.scheduling.orchestrator.slot_reconciler import last_serving_task
-from swarmlab.scheduling.orchestrator.slots import may_suit_other_tasks, mode_if_any, with_desired_state
+from swarmlab.scheduling.orchestrator.slots import (
+    ended_without_shutdown,
+    may_suit_other_tasks,
+    mode_if_any,
+    with_desired_state,
+)
 
 MESSAGE = "task rejected by constraint enforcer"
 
@@ -254,12 +260,24 @@ def tasks_to_delete(slot: Sequence[api.Task], service: api.Service, limit: int) 
         return
     needed = _needed(slot, service)
     # Restarts are counted from the newest tasks, so an older one that still runs must not displace them.
-    for task in slot[:excess] if api.restart_policy(service.spec.task).max_attempts else slot:
+    for task in slot[:excess] if api.restart_policy(service.spec.task).max_attempts else _order_for_deletion(slot):
         if excess <= 0:
             return
         if task.id not in needed and _cannot_run(task):
             excess -= 1
             yield task.id
+
+
+def _order_for_deletion(slot: Sequence[api.Task]) -> Sequence[api.Task]:
+    """Return the tasks oldest first, except that the last run before a stored restart delay is deleted last.
+
+    Each drain during the delay adds a task that never ran. Only the last run shows why the slot waits.
+    """
+    runs = [task for task in slot if ended_without_shutdown(task)]
+    is_delayed = (slot[-1].not_before or 0) > created_at(slot[-1])
+    if not (runs and is_delayed):
+        return slot
+    return sorted(slot, key=lambda task: task is runs[-1])
 
 
 def _needed(slot: Sequence[api.Task], service: api.Service) -> set[api.TaskId]:

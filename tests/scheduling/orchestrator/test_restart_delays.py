@@ -157,6 +157,17 @@ def test_a_task_of_an_earlier_version_keeps_its_delay(disturb: Callable[[Backup]
     backup.check_start()
 
 
+def test_the_history_keeps_the_last_run_only_during_the_delay() -> None:
+    backup = Backup(history=3)
+    last_run = min(backup.harness.tasks(backup.id), key=lambda task: task.meta.created_at)
+    for _ in range(3):
+        drain_in_turn(backup)
+    assert backup.harness.view.task(last_run.id) is not None
+    backup.harness.update(backup.id, a_spec(restart=DAILY, force=1))
+    backup.harness.run(5)
+    assert backup.harness.view.task(last_run.id) is None
+
+
 def test_clients_of_docker_see_no_trace_of_the_end() -> None:
     task = Backup().task
     assert task.not_before is not None
