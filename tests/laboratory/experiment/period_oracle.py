@@ -188,11 +188,12 @@ def count_outages(stays: list[Stay], end: float) -> int:
     replicas = [stay for stay in stays if stay.mode == "replicated"]
     stopped = [stay for stay in replicas if stay.start <= stay.end <= end]
     losses = {(stay.service, stay.end) for stay in stopped if stay.end_cause not in ("scaled_down", "run_ended")}
+    handovers = {(stay.service, stay.end) for stay in stopped if stay.end_cause in ("moved", "drained")}
     outages = 0
     for service, at in losses:
         wanted = [stay for stay in replicas if stay.service == service and stay.arrival <= at < stay.end]
-        # A move starts its new task before it stops the old one, even within one instant.
-        running = [stay for stay in wanted if stay.start < at or (stay.start == at and stay.arrival_cause == "move")]
+        # A move or a drain stops the old task because a new one has started, which may be in the same instant.
+        running = [stay for stay in wanted if stay.start < at or (stay.start == at and (service, at) in handovers)]
         outages += len({stay.slot for stay in wanted}) >= 2 and not running
     return outages
 
