@@ -38,6 +38,14 @@ def labels_of(trace: Trace, task: int) -> Mapping[str, str]:
     return labels
 
 
+def list_label_keys(trace: Trace) -> list[str]:
+    """Return the keys of all task labels, sorted."""
+    keys = {key for labels in trace.label_sets for key in labels}
+    if any(job.details.qos for job in trace.jobs):
+        keys.add(QOS)
+    return sorted(keys)
+
+
 def to_labeled_kind(trace: Trace, task: int) -> TaskKind:
     """Return the kind of the task with this index, with its task labels among the kind's labels."""
     kind, labels = trace.kinds[trace.kind.item(task)], labels_of(trace, task)

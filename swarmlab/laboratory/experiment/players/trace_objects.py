@@ -14,8 +14,7 @@ from swarmlab.laboratory.traces import TaskKind, TraceJob, TraceMachine
 from swarmlab.laboratory.traces.jobs import MOST_TASKS
 from swarmlab.laboratory.traces.nodes.machines import to_node_labels
 from swarmlab.laboratory.traces.trace import is_global
-from swarmlab.plugin import Host, JobNode, PlacedJob, TaskStart
-from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
+from swarmlab.plugin import JobNode, PlacedJob, TaskStart
 from swarmlab.plugin.names import NodeLabels
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
 from swarmlab.scheduling.facts.constraint import Constraints
@@ -24,8 +23,6 @@ from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 _PENDING = api.TaskStatus(state=api.TaskState.PENDING)
-#: Hooks that receive no group of pending tasks.
-_MEASURING_HOOKS = ("swarmlab_metrics", "swarmlab_measure", "swarmlab_observe", "swarmlab_usage")
 
 
 def node_of(machine: TraceMachine, node_id: api.NodeId, state: api.NodeState = api.NodeState.READY) -> api.Node:
@@ -170,20 +167,6 @@ def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None, label
         annotations=api.Annotations(labels={**labels, **own}),
         service_annotations=api.Annotations(name=kind.name, labels=job_labels(kind, job)),
     )
-
-
-def may_decide_by_labels(host: Host) -> bool:
-    """Return whether a decision may depend on task labels, so that only tasks with equal labels can form a group.
-
-    Built-in code reads none, except in models of speeds. Smaller groups would only change the order in which it places
-    tasks that arrive together. Hooks that only measure get each task with its own labels.
-    """
-    hooks = host.hooks
-    deciding = [each for hook, some in hooks.by_hook.items() if hook not in _MEASURING_HOOKS for each in some]
-    code = [hooks.plugins[each.plugin] for each in deciding]
-    code += [each.function for each in hooks.start_delays]  # Some are those of the other arm.
-    code += [type(strategy) for strategy, _ in host.registry.started_strategies]
-    return bool(hooks.speeds) or not all(map(is_shipped, code))
 
 
 def job_labels(kind: TaskKind, job: TraceJob) -> Mapping[str, str]:

@@ -17,9 +17,10 @@ from swarmlab.framework.component.virtual_time import ScheduledEvent
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.task_meter import FAILED, SETTLED
 from swarmlab.laboratory.experiment.players.job_submitter import JobSubmitter, needs_submitter
+from swarmlab.laboratory.experiment.players.label_readers import may_decide_by_labels
 from swarmlab.laboratory.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.laboratory.experiment.players.started_tasks import AGE, StartedTask, to_running
-from swarmlab.laboratory.experiment.players.trace_objects import may_decide_by_labels, pending_task, placed_job
+from swarmlab.laboratory.experiment.players.trace_objects import pending_task, placed_job
 from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.runs import EndlessPreemption
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceJob
@@ -85,7 +86,7 @@ class TracePlayer:
         self._specs = specs
         #: {(kind, set of labels): a task without an id and a job}. Tasks that share their parts are grouped faster.
         self._models: dict[tuple[int, int], api.Task] = {}
-        self._groups_by_labels = may_decide_by_labels(control_plane.host)
+        self._groups_by_labels = may_decide_by_labels(trace, control_plane.host)
         self._is_service = [*map(is_service, trace.kinds)]
         #: Number of tasks with `is_work` in jobs that have not ended.
         self._open_job_tasks = int((self.progress.times.is_work & (trace.job != NO_JOB)).sum())

@@ -8,6 +8,7 @@ import pytest
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.python_run import run_workload
+from swarmlab.plugin import Strategy
 
 CLUSTER = "2x4cpu/64GiB@tier=LS+2x4cpu/64GiB@tier=BE"
 HEAD = "from swarmlab.plugin import Refusals, Strategy, hookimpl\n"
@@ -126,3 +127,32 @@ def test_overcommit_shortens_waits_and_overloads_nodes():
     plain, double = (run_workload(workload + factor, "1x4cpu/64GiB").metrics for factor in ("1", "0.5"))
     assert plain["overloaded_time"] == 0 < double["overloaded_time"]
     assert double["pending_seconds_p99"] < 1 < plain["pending_seconds_p99"]
+
+
+def test_a_filter_that_names_no_label_and_refuses_nothing_changes_no_decision(tmp_path):
+    workload, _ = write_tasks(tmp_path)
+    code = '"""Ignores the qos."""\n@hookimpl\ndef swarmlab_filter(node, task): return node.labels["tier"] != "myqos"'
+    plugins = (write_code(tmp_path, code),)
+    _, metrics = read_outcome(workload, "spread", plugins=plugins)
+    assert metrics == read_outcome(workload, "spread")[1]
+
+
+@pytest.mark.parametrize("place", ["module", "option", "object"])
+def test_a_strategy_gets_a_label_whose_key_is_not_in_its_own_file(tmp_path, place):
+    workload, classes = write_tasks(tmp_path, count=4)
+    (tmp_path / "label_key.py").write_text("KEY = 'qos'")
+    head, key = ("from label_key import KEY\n", "KEY") if place == "module" else ("", "self.key")
+    score = f"def score(self, node, task): return float(node.labels['tier'] == task.labels[{key}])"
+    init = "def __init__(self, key: str = ''): self.key = key"
+    code = f"{head}class Own(Strategy):\n    name = 'own'\n    {init}\n    {score}"
+
+    class Own(Strategy):
+        name = "own"
+
+        def score(self, node, task):
+            return float(node.labels["tier"] == task.labels["qos"])
+
+    strategy = Own if place == "object" else f"{write_code(tmp_path, code)}:Own"
+    settings = {"parameters": {"key": "qos"}} if place == "option" else {}
+    result = run_workload(workload, CLUSTER, strategy=strategy, period_tables=True, skip_estimates=True, **settings)
+    assert list_placed(result) == {f"t{number:09}": (qos, qos) for number, qos in enumerate(classes)}

@@ -1,0 +1,61 @@
+"""Finds out whether the code of a run decides by task labels.
+
+Such code needs groups in which all tasks have equal labels. Smaller groups change the order of placements, so other
+code gets the same groups as without labels. Otherwise, a plugin without any effect would differ from its baseline.
+"""
+
+import ast
+import re
+from collections.abc import Iterator
+
+from swarmlab.laboratory.traces import Trace
+from swarmlab.laboratory.traces.task_labels import list_label_keys
+from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.discovery.frozen_code import read_code
+from swarmlab.plugin.hosting.discovery.loading import is_file
+from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
+
+#: Hooks that receive no group of pending tasks. They get each task with its own labels.
+_MEASURING_HOOKS = ("swarmlab_metrics", "swarmlab_measure", "swarmlab_observe", "swarmlab_usage")
+
+
+def may_decide_by_labels(trace: Trace, host: Host) -> bool:
+    """Return whether a decision may depend on the task labels of the trace.
+
+    That holds for models of time, for custom code without a file, and if its files or options name a key.
+    """
+    keys = list_label_keys(trace)
+    if not keys:
+        return False
+    if host.hooks.speeds or not all(is_shipped(each.function) for each in host.hooks.start_delays):
+        return True
+    specs = _list_custom_specs(host)
+    if not specs:
+        return False
+    if not all(map(is_file, specs)):
+        return True
+    sources = host.registry.sources
+    texts = [repr((sources.parameters, sources.rebalance_parameters, host.hooks.options))]
+    texts += [text for code in read_code(specs).values() for text in _list_strings(code)]
+    any_key = re.compile(rf"(?<!\w)({'|'.join(map(re.escape, keys))})(?!\w)")
+    return any(map(any_key.search, texts))
+
+
+def _list_custom_specs(host: Host) -> list[str]:
+    """Return the file of each custom strategy and plugin that decides; an empty text for one without a file."""
+    hooks, registry = host.hooks, host.registry
+    deciding = [each.plugin for hook, some in hooks.by_hook.items() if hook not in _MEASURING_HOOKS for each in some]
+    specs = [registry.sources.plugins.get(name, "") for name in deciding if not is_shipped(hooks.plugins[name])]
+    return specs + [spec for strategy, spec in registry.started_strategies if not is_shipped(type(strategy))]
+
+
+def _list_strings(code: bytes) -> Iterator[str]:
+    """Yield the string literals of a module, without its docstrings."""
+    try:
+        nodes = list(ast.walk(ast.parse(code)))
+    except SyntaxError, ValueError:
+        return  # The run reports the error if it needs the file.
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
+        if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:
+            yield node.value
