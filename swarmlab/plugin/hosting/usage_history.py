@@ -49,8 +49,15 @@ class UsageHistory:
         keys = keys[order]
         if self.samples and np.array_equal(keys, self.samples[-1].slots):
             keys = self.samples[-1].slots
-        kept = (one for one in self.samples if at - RETENTION < one.at < at)
-        self.samples = (*kept, SlotSamples(at, keys, np.asarray(amounts, np.float64)[:, order]))
+        self._append(SlotSamples(at, keys, np.asarray(amounts, np.float64)[:, order]))
+
+    def repeat(self, at: api.Instant) -> None:
+        """Add the newest samples again, as those of a later instant."""
+        self._append(self.samples[-1]._replace(at=at))
+
+    def _append(self, new: SlotSamples) -> None:
+        oldest = new.at - RETENTION
+        self.samples = (*[one for one in self.samples if oldest < one.at < new.at], new)
 
     def read(self, tasks: Sequence[api.Task], now: api.Instant, window: int = 0) -> Floats:
         """Return the samples of the last `window`, at least the newest ones, in the shape (times, 2, tasks).

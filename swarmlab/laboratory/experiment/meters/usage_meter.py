@@ -102,6 +102,8 @@ class UsageMeter(Meter):
         self._capacity = np.zeros((2, len(self._places) + 1))
         #: Each change of `_values`, `_loads` or a node resets it.
         self._reading: _Reading | None = None
+        #: Its values at the last two samples for the history.
+        self._sampled_readings: tuple[_Reading | None, _Reading | None] = None, None
         #: A version of the store, and its `find_unusable_nodes`.
         self._unusable = -1, frozenset[api.NodeId]()
         self._accepts_tasks = np.zeros(len(self._places) + 1, np.bool_)
@@ -284,16 +286,28 @@ class UsageMeter(Meter):
         """Add the means since the last sample to the history, which so has only the past."""
         self._advance()
         self._cluster.run_observations()
-        has_run = ((self._sums[2] > 0) & (self._loads[1] != _NOWHERE)).tolist()
-        loads = chain.from_iterable(columns.items() for columns in self._columns.values())
-        running = {load.slot: column for load, column in loads if load.slot and has_run[column]}
-        sums = self._sums[:, list(running.values())]
-        self._history.add(self._cluster.events.now, list(running), np.round(sums[:2] / sums[2]))
+        if self._is_steady():
+            self._history.repeat(self._cluster.events.now)
+        else:
+            self._add_means()
+        self._sampled_readings = self._sampled_readings[1], self._reading
         self._sums[:] = 0
         self._update_others()
         for listener in self.listeners:
             listener()
         self._cluster.events.schedule_after(self._history.interval, self._sample)
+
+    def _is_steady(self) -> bool:
+        """Return whether nothing has changed in the last two intervals, so that their means are equal."""
+        earlier, last = self._sampled_readings
+        return earlier is not None and earlier is last is self._reading
+
+    def _add_means(self) -> None:
+        has_run = ((self._sums[2] > 0) & (self._loads[1] != _NOWHERE)).tolist()
+        loads = chain.from_iterable(columns.items() for columns in self._columns.values())
+        running = {load.slot: column for load, column in loads if load.slot and has_run[column]}
+        sums = self._sums[:, list(running.values())]
+        self._history.add(self._cluster.events.now, list(running), np.round(sums[:2] / sums[2]))
 
     # --- placement
 

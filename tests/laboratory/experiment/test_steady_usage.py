@@ -1,0 +1,30 @@
+"""While nothing changes, the usage meter repeats its last samples instead of computing them again."""
+
+import pytest
+
+from swarmlab.laboratory.experiment.meters.usage_meter import UsageMeter
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
+from swarmlab.plugin.hosting.usage_history import UsageHistory
+
+
+@pytest.mark.parametrize("steps", ["scale:cpus=0.5", "services | usage:span=3h,every=10m"])
+def test_repeated_samples_equal_computed_ones(monkeypatch, steps):
+    workload = f"poisson:rate=8/h,tasks=16,lifetime=exponential:40m,cpu=choice:1:2 | {steps}"
+    run = Run(workload=workload, cluster="2x3cpu/64GiB", strategy="spread", metrics=("placed",))
+    append, samples = UsageHistory._append, []
+
+    def record(history, new):
+        samples.append(new)
+        append(history, new)
+
+    def read_samples():
+        samples.clear()
+        simulate(run)
+        return [(one.at, one.slots.tolist(), one.amounts.tolist()) for one in samples]
+
+    monkeypatch.setattr(UsageHistory, "_append", record)
+    found = read_samples()
+    assert len({id(one.amounts) for one in samples}) < 0.7 * len(samples)
+    monkeypatch.setattr(UsageMeter, "_is_steady", lambda _: False)
+    assert found == read_samples()
