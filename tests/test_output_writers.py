@@ -21,6 +21,7 @@ EXCEPTIONS = {
     "swarmlab/laboratory/experiment/execution/output_paths.py": "opens a file, and writes nothing",
     "swarmlab/laboratory/experiment/execution/run_store.py": "a cache with checksums",
     "swarmlab/laboratory/experiment/execution/versions.py": "a cache",
+    "swarmlab/laboratory/experiment/period_tables.py": "temporary files",
     "swarmlab/studies/bench/": "temporary files",
     "swarmlab/studies/reproduce/roadef_runs.py": "a lock file",
     "swarmlab/studies/strategy_search/held_out.py": "a key whose size is checked",

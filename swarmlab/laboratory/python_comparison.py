@@ -286,7 +286,7 @@ def _run_job(catalog: Catalog, isolation: RunIsolation, job: RunJob) -> RunResul
     """Execute a run. Its errors reach the caller with their traceback, except the one that is a verdict."""
     with job.freeze(), isolation.isolate(job.run):
         try:
-            return simulate(job.run, own=catalog)
+            return simulate(job.run, own=catalog, spool=job.spool)
         except EndlessPreemption as error:
             return error.to_failed_run()
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from msgspec import msgpack
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.output_files import OutputError
@@ -55,7 +56,9 @@ TASKS = TableLayout(
     ),
     ("service", "mode", "cpus", "memory"),
 )
-NODES = TableLayout("node_periods.csv", ("node", "start_seconds", "end_seconds", "state", "failed"), ("cpus", "memory"))
+NODES = TableLayout(
+    "node_periods.csv", ("node", "start_seconds", "end_seconds", "state", "failed", "usable"), ("cpus", "memory")
+)
 #: {file: its layout}
 LAYOUTS = {layout.file: layout for layout in (TASKS, NODES)}
 
@@ -78,7 +81,7 @@ class TablePacker:
     """Collects the rows of a table: in a file of the directory `spool`, or without one in memory."""
 
     def __init__(self, layout: TableLayout, spool: Path | None) -> None:
-        self._spool = spool / f"{layout.file}.blocks" if spool else None
+        self._spool = _to_spool_file(spool, layout.file) if spool else None
         self._layout = layout
         self._blocks: list[bytes] = []
         self._columns = set[str]()
@@ -121,6 +124,35 @@ class TablePacker:
             raise OutputError(error.errno, error.strerror, str(self._spool)) from error
 
 
+def _to_spool_file(spool: Path, file: str) -> Path:
+    return spool / f"{file}.blocks"
+
+
+def _open_blocks(table: PackedTable) -> IO[bytes]:
+    return Path(table.spool).open("rb") if table.spool else io.BytesIO(table.blocks)
+
+
+def _read_blocks(file: IO[bytes]) -> Iterator[bytes]:
+    """Yield each block with its length, until the end of the file or a length of 0."""
+    while length := int.from_bytes(head := file.read(_LENGTH_BYTES)):
+        yield head + file.read(length)
+
+
+def write_blocks(table: PackedTable, target: IO[bytes]) -> None:
+    """Append the blocks of a table to a file that may continue with other data. Raises OSError."""
+    with _open_blocks(table) as file:
+        target.writelines(_read_blocks(file))
+    target.write(bytes(_LENGTH_BYTES))
+
+
+def spool_blocks(source: IO[bytes], file: str, table: PackedTable, spool: Path) -> PackedTable:
+    """Copy what `write_blocks` has written to the directory `spool`, and return the table with it. Raises OSError."""
+    path = _to_spool_file(spool, file)
+    with path.open("wb") as target:
+        target.writelines(_read_blocks(source))
+    return replace(table, spool=str(path))
+
+
 def sort_columns(names: Iterable[str]) -> tuple[str, ...]:
     """Return the columns of generic resources, and then those of labels."""
     return tuple(sorted(names, key=lambda name: (name.startswith(LABEL), name)))
@@ -134,9 +166,9 @@ def unpack_csv(layout: TableLayout, table: PackedTable, key: RunKey) -> Iterator
     """Yield the text of the CSV file in parts, each with whole rows."""
     yield to_csv_line([*layout.columns, *table.columns]) + "\n"
     first, names = to_csv_line(key), (*layout.shared, *table.columns)
-    with Path(table.spool).open("rb") if table.spool else io.BytesIO(table.blocks) as file:
-        while length := int.from_bytes(file.read(_LENGTH_BYTES)):
-            lines, places, shared = msgpack.decode(zlib.decompress(file.read(length)))
+    with _open_blocks(table) as file:
+        for block in _read_blocks(file):
+            lines, places, shared = msgpack.decode(zlib.decompress(block[_LENGTH_BYTES:]))
             ends = [to_csv_line([cells.get(name, _to_default(name)) for name in names]) for cells in shared]
             yield "".join([f"{first},{line},{ends[place]}\n" for line, place in zip(lines, places, strict=True)])
 
@@ -193,4 +225,4 @@ def _find_parser(column: str) -> Callable[[str], object]:
         return int
     if column == "cpus" or (column.endswith("_seconds") and not column.startswith(LABEL)):
         return float
-    return "True".__eq__ if column == "failed" else unescape_cell
+    return "True".__eq__ if column in ("failed", "usable") else unescape_cell

@@ -35,6 +35,7 @@ def simulate_scenario(
     watch: RunObserver | None = None,
     *,
     every_plan: bool = False,
+    spool: Path | None = None,
 ) -> tuple[RunResult, ScenarioResult]:
     """Run a scenario file, which has its own cluster and simulates each message. Return its metrics and its summary.
 
@@ -57,7 +58,7 @@ def simulate_scenario(
         metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
         if run.period_tables:
-            periods = PeriodMeter(cluster, TaskPeriods(cluster, None), None)
+            periods = PeriodMeter(cluster, TaskPeriods(cluster, spool), spool)
             cluster.on_power = periods.on_power
             metrics.add(periods)
         usage = ScenarioMeter(scenario, cluster, run.warmup) if scenario.has_usage else None

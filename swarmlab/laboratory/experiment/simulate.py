@@ -37,6 +37,7 @@ def simulate(
     own: Catalog | None = None,
     trace: Trace | None = None,
     on_end: Callable[[], None] = lambda: None,
+    spool: Path | None = None,
 ) -> RunResult:
     """Run a workload or scenario, and return its metrics.
 
@@ -50,6 +51,7 @@ def simulate(
         own: Strategies and plugins of the caller, which `run` may name.
         trace: The workload which `run` names, if it is loaded already.
         on_end: Called whenever the cluster may have its final placement. While tasks wait, further calls may follow.
+        spool: An empty directory that has the period tables instead of memory. It must last while they are needed.
 
     Raises:
         LimitExceeded: A strategy or plugin reached one of `run.limits`. It ended with its process.
@@ -60,7 +62,9 @@ def simulate(
         Interrupted: The user pressed Ctrl-C. The exception has the result so far.
     """
     with open_run(run, strategy, queue, own, trace) as (resolved, host, loaded):
-        return simulate_with_host(resolved, host, log=log, progress=progress, watch=watch, trace=loaded, on_end=on_end)
+        return simulate_with_host(
+            resolved, host, log=log, progress=progress, watch=watch, trace=loaded, on_end=on_end, spool=spool
+        )
 
 
 def simulate_with_host(
@@ -74,9 +78,9 @@ def simulate_with_host(
     on_end: Callable[[], None] = lambda: None,
     spool: Path | None = None,
 ) -> RunResult:
-    """Do what `simulate` does, with strategies and plugins that are loaded already. `spool`: see `simulate_trace`."""
+    """Do what `simulate` does, with strategies and plugins that are loaded already."""
     if is_scenario(run.workload):
-        result, _ = simulate_scenario(run, host, log, progress, watch)
+        result, _ = simulate_scenario(run, host, log, progress, watch, spool=spool)
         on_end()
         return result
     if trace is None:
@@ -138,8 +142,8 @@ def simulate_trace(
 ) -> RunResult:
     """Run a loaded trace on its machines. Raises the same as `simulate`.
 
-    `notes` become part of the result. `on_sample` is called with each sample of the cluster. The period tables are
-    collected in the directory `spool` instead of in memory, so it must last as long as they are needed.
+    `notes` become part of the result. `on_sample` is called with each sample of the cluster.
+    `spool` is as for `simulate`.
     """
     run = resolve_run(run, host)
     earlier = earlier_period(trace)

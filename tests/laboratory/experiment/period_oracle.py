@@ -44,6 +44,7 @@ class NodePeriod(NamedTuple):
     end: float
     state: str
     has_failed: bool
+    is_usable: bool
     size: dict[str, float]
     zone: str
     price: float
@@ -81,6 +82,7 @@ def read_node_periods(directory: Path) -> list[NodePeriod]:
             end=float(row["end_seconds"]),
             state=row["state"],
             has_failed=row["failed"] == "True",
+            is_usable=row["usable"] == "True",
             size=_to_size(row),
             zone=row.get("label.zone", ""),
             price=float(row.get("label.price") or 0),
@@ -108,6 +110,7 @@ class ClusterSample:
         self._resources = {name for period in periods for name, amount in period.size.items() if amount}
         self._all_nodes = {one.node: one for one in periods if one.start <= at < one.end}
         self._nodes = [one for one in self._all_nodes.values() if one.state == "ready"]
+        self._usable = [one for one in self._nodes if one.is_usable]
         self._wanted = [stay for stay in stays if stay.arrival <= at < stay.end]
         self._placed = [stay for stay in self._wanted if stay.placed <= at]
         leaving = {stay.predecessor for stay in self._wanted}
@@ -124,7 +127,7 @@ class ClusterSample:
         used = [node for node in self._nodes if node.node in self._used]
         working = [node for node in self._all_nodes.values() if node.state in ("ready", "paused")]
         metrics = {
-            "imbalance_tasks": _compute_variation([self._counts[node.node] for node in self._nodes]),
+            "imbalance_tasks": _compute_variation([self._counts[node.node] for node in self._usable]),
             "imbalance_density": self._measure_density(),
             "packing": max(self._compute_share(used, name) for name in self._resources) if used else 1.0,
             "nodes_used": len(used),
@@ -134,7 +137,7 @@ class ClusterSample:
             "exposed_zone": self._measure_exposure({name: node.zone for name, node in self._all_nodes.items()}),
         }
         for name in self._resources:
-            loads = [self._compute_share([node], name) for node in self._nodes if node.size[name]]
+            loads = [self._compute_share([node], name) for node in self._usable if node.size[name]]
             squares = sum(load**2 for load in loads)
             metrics[f"allocation_{name}"] = self._compute_share(self._nodes, name)
             metrics[f"imbalance_{name}"] = _compute_variation(loads)
@@ -147,9 +150,9 @@ class ClusterSample:
         return _divide(reserved, sum(node.size[resource] for node in nodes))
 
     def _measure_density(self) -> float:
-        unequal = [name for name in ("cpu", "memory") if len({node.size[name] for node in self._nodes}) > 1]
+        unequal = [name for name in ("cpu", "memory") if len({node.size[name] for node in self._usable}) > 1]
         return min(
-            _compute_variation([self._counts[node.node] / node.size[name] for node in self._nodes])
+            _compute_variation([self._counts[node.node] / node.size[name] for node in self._usable])
             for name in unequal or ["cpu"]
         )
 

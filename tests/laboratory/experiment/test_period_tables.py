@@ -3,6 +3,7 @@
 import csv
 import gc
 import stat
+import tempfile
 import tracemalloc
 from pathlib import Path
 
@@ -12,8 +13,10 @@ from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory import compare, load_result, load_runs, run_workload
+from swarmlab.laboratory.ab import trial_folder
 from swarmlab.laboratory.ab.trial_folder import TrialFolder
 from swarmlab.laboratory.experiment import period_tables
+from swarmlab.laboratory.experiment.execution import results
 from swarmlab.laboratory.experiment.players import player
 
 TABLES = ("task_periods", "node_periods")
@@ -270,11 +273,52 @@ def test_a_damaged_table_is_named(text, error):
         _ = load_result("sim").task_periods
 
 
+@pytest.fixture
+def saved_tables(tmp_path, monkeypatch):
+    """For each saved table: its bytes in memory, and the number of tables in the temporary directory then."""
+    scratch, found, save = tmp_path / "scratch", [], results.save
+
+    def count_and_save(result, *arguments, **options):
+        spooled = len(list(scratch.rglob("task_periods.csv.blocks")))
+        found.extend((len(table.blocks), spooled) for table in result.packed_tables.values())
+        save(result, *arguments, **options)
+
+    scratch.mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(scratch))
+    monkeypatch.setattr(results, "save", count_and_save)
+    monkeypatch.setattr(trial_folder, "save", count_and_save)
+    yield found
+    assert not list(scratch.rglob("*.blocks"))
+
+
+@pytest.mark.parametrize("flag", ["--scenario", "--workload"])
+def test_the_rows_of_a_scenario_are_not_in_memory(flag, saved_tables):
+    Path("story.yml").write_text("nodes: [{name: w}]\nservices: {web: {}}\nuntil: 10s\n")
+    assert run_command(["sim", "run", flag, "story.yml", "--skip-estimates", "--output=sim"]).code == 0
+    assert saved_tables == [(0, 1)] * 2
+
+
+def test_the_rows_of_new_cached_and_resumed_runs_are_not_in_memory(saved_tables, run_cache):
+    run_ab("--jobs=1", "--output=first")
+    assert "Reused 4" in run_ab("--jobs=1", "--output=second").err
+    assert "Reused 4" in run_ab("--jobs=1", "--output=second", "--resume", "--no-cache").err
+    compare(TASKS, CLUSTER, candidate="binpack", seeds=2, skip_estimates=True, output="python", cache=False)
+    assert saved_tables == [(0, 1)] * 2 * 4 * 4
+
+
+def test_a_stored_run_with_damaged_rows_is_repeated():
+    run_ab("--jobs=1", "--no-cache", "--output=ab")
+    wanted, stored = Path("ab/task_periods.csv").read_text(), min(Path("ab/.runs").iterdir())
+    stored.write_bytes(stored.read_bytes()[:-10])
+    assert "Reused 3 of 4" in run_ab("--jobs=1", "--no-cache", "--output=ab", "--resume").err
+    assert Path("ab/task_periods.csv").read_text() == wanted
+
+
 def test_spooled_rows_take_no_memory(tmp_path):
     packer = period_tables.TablePacker(period_tables.NODES, tmp_path)
     tracemalloc.start()
     for number in range(10_000):
-        packer.add(f"n{number**3},0,1,ready,False", (("cpus", number),), dict)
+        packer.add(f"n{number**3},0,1,ready,False,True", (("cpus", number),), dict)
     table = packer.finish()
     gc.collect()  # It empties the interpreter's free lists.
     size, _ = tracemalloc.get_traced_memory()

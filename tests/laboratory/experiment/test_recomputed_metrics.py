@@ -110,6 +110,23 @@ def draw_scenario(rng):
     return ["--workload=drawn.yml"]
 
 
+def draw_constrained_scenario(rng):
+    """Return the flags for services that avoid two nodes, of which one is usable for a while."""
+    nodes = [
+        {"name": f"n{number}", "cpus": cpus, "memory": f"{gib}GiB", "labels": {"pool": "abccc"[number]}}
+        for number, (cpus, gib, _) in enumerate(rng.sample(SIZES, len(SIZES)))
+    ]
+    services = {
+        "web": {"replicas": rng.randint(4, 7), "cpus": 1, "memory": "1GiB", "constraints": ["node.labels.pool == c"]},
+        "batch": {"replicas": 0, "cpus": 0.5, "memory": "2GiB", "constraints": ["node.labels.pool != a"]},
+        "agent": {"mode": "global", "cpus": 0.25},
+    }
+    actions = [{"scale": {"batch": 7}}, {"scale": {"web": 40}}, {"scale": {"batch": 0}}]
+    events = [{"at": f"{30 * place + rng.randint(20, 25)}s", **action} for place, action in enumerate(actions)]
+    Path("drawn.yml").write_text(yaml.dump({"nodes": nodes, "services": services, "events": events, "until": "2m"}))
+    return ["--workload=drawn.yml"]
+
+
 class RecomputedRun:
     """A finished simulation, whose time series and averages are checked at once."""
 
@@ -182,6 +199,28 @@ def test_a_scenario_with_drains_and_moves(strategy, seed):
     run.check({"exposed_node", "exposed_zone", "outages"})
     run.require("node_lost", "drained", "paused", "scaled_down")
     assert run.metrics["moves"] > 0 or strategy != "rebalance"
+
+
+@pytest.mark.search(1)
+def test_nodes_that_no_workload_may_use(seed):
+    run = RecomputedRun(draw_constrained_scenario(random.Random(seed)), "spread", seed)
+    run.check(())
+    settled = sorted(period for period in run.periods if period.end > 10)
+    flags = [[period.is_usable for period in settled if period.node == f"n{number}"] for number in range(3)]
+    assert flags == [[False], [False, True, False], [True]]
+
+
+def test_a_node_that_a_stack_never_may_use_has_one_period():
+    deploy = {"replicas": 5, "placement": {"constraints": ["node.labels.pool == a"]}}
+    deploy["resources"] = {"reservations": {"cpus": "1", "memory": "1G"}}
+    Path("stack.yml").write_text(yaml.dump({"services": {"web": {"image": "web", "deploy": deploy}}}))
+    Path("late.csv").write_text("arrival,lifetime,cpus\n0,100,1\n")
+    cluster = "--cluster=1x4cpu/8GiB@pool=a + 1x8cpu/16GiB@pool=a + 1x4cpu/8GiB"
+    run = RecomputedRun(["--workload=stack.yml", cluster], "spread", 1)
+    run.check(())
+    assert [period.is_usable for period in sorted(run.periods)] == [True, True, False]
+    # A task without a service may use the node while it lasts.
+    RecomputedRun(["--workload=stack.yml + late.csv", cluster], "spread", 1).check(())
 
 
 def test_the_oracle_needs_only_the_standard_library():

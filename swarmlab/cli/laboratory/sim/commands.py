@@ -264,7 +264,7 @@ def _simulate(
         ):
             host.explained_nodes = EXPLAINED_NODES if options.explain else 0
             if options.scenario:
-                result, summary = simulate_scenario(run, host, log, progress, observer, every_plan=True)
+                result, summary = simulate_scenario(run, host, log, progress, observer, every_plan=True, spool=spool)
                 summaries.append(summary)
                 on_end()
             else:

@@ -16,6 +16,8 @@ from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Self
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.framework.process.resources import can_fork, count_processors
 from swarmlab.framework.process.standard_streams import guard_standard_streams
@@ -152,6 +154,8 @@ class RunJob(api.Value, frozen=True, kw_only=True):
     inputs: FixedInputs | None = None
     #: Hashes of the strategies and plugins that are objects of the caller.
     objects: tuple[str, ...] = ()
+    #: As for `simulate`.
+    spool: Path | None = None
 
     @contextmanager
     def freeze(self) -> Iterator[None]:
@@ -180,7 +184,7 @@ def run_job(
                 return simulate_in(job.python, job.run)
             from swarmlab.laboratory.experiment.simulate import simulate
 
-            return simulate(job.run, watch=observer, progress=progress)
+            return simulate(job.run, watch=observer, progress=progress, spool=job.spool)
     except (api.InvalidSpec, api.NotFound, api.Unsupported) as error:
         return FailedRun(error=str(error), hopeless=True)
     except LimitExceeded as error:
@@ -328,7 +332,7 @@ def _run_in(folder: str, job: RunJob) -> JobResult:
         return FailedRun(error=f"directory {folder} does not exist on a machine of the Ray cluster", hopeless=True)
     os.chdir(folder)
     share_libraries()  # A worker of Ray ends with its experiment.
-    return run_job(job)
+    return run_job(replace(job, spool=None))  # The machines share no temporary directory.
 
 
 def create_backend(

@@ -1,9 +1,15 @@
 """Stores each run when it ends, and uses stored ones in place of equal runs."""
 
 import shlex
+import shutil
+import tempfile
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack
+from functools import cached_property
 from pathlib import Path
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of
@@ -30,6 +36,8 @@ class ReuseSettings(NamedTuple):
 class ReusingBackend[R](Backend[R]):
     """Passes on only the jobs without a stored result. Failed runs are never stored.
 
+    The period tables of a result are in a temporary directory, which is deleted when the caller takes the next result.
+
     Args:
         create_backend: Returns the backend that executes jobs.
         kind: The type of its results.
@@ -50,6 +58,7 @@ class ReusingBackend[R](Backend[R]):
         self._is_cacheable = is_cacheable or CacheRule().is_self_contained
         self._cache = open_cache(settings.say) if settings.uses_cache else None
         self._own = RunStore(settings.directory / OWN_STORE, settings.say) if settings.directory else None
+        self._cleanup = ExitStack()
         self._backend = create_backend()
         try:
             self._set_earlier_runs_aside()
@@ -63,20 +72,39 @@ class ReusingBackend[R](Backend[R]):
         missing = []
         self._requested += len(jobs)
         self._check_installation()
-        for job in jobs:
+        for job in map(self._with_spool, jobs):
             if (stored := self._load(job)) is None:
-                missing.append(job)
+                _remove_spool(job)  # It may have a part of the stored tables.
+                missing.append(self._with_spool(job))
             else:
                 self.reused += 1
                 yield job, stored
+                _remove_spool(job)
         self._backend.on_progress = self.on_progress
         for job, result in self._backend.results(missing):
             if not isinstance(result, FailedRun):
                 self._save(job, result)
             yield job, result
+            _remove_spool(job)
+
+    @cached_property
+    def _scratch(self) -> Path:
+        from swarmlab.edges.scratch import scratch_directory  # A slow import.
+
+        return self._cleanup.enter_context(scratch_directory())
+
+    def _with_spool(self, job: RunJob) -> RunJob:
+        """Return the job with an empty directory for its period tables, if it records them. Raises StateError."""
+        if not job.run.period_tables:
+            return job
+        try:
+            return replace(job, spool=Path(tempfile.mkdtemp(dir=self._scratch)))
+        except OSError as error:
+            raise api.StateError(f"{tempfile.gettempdir()} cannot be written: {error.strerror}") from error
 
     def close(self) -> None:
-        self._backend.close()
+        with self._cleanup:
+            self._backend.close()
         if self._cache is not None:
             self._cache.trim()
         if self.reused or self._settings.resumes:
@@ -103,9 +131,9 @@ class ReusingBackend[R](Backend[R]):
     def _load(self, job: RunJob) -> R | None:
         if not (key := self._find_key(job)):
             return None
-        if self._own and self._settings.resumes and (result := self._own.load(key, self._kind)):
+        if self._own and self._settings.resumes and (result := self._own.load(key, self._kind, job.spool)):
             return result
-        if self._cache and self._is_cacheable(job) and (result := self._cache.load(key, self._kind)):
+        if self._cache and self._is_cacheable(job) and (result := self._cache.load(key, self._kind, job.spool)):
             self._save_own(key, result)
             return result
         return None
@@ -120,3 +148,8 @@ class ReusingBackend[R](Backend[R]):
     def _save_own(self, key: str, result: R) -> None:
         if self._own is not None:
             self._own.save(key, result)
+
+
+def _remove_spool(job: RunJob) -> None:
+    if job.spool is not None:
+        shutil.rmtree(job.spool)

@@ -1,6 +1,10 @@
-"""Stores finished runs in a directory, a file for each. Any number of processes may share it."""
+"""Stores finished runs in a directory, a file for each. Any number of processes may share it.
+
+A file has a checksum, the length of the compressed result, that result, and the blocks of its period tables.
+"""
 
 import hashlib
+import io
 import os
 import zlib
 from collections.abc import Callable
@@ -8,13 +12,17 @@ from contextlib import suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_bytes
 from swarmlab.edges.directories import create_directory, find_cache
 from swarmlab.edges.file_replacement import replace_atomically
+from swarmlab.laboratory.experiment.period_tables import PackedTable, spool_blocks, write_blocks
+from swarmlab.laboratory.experiment.runs import RunResult
 
 _CHECKSUM_BYTES = 32
+_LENGTH_BYTES = 8
 #: Ends the name of each file of a store. Others are never removed.
 _SUFFIX = ".run"
 
@@ -34,15 +42,18 @@ class RunStore:
         self._written = 0
         self._has_warned = False
 
-    def load[R](self, key: str, kind: type[R]) -> R | None:
-        """Return the stored result; None if there is none, or if its file is damaged."""
+    def load[R](self, key: str, kind: type[R], spool: Path | None = None) -> R | None:
+        """Return the stored result; None if there is none, or if its file is damaged.
+
+        A run with period tables needs the directory `spool`, to which they are copied.
+        """
         path = self._directory / f"{key}{_SUFFIX}"
         try:
-            data = path.read_bytes()
-            checksum, packed = data[:_CHECKSUM_BYTES], data[_CHECKSUM_BYTES:]
-            if checksum != _to_checksum(key, packed):
-                return None
-            result = msgspec.msgpack.decode(zlib.decompress(packed), type=kind)
+            with path.open("rb") as file:
+                if file.read(_CHECKSUM_BYTES) != _compute_checksum(key, file):
+                    return None
+                file.seek(_CHECKSUM_BYTES)
+                result = _read_result(file, kind, spool)
         except OSError, msgspec.DecodeError:
             return None
         with suppress(OSError):  # A store that is read-only removes nothing, and so needs no time of use.
@@ -52,9 +63,7 @@ class RunStore:
     def save(self, key: str, result: object) -> None:
         """Store a result. Other processes never see an incomplete file."""
         try:
-            # Results may have numbers of numpy.
-            packed = zlib.compress(msgspec.msgpack.encode(result, enc_hook=lambda value: value.item()), 1)
-            self._write(self._directory / f"{key}{_SUFFIX}", _to_checksum(key, packed) + packed)
+            self._write(key, result)
         except (OSError, UnicodeEncodeError, OverflowError) as error:
             if not self._has_warned:
                 self._say(f"Warning: runs cannot be stored in {self._directory}: {getattr(error, 'strerror', error)}")
@@ -62,12 +71,20 @@ class RunStore:
         if self._limit is not None and self._written > self._limit / 10:
             self.trim()
 
-    def _write(self, path: Path, data: bytes) -> None:
+    def _write(self, key: str, result: object) -> None:
         create_directory(self._directory)
+        path = self._directory / f"{key}{_SUFFIX}"
         # With the suffix, `trim` removes the draft of a killed process.
-        with replace_atomically(path, 0o600, draft_name=os.urandom(8).hex() + _SUFFIX) as draft:
-            draft.write_bytes(data)
-        self._written += len(data)
+        with (
+            replace_atomically(path, 0o600, draft_name=os.urandom(8).hex() + _SUFFIX) as draft,
+            draft.open("r+b") as file,
+        ):
+            file.seek(_CHECKSUM_BYTES)
+            _write_result(result, file)
+            self._written += file.tell()
+            checksum = _compute_checksum(key, file)
+            file.seek(0)
+            file.write(checksum)
 
     def trim(self) -> None:
         """Remove runs until the store is within its limit."""
@@ -114,5 +131,29 @@ def open_cache(say: Callable[[str], None]) -> RunStore | None:
         return None
 
 
-def _to_checksum(key: str, packed: bytes) -> bytes:
-    return hashlib.sha256(key.encode() + packed).digest()
+def _compute_checksum(key: str, file: io.BufferedReader | io.BufferedRandom) -> bytes:
+    file.seek(_CHECKSUM_BYTES)
+    return hashlib.file_digest(file, lambda: hashlib.sha256(key.encode())).digest()
+
+
+def _write_result(result: object, file: io.BufferedRandom) -> None:
+    tables: list[PackedTable] = []
+    if isinstance(result, RunResult):
+        tables += result.packed_tables.values()
+        heads = {name: PackedTable(columns=table.columns) for name, table in result.packed_tables.items()}
+        result = replace(result, packed_tables=heads)
+    # Results may have numbers of numpy.
+    packed = zlib.compress(msgspec.msgpack.encode(result, enc_hook=lambda value: value.item()), 1)
+    file.write(len(packed).to_bytes(_LENGTH_BYTES) + packed)
+    for table in tables:
+        write_blocks(table, file)
+
+
+def _read_result[R](file: io.BufferedReader, kind: type[R], spool: Path | None) -> R:
+    packed = file.read(int.from_bytes(file.read(_LENGTH_BYTES)))
+    result = msgspec.msgpack.decode(zlib.decompress(packed), type=kind)
+    if isinstance(result, RunResult) and result.packed_tables:
+        assert spool is not None, "the key of a run shows whether it has period tables"
+        tables = {name: spool_blocks(file, name, head, spool) for name, head in result.packed_tables.items()}
+        return replace(result, packed_tables=tables)
+    return result

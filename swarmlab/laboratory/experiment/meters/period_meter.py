@@ -1,6 +1,8 @@
 """Records each stay of a task on a node, and each period in which a node is unchanged."""
 
+from collections.abc import Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -14,6 +16,8 @@ from swarmlab.laboratory.experiment.meters.task_periods import TaskPeriods, to_c
 from swarmlab.laboratory.experiment.period_tables import NODES, TASKS, Cells, TablePacker
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.files.csv_cells import to_csv_line
+from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes
+from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 _STATES = {api.NodeState.DOWN: "down", api.NodeState.DISCONNECTED: "disconnected"}
 _AVAILABILITIES = {
@@ -21,6 +25,17 @@ _AVAILABILITIES = {
     api.Availability.PAUSE: "paused",
     api.Availability.DRAIN: "drained",
 }
+
+
+class _NodeRow(NamedTuple):
+    """The cells of a period, except its times."""
+
+    name: str
+    state: str
+    has_failed: bool
+    is_usable: bool
+    #: Resources and labels.
+    cells: Cells
 
 
 class PeriodMeter(Meter):
@@ -37,8 +52,10 @@ class PeriodMeter(Meter):
     def __init__(self, cluster: ObservedCluster, tasks: TaskPeriods, spool: Path | None) -> None:
         self._cluster, self._tasks = cluster, tasks
         self._packer = TablePacker(NODES, spool)
-        #: {node: (start of its open period, (name, state, whether it has failed), resources and labels)}
-        self._open: dict[api.NodeId, tuple[int, tuple[str, str, bool], Cells]] = {}
+        #: {node: (start of its open period, its cells)}
+        self._open: dict[api.NodeId, tuple[int, _NodeRow]] = {}
+        self._unusable = frozenset[api.NodeId]()
+        self._has_sampled = False
         for node in cluster.view.nodes():
             self._update_node(node, has_power=True)
 
@@ -53,9 +70,24 @@ class PeriodMeter(Meter):
                     self._update_node(node, has_power=self._has_power(node.id))
         self._tasks.on_commit(event)
 
+    def sample(self, view: SchedulerView | None, /) -> Mapping[str, float]:
+        """Find the nodes that no workload may use. That needs a view, which is too costly for each commit."""
+        if view is None:
+            return {}
+        before, self._unusable = self._unusable, find_unusable_nodes(view)
+        for node_id in sorted(self._open.keys() & (before ^ self._unusable)):
+            start, row = self._open[node_id]
+            row = row._replace(is_usable=node_id not in self._unusable)
+            if self._has_sampled:
+                self._begin_period(node_id, row)
+            else:  # A node that is never usable thus has no short first period in which it seems so.
+                self._open[node_id] = start, row
+        self._has_sampled = True
+        return {}
+
     def _has_power(self, node_id: api.NodeId) -> bool:
         """Return the last argument of `on_power`. The cluster changes its own answer only after a node's return."""
-        return node_id not in self._open or not self._open[node_id][1][2]
+        return node_id not in self._open or not self._open[node_id][1].has_failed
 
     def on_power(self, node_id: api.NodeId, has_power: bool) -> None:
         """Record that a machine fails or starts. The managers notice a failure later, and a short one not at all."""
@@ -67,19 +99,22 @@ class PeriodMeter(Meter):
     def _update_node(self, node: api.Node, *, has_power: bool) -> None:
         if node.description is None:  # Its agent has not reported yet, so it has neither a name nor a size.
             return
-        own = api.node_name(node), _name_state(node), not has_power
         cells = to_cells(node.description.resources or api.Resources(), node.spec.annotations.labels)
-        if node.id not in self._open or self._open[node.id][1:] != (own, cells):
-            self._end_period(node.id)
-            self._open[node.id] = self._cluster.elapsed, own, cells
+        row = _NodeRow(api.node_name(node), _name_state(node), not has_power, node.id not in self._unusable, cells)
+        if node.id not in self._open or self._open[node.id][1] != row:
+            self._begin_period(node.id, row)
+
+    def _begin_period(self, node_id: api.NodeId, row: _NodeRow) -> None:
+        self._end_period(node_id)
+        self._open[node_id] = self._cluster.elapsed, row
 
     def _end_period(self, node_id: api.NodeId) -> None:
         if node_id not in self._open:
             return
-        start, (name, state, has_failed), cells = self._open.pop(node_id)
+        start, (name, state, has_failed, is_usable, cells) = self._open.pop(node_id)
         end = self._cluster.elapsed
         if start < end:
-            line = to_csv_line((name, start / api.SECOND, end / api.SECOND, state, has_failed))
+            line = to_csv_line((name, start / api.SECOND, end / api.SECOND, state, has_failed, is_usable))
             self._packer.add(line, tuple(cells.items()), dict)
 
     def finish(self, result: RunResult) -> RunResult:
