@@ -6,7 +6,7 @@ code gets the same groups as without labels. Otherwise, a plugin without any eff
 
 import ast
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.task_labels import list_label_keys
@@ -22,7 +22,8 @@ _MEASURING_HOOKS = ("swarmlab_metrics", "swarmlab_measure", "swarmlab_observe", 
 def may_decide_by_labels(trace: Trace, host: Host) -> bool:
     """Return whether a decision may depend on the task labels of the trace.
 
-    That holds for models of time, for custom code without a file, and if its files or options name a key.
+    That holds for models of time and for custom code without a file. Code in files is taken to read the labels if the
+    code or an option names one of their keys, or if the code uses any `labels` other than with a literal key.
     """
     keys = list_label_keys(trace)
     if not keys:
@@ -34,11 +35,13 @@ def may_decide_by_labels(trace: Trace, host: Host) -> bool:
         return False
     if not all(map(is_file, specs)):
         return True
+    nodes = [node for code in read_code(specs).values() for node in _list_syntax_nodes(code)]
+    if _may_read_any_label(nodes):
+        return True
     sources = host.registry.sources
-    texts = [repr((sources.parameters, sources.rebalance_parameters, host.hooks.options))]
-    texts += [text for code in read_code(specs).values() for text in _list_strings(code)]
+    options = repr((sources.parameters, sources.rebalance_parameters, host.hooks.options))
     any_key = re.compile(rf"(?<!\w)({'|'.join(map(re.escape, keys))})(?!\w)")
-    return any(map(any_key.search, texts))
+    return any(map(any_key.search, [options, *_list_strings(nodes)]))
 
 
 def _list_custom_specs(host: Host) -> list[str]:
@@ -49,12 +52,34 @@ def _list_custom_specs(host: Host) -> list[str]:
     return specs + [spec for strategy, spec in registry.started_strategies if not is_shipped(type(strategy))]
 
 
-def _list_strings(code: bytes) -> Iterator[str]:
-    """Yield the string literals of a module, without its docstrings."""
+def _list_syntax_nodes(code: bytes) -> list[ast.AST]:
     try:
-        nodes = list(ast.walk(ast.parse(code)))
+        return list(ast.walk(ast.parse(code)))
     except SyntaxError, ValueError:
-        return  # The run reports the error if it needs the file.
+        return []  # The run reports the error if it needs the file.
+
+
+def _may_read_any_label(nodes: Sequence[ast.AST]) -> bool:
+    """Return whether the code iterates over labels, passes them on, or looks up a key that it computes."""
+    with_literal_key = set(map(_find_looked_up_mapping, nodes))
+    uses = [node for node in nodes if isinstance(node, ast.Attribute) and node.attr == "labels"]
+    return not with_literal_key.issuperset(uses)
+
+
+def _find_looked_up_mapping(node: ast.AST) -> ast.expr | None:
+    """Return `mapping` of the expressions `mapping["key"]`, `mapping.get("key")` and `"key" in mapping`."""
+    match node:
+        case ast.Subscript(value=mapping, slice=ast.Constant()):
+            return mapping
+        case ast.Call(func=ast.Attribute(value=mapping, attr="get"), args=[ast.Constant(), *_]):
+            return mapping
+        case ast.Compare(left=ast.Constant(), ops=[ast.In() | ast.NotIn()], comparators=[mapping]):
+            return mapping
+    return None
+
+
+def _list_strings(nodes: Sequence[ast.AST]) -> Iterator[str]:
+    """Yield the string literals of the code, without its docstrings."""
     docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
     for node in nodes:
         if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in docstrings:

@@ -129,9 +129,12 @@ def test_overcommit_shortens_waits_and_overloads_nodes():
     assert double["pending_seconds_p99"] < 1 < plain["pending_seconds_p99"]
 
 
-def test_a_filter_that_names_no_label_and_refuses_nothing_changes_no_decision(tmp_path):
+@pytest.mark.parametrize(
+    "test", ['node.labels["tier"] != "myqos"', 'node.labels.get("rack") is None', '"rack" not in node.labels']
+)
+def test_a_filter_that_names_no_label_and_refuses_nothing_changes_no_decision(tmp_path, test):
     workload, _ = write_tasks(tmp_path)
-    code = '"""Ignores the qos."""\n@hookimpl\ndef swarmlab_filter(node, task): return node.labels["tier"] != "myqos"'
+    code = f'"""Ignores the qos."""\n@hookimpl\ndef swarmlab_filter(node, task): return {test}'
     plugins = (write_code(tmp_path, code),)
     _, metrics = read_outcome(workload, "spread", plugins=plugins)
     assert metrics == read_outcome(workload, "spread")[1]
@@ -155,4 +158,19 @@ def test_a_strategy_gets_a_label_whose_key_is_not_in_its_own_file(tmp_path, plac
     strategy = Own if place == "object" else f"{write_code(tmp_path, code)}:Own"
     settings = {"parameters": {"key": "qos"}} if place == "option" else {}
     result = run_workload(workload, CLUSTER, strategy=strategy, period_tables=True, skip_estimates=True, **settings)
+    assert list_placed(result) == {f"t{number:09}": (qos, qos) for number, qos in enumerate(classes)}
+
+
+@pytest.mark.parametrize(
+    "test",
+    [
+        'node.labels["tier"] in task.labels.values()',
+        'node.labels["tier"] == task.labels["q" + "os"]',
+        'node.labels["tier"] == task.labels.get("QOS".lower())',
+    ],
+)
+def test_a_filter_gets_a_label_whose_key_it_never_names(tmp_path, test):
+    workload, classes = write_tasks(tmp_path, count=4)
+    plugins = (write_code(tmp_path, f"@hookimpl\ndef swarmlab_filter(node, task): return {test}"),)
+    result = run_workload(workload, CLUSTER, plugins=plugins, period_tables=True, skip_estimates=True)
     assert list_placed(result) == {f"t{number:09}": (qos, qos) for number, qos in enumerate(classes)}
