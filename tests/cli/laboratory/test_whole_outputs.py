@@ -23,6 +23,7 @@ from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.framework.output_lock import lock_directories
 from swarmlab.laboratory import compare, load_result, load_runs
+from swarmlab.laboratory.experiment.period_tables import read_table
 from swarmlab.laboratory.experiment.trace_run import TraceRun
 from swarmlab.laboratory.traces.sources import open_trace
 
@@ -98,6 +99,10 @@ def run(command, n=1):
     return run_command(shlex.split(command.format(n=n)))
 
 
+#: After an interruption, these tables cover the runs that have finished.
+OF_FINISHED_RUNS = [Path("study", name) for name in ("runs.csv", "task_periods.csv", "node_periods.csv")]
+
+
 def read_files(directory="."):
     files = (path for path in Path(directory).rglob("*") if path.is_file())
     return {path: path.read_bytes() for path in files if not any(part.startswith(".") for part in path.parts)}
@@ -164,7 +169,7 @@ def test_a_fault_leaves_no_part_of_an_output(name, faults, tmp_path, monkeypatch
         if result.returncode == Exit.OK:
             assert outline_files() == new, where
         for path, data in read_files().items():
-            assert data == older.get(path) or to_outline(path, data) == new[path] or path.name == "runs.csv", where
+            assert data == older.get(path) or to_outline(path, data) == new[path] or path in OF_FINISHED_RUNS, where
         is_whole = read_files("out") == older_set or outline_files("out") == new_set
         if not is_whole:
             assert not fault.startswith("limit"), where
@@ -179,6 +184,8 @@ def test_a_fault_leaves_no_part_of_an_output(name, faults, tmp_path, monkeypatch
 def check_resumption(writer, new):
     runs = list(load_runs("study"))
     assert all(one.workload == one.result.run.workload for one in runs)
+    for table in filter(Path.exists, OF_FINISHED_RUNS[1:]):
+        assert read_table(table) == [row for one in runs for row in getattr(one.result, table.stem)]
     assert run(f"{writer.command} --resume", 2).code == Exit.OK
     assert outline_files() == new
 
