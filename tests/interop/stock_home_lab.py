@@ -196,7 +196,8 @@ def nodes_die_and_return_under_auto(stage: Stage) -> None:
     )
     steps.checked(_find_two_writers(stage) == [], "no folder had two writers")
     stage.check_nodes_unmarked()
-    specs = {name: stage.spec(f"lab_{name}") for name in names}
+    # After a deployment during a move, the rollback target is still the temporary spec.
+    specs = {name: stage.read(f"lab_{name}")["Spec"] for name in names}
     _deploy(stage, versions, *further)
     steps.checked({name: stage.spec(f"lab_{name}") for name in names} == specs, "all specs are those of the stack file")
     _remove(stage)
