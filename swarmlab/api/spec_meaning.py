@@ -3,9 +3,9 @@
 Clients add tags, defaults and empty objects, and sort lists. The normalized form is for comparisons, never for storage.
 
 These lists keep their order, because it has an effect: the command and its arguments, the test of a health check, lines
-of hosts(5), DNS servers and search domains, placement preferences, and networks, of which the first is the primary one.
-So do entries with the same key, such as two values of one variable. `init: false` and an empty log driver differ from
-none, because they override a default of the Engine or the cluster.
+of hosts(5), DNS servers and search domains, placement preferences, and networks, whose names DNS tries in that order.
+So do entries with the same key, such as two values of one variable. An empty log driver differs from none, because it
+overrides the default of the cluster.
 """
 
 import posixpath
@@ -54,6 +54,8 @@ def _normalize_container(container: api.ContainerSpec) -> api.ContainerSpec:
         env=tuple(sorted(container.env, key=lambda variable: variable.partition("=")[0])),
         groups=_to_sorted_set(container.groups),
         privileges=container.privileges and _normalize_privileges(container.privileges),
+        # `docker service create` inserts `init: false`, the default of an Engine.
+        init=container.init or None,
         # Executors create the outer of two nested mounts first, whatever their order.
         mounts=tuple(sorted(map(_normalize_mount, container.mounts), key=lambda mount: mount.target)),
         secrets=tuple(sorted(container.secrets, key=_find_file_name)),

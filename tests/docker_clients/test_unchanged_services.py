@@ -36,6 +36,8 @@ class ServiceShape(NamedTuple):
     keys: Mapping[str, Any] = {}
     arguments: Mapping[str, Any] = {}
     image: str = "alpine"
+    #: {network of the stack: aliases besides the service's key}, in the order of names, as in each stack.
+    networks: Mapping[str, tuple[str, ...]] = {"default": ()}
 
 
 SHAPES = {
@@ -93,6 +95,7 @@ SHAPES = {
         {"ports": [{"target": port, "mode": "host"} for port in (90, 80)]},
         {"endpoint_spec": EndpointSpec(ports=[{"TargetPort": port, "PublishMode": "host"} for port in (90, 80)])},
     ),
+    "networks": ServiceShape(networks={"default": ("www", "api"), "front": ("site", "home")}),
     "files": ServiceShape(
         "--secret token --secret key --config page",
         {"secrets": ["token", "key"], "configs": ["page"]},
@@ -113,34 +116,50 @@ class SharedStack:
         self._labels = {"com.docker.stack.namespace": self._name}
         self._marks = itertools.count()
 
-    def create(self) -> None:
+    def create(self, networks_by_id: tuple[str, str] = ("default", "front")) -> None:
+        """`docker service create` orders the networks of a service by id, and a stack by name."""
         if self._creator.endswith("-stack"):
             self._deploy(self._creator)
             return
-        network = f"{self._name}_default"
-        self._python.networks.create(network, driver="overlay", labels=self._labels)
+        self._create_networks(networks_by_id)
         for name, key in self._shapes.items():
             shape, label = SHAPES[key], f"com.docker.stack.namespace={self._name}"
+            networks = {f"{self._name}_{network}": [key, *aliases] for network, aliases in shape.networks.items()}
             if self._creator == "docker-py":
-                self._create_with_python(name, shape, {"Target": network, "Aliases": [key]})
+                attachments = [{"Target": network, "Aliases": aliases} for network, aliases in networks.items()]
+                self._create_with_python(name, shape, attachments)
                 continue
-            flags = f"--label {label} --container-label {label} --network name={network},alias={key} {shape.flags}"
+            flags = f"--label {label} --container-label {label} {shape.flags}"
+            for network, aliases in networks.items():
+                flags += f" --network name={network},alias={',alias='.join(aliases)}"
             self._run(self._creator, f"service create -d --no-resolve-image --name {name} {flags} {shape.image}")
 
-    def _create_with_python(self, name: str, shape: ServiceShape, network: dict[str, Any]) -> None:
+    def _create_networks(self, names_by_id: tuple[str, str]) -> None:
+        """Create two networks, again and again until their random ids have this order."""
+        while True:
+            first, second = (
+                self._python.networks.create(f"{self._name}_{name}", driver="overlay", labels=self._labels)
+                for name in names_by_id
+            )
+            if first.id < second.id:
+                return
+            first.remove()
+            second.remove()
+
+    def _create_with_python(self, name: str, shape: ServiceShape, networks: list[dict[str, Any]]) -> None:
         arguments = dict(shape.arguments)
         ulimits = arguments.pop("ulimits", None)
         if "secrets" in arguments:
             secrets, configs = self._python.secrets, self._python.configs
             arguments["secrets"] = [SecretReference(secrets.get(one).id, one) for one in arguments["secrets"]]
             arguments["configs"] = [ConfigReference(configs.get(one).id, one) for one in arguments["configs"]]
-        arguments |= {"name": name, "labels": self._labels, "container_labels": self._labels, "networks": [network]}
+        arguments |= {"name": name, "labels": self._labels, "container_labels": self._labels, "networks": networks}
         if ulimits is None:
             self._python.services.create(shape.image, **arguments)
             return
         # Only the low-level client can send ulimits.
         container = {"Image": shape.image, "Labels": self._labels, "Ulimits": ulimits}
-        task = {"ContainerSpec": container, "Networks": [network]}
+        task = {"ContainerSpec": container, "Networks": networks}
         self._python.api.create_service(task, name=name, labels=self._labels)
 
     def scale(self, client: str) -> None:
@@ -178,13 +197,15 @@ class SharedStack:
         for key in self._shapes.values():
             keys = {"image": SHAPES[key].image, **SHAPES[key].keys}
             keys["deploy"] = {**keys.get("deploy", {}), "replicas": self._replicas, "labels": dict(self._labels)}
+            networks = SHAPES[key].networks
+            if networks != ServiceShape().networks:
+                keys["networks"] = {name: {"aliases": list(aliases)} for name, aliases in networks.items()}
             if variables:
                 keys["environment"] = variables
-            if self._creator == "docker":
-                keys["init"] = False  # `docker service create` sets that, which overrides the default of an Engine.
             services[key] = keys
         external = {"secrets": ("token", "key"), "configs": ("page",), "volumes": ("logs", "data")}
         parts = {part: {name: {"external": True} for name in names} for part, names in external.items()}
+        parts["networks"] = {"front": {}}
         file = self._cluster.folder / "stack.yml"
         file.write_text(yaml.safe_dump({"version": "3.9", "services": services, **parts}))
         self._run(client.removesuffix("-stack"), f"stack deploy -d --resolve-image never -c {file} {self._name}")
@@ -252,6 +273,18 @@ def check_other_clients(creator: str, shapes: list[str], others: list[str]) -> N
 @pytest.mark.slow
 def test_docker_keeps_the_tasks_of_swarmlab() -> None:
     check_other_clients("swarmlab", ["mounts"], ["docker", "docker-py"])
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("newest_docker")
+def test_another_order_of_networks_replaces_the_tasks() -> None:
+    """The order selects the network on which DNS looks for a name first."""
+    with open_cluster() as (cluster, python):
+        stack = SharedStack(cluster, python, "docker", ["untagged", "networks"])
+        stack.create(networks_by_id=("front", "default"))
+        stack.wait_until_running()
+        stack.redeploy("docker-stack")
+        assert stack.find_replaced() == ["networks"]
 
 
 @pytest.mark.long

@@ -42,9 +42,7 @@ def keep_equal_parts(wanted: api.ServiceSpec, present: api.ServiceSpec) -> api.S
         image = stored.image if familiar_image(without_digest(stored.image)) == container.image else container.image
         container = replace(container, image=image, pull_options=container.pull_options or stored.pull_options)
         task = replace(task, container=_keep_fields(container, stored, _container_meaning))
-    return _keep_fields(
-        replace(wanted, task=_keep_fields(task, present.task, normalize_task_spec)), present, docker_form
-    )
+    return _keep_fields(replace(wanted, task=_keep_fields(task, present.task, _task_meaning)), present, docker_form)
 
 
 def _keep_fields[V: api.Value](wanted: V, present: V, meaning: Callable[[V], V]) -> V:
@@ -88,8 +86,14 @@ def _container_form(container: api.ContainerSpec) -> api.ContainerSpec:
     )
 
 
+def _task_meaning(task: api.TaskSpec) -> api.TaskSpec:
+    return replace(normalize_task_spec(task), container=task.container and _container_meaning(task.container))
+
+
 def _container_meaning(container: api.ContainerSpec) -> api.ContainerSpec:
-    return normalize_task_spec(api.TaskSpec(container=container)).container or container
+    """`init: false` replaces no task, but is stored, because it overrides an Engine's `init: true` in new tasks."""
+    normalized = normalize_task_spec(api.TaskSpec(container=container)).container or container
+    return replace(normalized, init=container.init)
 
 
 def _mount_form(mount: api.Mount) -> api.Mount:

@@ -266,6 +266,7 @@ def test_a_service_of_an_earlier_version_changes_only_where_its_file_does(ground
         "task.restart.delay": lambda _: 0,
         "task.networks": lambda _: (host, replace(default, aliases=("web",))),
         "task.container.pull_options": lambda _: PullOptions("login"),
+        "task.container.init": lambda _: False,
         "task.container.privileges.no_new_privileges": lambda _: True,
     }.items():
         updated = keep_equal_parts(change_field(service.spec, path, change), earlier)

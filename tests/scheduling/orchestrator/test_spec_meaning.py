@@ -92,6 +92,7 @@ SAME = {
     "registry": (PLAIN, container(image="docker.io/library/app")),
     "registry with digest": (container(image=f"app:1{DIGEST}"), container(image=f"docker.io/library/app:1{DIGEST}")),
     "grace period": (PLAIN, container(stop_grace_period=10 * api.SECOND)),
+    "no init": (PLAIN, container(init=False)),
     "empty DNS": (PLAIN, dns()),
     "empty privileges": (PLAIN, container(privileges=api.Privileges())),
     "empty SELinux": (PLAIN, container(privileges=api.Privileges(selinux_context=api.SELinuxContext()))),
@@ -140,7 +141,7 @@ CONTAINER_VALUES = {
     "user": "0",
     "groups": ("0",),
     "privileges": api.Privileges(no_new_privileges=True),
-    "init": False,
+    "init": True,
     "tty": True,
     "open_stdin": True,
     "read_only": True,
@@ -167,6 +168,7 @@ DIFFERENT = {
         name: (PLAIN, container(healthcheck=api.HealthConfig(**{name: 1})))
         for name in ("interval", "timeout", "retries", "start_period", "start_interval")
     },
+    "init turned off": (container(init=True), container(init=False)),
     "force": (PLAIN, task(force_update=1)),
     "digest": (PLAIN, container(image=f"app:latest{DIGEST}")),
     "other registry": (PLAIN, container(image="example.com/library/app")),
