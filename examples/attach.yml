@@ -7,6 +7,7 @@ services:
     image: ${SWARMLAB_IMAGE:-swarmlab}
     command: ["--auto", "--strategy", "rebalance"]
     hostname: "{{.Node.Hostname}}"  # Commands show where it runs.
+    stop_grace_period: 90s  # It waits up to a minute for moves and deployments.
     volumes:
       - /var/run/docker.sock:/var/run/docker.sock
       - state:/state  # Settings, pauses and halts are in the config swarmlab-state.

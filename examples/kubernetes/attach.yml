@@ -19,6 +19,7 @@ spec:
       annotations: {swarmlab.rebalance: never}  # It opens gates, so it must not get one itself.
     spec:
       serviceAccountName: swarmlab
+      terminationGracePeriodSeconds: 90  # It waits up to a minute for moves.
       securityContext: {runAsNonRoot: true, runAsUser: 65534, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: swarmlab

@@ -53,7 +53,8 @@ from swarmlab.serving.shared_state import STATE_FILE, SharedState, StateObject
 
 #: How long the end of the process waits for moves under way. The next start ends those that are left.
 #: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.
-_FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
+FINISH_SECONDS = 60
+_FINISH_POLL_SECONDS = 0.1
 
 #: Returns the log lines of tasks.
 LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage]]
@@ -245,7 +246,7 @@ class AttachedCluster(StackedContext):
     async def _finish_moves(self) -> None:
         """Let the moves under way end, so that nothing of them is left in the cluster."""
         self.core.stop_moves()
-        for _ in range(_FINISH_POLLS):
+        for _ in range(round(FINISH_SECONDS / _FINISH_POLL_SECONDS)):
             if not self._has_work():
                 return
             await asyncio.sleep(_FINISH_POLL_SECONDS)
