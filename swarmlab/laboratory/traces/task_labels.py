@@ -24,7 +24,7 @@ _RESERVED = "swarmlab."
 def check_label_key(key: str) -> str:
     """Return the key of a task label. Raises ValueError with the expected form."""
     if not key or key.startswith(_RESERVED):
-        raise ValueError(f"a key that is not empty and does not begin with {_RESERVED}")
+        raise ValueError(f"a key that is not empty and does not begin with {_RESERVED!r}")
     return key
 
 

@@ -107,7 +107,7 @@ def test_invalid_labels_in_json_are_refused(tmp_path, label_sets, codes, error):
 
 
 def test_a_table_neither_reads_a_reserved_key_nor_writes_a_separator(tmp_path):
-    with pytest.raises(api.InvalidSpec, match="no label that begins with swarmlab"):
+    with pytest.raises(api.InvalidSpec, match=r"without the prefix 'swarmlab\.'.*invalid=skip to go on without task_labels"):
         read(tmp_path, "arrival,cpus,task_labels\n0,1,a=b\n1,1,swarmlab.priority=3")
     trace = read(tmp_path, "arrival,lifetime,cpus,tier\n0,5,1,a|b\n1,5,1,c", "?class=tier")
     with pytest.raises(api.InvalidSpec, match=r"'class' = 'a\|b', wanted: a name that ends in .json"):
@@ -134,7 +134,7 @@ def test_transforms_keep_each_label_with_its_task(tmp_path, rest, wanted):
 @pytest.mark.parametrize(
     ("step", "error"),
     [
-        ("select:qso=LS", "no task has the label 'qso'; did you mean 'qos'?, wanted: one of qos"),
+        ("select:qso=LS", "no task has the label 'qso', wanted: one of qos; did you mean 'qos'?"),
         ("select:qos=LS,ls", "no task has qos=ls, wanted: one of BE, Burstable, LS"),
         ("classify:qos= | select:qos=LS", "wanted: a workload with labels"),
         ("inflate:5 | jobs | select:swarmlab.job=x", "19, 20 and 5 more"),
@@ -142,13 +142,56 @@ def test_transforms_keep_each_label_with_its_task(tmp_path, rest, wanted):
         ("select:qos=LS,team=a", "wanted: one KEY=VALUE"),
         ("classify:qos", "wanted: one KEY=VALUE"),
         ("classify:a=b,c=d", "wanted: one KEY=VALUE"),
-        ("classify:swarmlab.gang=true", "does not begin with swarmlab."),
-        ("classify:team=", "no task label 'team' can be removed"),
+        ("classify:swarmlab.gang=true", "does not begin with 'swarmlab.'"),
+        ("classify:team=", "no task label 'team' can be removed, wanted: one of qos, or a value"),
+        ("classify:qos= | classify:qos=", "can be removed, wanted: a value"),
     ],
 )
 def test_errors_list_what_exists(tmp_path, step, error):
     with pytest.raises(api.InvalidSpec, match=re.escape(error)):
         read(tmp_path, CLASSES, f" | {step}")
+
+
+@pytest.mark.parametrize(("other", "wanted"), [("c", "one of c"), ("c,d", "a label with other values")])
+def test_a_value_with_a_comma_is_not_offered(tmp_path, other, wanted):
+    with pytest.raises(api.InvalidSpec, match=f"wanted: {wanted}; a comma separates values, so rename 'a,b'"):
+        read(tmp_path, f'arrival,cpus,class\n0,1,"a,b"\n1,1,"{other}"', " | select:class=a,b")
+
+
+@pytest.mark.parametrize("header", ["class", "job_type", "task_labels"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "arrival,lifetime,{}\n0,10,k=a\n1,10,k=b",
+        "arrival,lifetime,memory,{}\n0,10,1GiB,k=a\n1,10,1GiB,k=b",
+        "job,arrival,lifetime,{}\n1,0,10,k=a\n2,1,10,k=b",
+        "pid,burst,{}\n1,10,k=a\n2,20,k=b",
+    ],
+)
+def test_a_label_column_gives_the_tasks_that_an_unknown_column_gives(tmp_path, header, text):
+    labeled, plain = read(tmp_path, text.format(header)), read(tmp_path, text.format("color"))
+    assert all(list_labels(labeled))
+    assert (labeled.kinds, labeled.jobs) == (plain.kinds, plain.jobs)
+    assert labeled.lifetime.tolist() == plain.lifetime.tolist()
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("arrival,lifetime,qos\n0,10,a\n1,10,b", "no task requests anything"),
+        ("cpus,memory,class\n1,1GiB,1\n2,1GiB,2", "no column has run times"),
+    ],
+)
+def test_a_label_column_does_not_hide_a_missing_column(tmp_path, text, error):
+    with pytest.raises(api.InvalidSpec, match=error):
+        read(tmp_path, text)
+
+
+def test_free_text_in_task_labels_is_ignored_with_a_note(tmp_path):
+    trace = read(tmp_path, "arrival,lifetime,cpus,task_labels\n0,10,1,gold\n1,10,1,cat")
+    assert list_labels(trace) == [{}, {}]
+    assert "task_labels is not used: it has 'gold'" in str(trace.about["notes"])
+    assert list_labels(read(tmp_path, "arrival,cpus,task_labels\n0,1,a=b\n1,1,NULL")) == [{"a": "b"}, {}]
 
 
 def test_replicas_have_the_labels_of_their_service(tmp_path):

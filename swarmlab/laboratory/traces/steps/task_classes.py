@@ -45,12 +45,23 @@ def select_tasks(trace: Trace, settings: Mapping[str, Any], _: PortableRandom) -
     if not values:
         keys = {name for labels in label_sets for name in labels}
         known = f"one of {_list_names(keys)}" if keys else f"a workload with labels, such as from classify:{key}=VALUE"
-        raise api.InvalidSpec(f"select: no task has the label {key!r}{suggest_names(key, [*keys])}, wanted: {known}")
+        hint = suggest_names(key, sorted(keys))
+        raise api.InvalidSpec(f"select: no task has the label {key!r}, wanted: {known}{hint}")
     for value in wanted:
         if value not in values:
-            raise api.InvalidSpec(f"select: no task has {key}={value}, wanted: one of {_list_names(values)}")
+            raise api.InvalidSpec(f"select: no task has {key}={value}, {_describe_values(values)}")
     is_wanted = np.array([labels.get(key) in wanted for labels in label_sets])
     return with_columns(trace, tasks=is_wanted[codes])
+
+
+def _describe_values(values: set[str]) -> str:
+    """Return which values `select` accepts, and why it accepts no others."""
+    with_comma = {value for value in values if "," in value}
+    plain = values - with_comma
+    wanted = f"wanted: one of {_list_names(plain)}" if plain else "wanted: a label with other values"
+    if not with_comma:
+        return wanted
+    return f"{wanted}; a comma separates values, so rename {min(with_comma)!r} in the input to select it"
 
 
 def _list_all_labels(trace: Trace) -> tuple[NDArray[np.intp], list[dict[str, str]]]:
@@ -79,7 +90,9 @@ def classify_tasks(trace: Trace, settings: Mapping[str, Any], _: PortableRandom)
     key, value = settings["label"]
     if value:
         return with_columns(trace, label_sets=[{key: value, **labels} for labels in trace.label_sets])
-    if not any(key in labels for labels in trace.label_sets):
-        raise api.InvalidSpec(f"classify: no task label {key!r} can be removed, wanted: a value, as in {key}=BE")
+    keys = {name for labels in trace.label_sets for name in labels}
+    if key not in keys:
+        known = f"one of {_list_names(keys)}, or " if keys else ""
+        raise api.InvalidSpec(f"classify: no task label {key!r} can be removed, wanted: {known}a value, as in {key}=BE")
     others = [{name: text for name, text in labels.items() if name != key} for labels in trace.label_sets]
     return with_columns(trace, label_sets=others)

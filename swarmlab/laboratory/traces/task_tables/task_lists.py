@@ -40,6 +40,8 @@ _CPU_DEMAND = re.compile("(cpu|core)s?(required|needed)")
 _NO_MATRIX = "a task has one run time, so a matrix with one for each machine or stage cannot be simulated"
 #: A first number that is at least this, and counts the others, is no coincidence.
 _LEAST_COUNT = 10
+#: The columns that mark a table as a trace. Lists have classes of tasks, too, so those count as unknown columns.
+_TRACE_COLUMNS = TASK_NAMES.keys() - {"class", "task_labels"}
 
 
 def complete_tasks(table: TextTable) -> bool:
@@ -124,7 +126,7 @@ def _is_list(table: TextTable, *, has_sizes: bool) -> bool:
     has_run_times = "lifetime" in table and "lifetime" in table.headers
     if "arrival" not in columns or (has_run_times and "lifetime" not in columns):
         return True
-    known = {*TASK_NAMES, "", "batch", "service", "constraints", "max_replicas", "labels"}
+    known = {*_TRACE_COLUMNS, "", "batch", "service", "constraints", "max_replicas", "labels"}
     if "dependencies" in table:
         known |= {"id", "task_id", "task"}
     return not has_sizes and not known.issuperset(columns)
@@ -174,7 +176,7 @@ def _find_spare_columns(table: TextTable) -> list[str]:
     return [
         column
         for column, header in table.unused_columns.items()
-        if column not in (*TASK_NAMES, "name", "batch", "max_replicas")
+        if column not in (*_TRACE_COLUMNS, "name", "batch", "max_replicas")
         and not column.endswith("(ignored)")
         and not ROW_ID.fullmatch(squeeze(header))
         and any(cell[:1].isdecimal() for cell in table.peek(column)[:10])

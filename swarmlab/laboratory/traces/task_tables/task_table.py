@@ -64,7 +64,7 @@ SIZES = ("cpus", "memory", "generic")
 #: Prefix of a second column of a size, with its own unit: what a job held. A row has a cell in one of the two.
 HELD = "held:"
 TIME_WANTED = "seconds or a duration such as 10m, at most 100 years"
-_TASK_LABELS_WANTED = "LABEL=VALUE separated by |, and no label that begins with swarmlab."
+_TASK_LABELS_WANTED = "LABEL=VALUE separated by |, without the prefix 'swarmlab.'"
 #: Formats of a user's own tables and logs. Public ones have known flaws, which their users cannot correct.
 _OWN_FORMATS = ("csv", "slurm", "pbs")
 #: With more names, they are those of single jobs, not of kinds.
@@ -113,7 +113,8 @@ def read_tasks(
     limits = table.numbers("max_replicas", 0, 10**9, empty=0, whole=True).astype(np.int64)
     constraints_of = table.read("constraints", _parts, "constraints separated by |", ())
     labels_of = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
-    given = table.read("task_labels", _read_task_labels, _TASK_LABELS_WANTED, ()) if is_csv else []
+    if is_csv:
+        table.drop_unreadable("task_labels", lambda cell, _: _read_task_labels(cell), _TASK_LABELS_WANTED)
     check_request_unit(table, lifetime)
     jobs, job, at = read_jobs(table, times, lifetime, job_keys)
     if split == NODES:
@@ -121,17 +122,18 @@ def read_tasks(
         limits[(limits == 0) & (np.array(nodes) > 1) & (job != NO_JOB)] = 1
     columns = [table.texts("service"), names, sizes, nodes, constraints_of, limits.tolist(), labels_of]
     columns.append(_read_images(table, columns, job))
-    task_labels = _add_class_columns(table, given, job) if is_csv else to_label_pairs(label_columns or {})
     batches = table.texts("batch")
     lifetime = cut_at_requests(table, lifetime, jobs, job)
     if held := np.count_nonzero((np.minimum(at, times.eligible) > times.submitted) & table.good):
         what = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"
         table.remark(f"{what}: {held:,}", NoteCode.USUAL_INPUT)
     hosts = _read_hosts(table, at) if is_csv and not jobs else []
+    # Labels are read last, so that a table with labels and without sizes is refused like any other.
+    unused = ", ".join(table.unused_columns.values())
+    task_labels = _read_label_columns(table, job) if is_csv else to_label_pairs(label_columns or {})
     note_unused_columns(table)
     table.report()
-    if table.unused_columns and not has_sizes:
-        unused = ", ".join(table.unused_columns.values())
+    if unused and not has_sizes:
         raise api.InvalidSpec(
             f"{table.path}: no task requests anything; columns not used: {unused[:200]}; "
             f"wanted: cpus, memory or gpu, or their names as in csv:{table.path}?cpus=COLUMN; cpus==1 gives each one"
@@ -198,11 +200,13 @@ def read_tasks(
 
 
 def _read_task_labels(cell: str) -> LabelPairs:
-    return tuple((check_label_key(key), value) for key, value in read_labels(cell))
+    pairs = () if cell.lower() in EMPTY else read_labels(cell)
+    return tuple((check_label_key(key), value) for key, value in pairs)
 
 
-def _add_class_columns(table: TextTable, given: Sequence[LabelPairs], job: NDArray[np.int32]) -> Sequence[LabelPairs]:
-    """Return the task labels of each row: those of the columns `class` and `qos`, unless `given` has these keys."""
+def _read_label_columns(table: TextTable, job: NDArray[np.int32]) -> Sequence[LabelPairs]:
+    """Return the task labels of each row. Those in `task_labels` replace those of the columns `class` and `qos`."""
+    given = table.read("task_labels", _read_task_labels, _TASK_LABELS_WANTED, ())
     columns = {"class": table.texts("class")} if "class" in table else {}
     if QOS in table and (job == NO_JOB).any():  # A job has its QOS in its details.
         columns[QOS] = [cell if of == NO_JOB else "" for cell, of in zip(table.texts(QOS), job.tolist(), strict=True)]
