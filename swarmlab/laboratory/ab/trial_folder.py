@@ -23,8 +23,11 @@ from swarmlab.laboratory.experiment.execution.results import (
     RUN_COLUMNS,
     RUN_FILES,
     ResultTable,
+    TableColumns,
     load,
+    read_head,
     read_rows,
+    require_own_tables,
     save,
     write_rows,
 )
@@ -37,7 +40,10 @@ from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_
 RUNS, JOBS = "runs.csv", "jobs.csv"
 _PLACEMENTS = "placements.csv"
 #: As `RUN_COLUMNS`.
-TRIAL_COLUMNS = {RUNS: [*KEYS, "folder"], JOBS: [*KEYS, *RUN_COLUMNS[JOBS]]}
+TRIAL_COLUMNS = {
+    RUNS: TableColumns((*KEYS, "folder"), ("title",)),
+    JOBS: TableColumns((*KEYS, *RUN_COLUMNS[JOBS].required), RUN_COLUMNS[JOBS].optional),
+}
 TRIAL_COLUMNS |= {file: RUN_COLUMNS[file] for file in LAYOUTS}
 #: Most characters of an arm's name in that of its folder.
 _NAME = 60
@@ -97,6 +103,8 @@ class TrialFolder:
         for path in (self._directory / file for file in LAYOUTS):
             if path.exists() and (self._directory / MANIFEST).exists():
                 raise api.StateError(f"{path} is a result of `sim run` and would be lost, wanted: another directory")
+        for folder in sorted({file.parent for file in self.list_outputs()} - {self._directory}):
+            require_own_tables(folder, RUN_COLUMNS)
         if not (self._directory / RUNS).exists():
             self._write_runs()
 
@@ -113,7 +121,7 @@ class TrialFolder:
         try:
             for file in (JOBS, *LAYOUTS):
                 (self._directory / file).unlink(missing_ok=True)
-            write_rows(self._directory / RUNS, (*TRIAL_COLUMNS[RUNS], "title"), rows)
+            write_rows(self._directory / RUNS, (*TRIAL_COLUMNS[RUNS].required, *TRIAL_COLUMNS[RUNS].optional), rows)
         except OSError as error:
             raise api.StateError(f"{self._directory}: cannot write the results: {error.strerror}") from error
 
@@ -138,6 +146,13 @@ class TrialFolder:
                         text.detach()
         except OSError as error:
             raise api.StateError(f"{directory}: cannot write the results: {error.strerror}") from error
+
+
+def refuse_trial_directory(directory: Path) -> None:
+    """Raise StateError if a directory has an A/B test, whose tables a single run would replace."""
+    path = directory / RUNS
+    if path.is_file() and set(TRIAL_COLUMNS[RUNS].required) <= set(read_head(path) or ()):
+        raise api.StateError(f"{directory} has the results of `ab`, which would be lost, wanted: another directory")
 
 
 def _to_placements(reasons: RunReasons | None) -> ResultTable:

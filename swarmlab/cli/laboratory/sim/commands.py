@@ -26,6 +26,7 @@ from swarmlab.framework.output_files import OutputTarget, open_output
 from swarmlab.framework.output_lock import lock_directories, make_output_directory
 
 if TYPE_CHECKING:
+    from swarmlab.laboratory.experiment.execution.results import TableColumns
     from swarmlab.laboratory.experiment.players.player import RunObserver
     from swarmlab.laboratory.experiment.runs import Run, RunResult
     from swarmlab.sim import Regret, ScenarioResult
@@ -49,6 +50,10 @@ def run(options: argparse.Namespace) -> int:
     check_move_settings(runs[0])
     if options.start:
         _require_placement(runs[0])
+    if options.results:
+        from swarmlab.laboratory.ab.trial_folder import refuse_trial_directory
+
+        refuse_trial_directory(Path(options.results))
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
     _check_outputs(options, runs[0], directory)
     start, end_state = time.monotonic(), EndState(options.explain)
@@ -221,7 +226,7 @@ def _export(options: argparse.Namespace, runs: Sequence[Run]) -> MetricsExport |
     return MetricsExport(options, name, [" ".join(filter(None, words)) for words in arms])
 
 
-def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) -> Path | None:
+def results_directory(text: str | None, columns: Mapping[str, TableColumns]) -> Path | None:
     """Create the folder of --output for these tables before a long run, and return it; None without the flag."""
     from swarmlab.laboratory.experiment.execution.results import require_own_tables
 

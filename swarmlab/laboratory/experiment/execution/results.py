@@ -27,7 +27,7 @@ from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -40,7 +40,7 @@ from swarmlab.framework.compressed_files import COMPRESSIONS, split_compression
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.framework.output_files import OutputGroup, OutputTarget, open_output, write_together
 from swarmlab.framework.output_lock import make_output_directory
-from swarmlab.laboratory.experiment.period_tables import LAYOUTS, PRIVATE, RunKey, unpack_csv
+from swarmlab.laboratory.experiment.period_tables import LABEL, LAYOUTS, PRIVATE, RESOURCE, RunKey, unpack_csv
 from swarmlab.laboratory.experiment.runs import ArmAims, JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.laboratory.traces.files.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.laboratory.traces.files.directories import UnreadableFile, expand_glob, is_glob, list_files
@@ -50,6 +50,22 @@ from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.hosting.discovery.file_import import read_sources
 from swarmlab.plugin.hosting.discovery.loading import is_file, split_spec
 from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
+
+
+class TableColumns(NamedTuple):
+    """The columns by which a table of results differs from a table of the user."""
+
+    #: Those that the results of each version have, and those that only some have.
+    required: Sequence[str]
+    optional: Sequence[str] = ()
+    #: Beginnings of the columns that depend on the run.
+    prefixes: tuple[str, ...] = ()
+
+    def matches(self, head: Sequence[str]) -> bool:
+        """Return whether a header has all required columns, and no foreign one."""
+        others = set(head).difference(self.required, self.optional)
+        return set(self.required) <= set(head) and all(name.startswith(self.prefixes) for name in others)
+
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
 #: Not "nodes.csv": users keep their cluster under that name, also beside the results of earlier versions.
@@ -62,9 +78,12 @@ _TABLES: tuple[tuple[str, str, Any], ...] = (
     ("nodes", _NODE_IDS, RunNode),
     ("classes", "job_classes.csv", JobClassResult),
 )
-#: {file: the columns that it has in the results of each version}
-RUN_COLUMNS = {file: [name for name in row._fields if name not in row._field_defaults] for _, file, row in _TABLES}
-RUN_COLUMNS |= {file: list(layout.columns) for file, layout in LAYOUTS.items()}
+#: {file: its columns}
+RUN_COLUMNS = {
+    file: TableColumns([name for name in row._fields if name not in row._field_defaults], list(row._field_defaults))
+    for _, file, row in _TABLES
+}
+RUN_COLUMNS |= {file: TableColumns(layout.columns, prefixes=(RESOURCE, LABEL)) for file, layout in LAYOUTS.items()}
 #: All files that `save` writes or removes.
 _DECISION_FILES = tuple(DECISIONS + suffix for suffix in ("", *COMPRESSIONS))
 RUN_FILES = (MANIFEST, METRICS, SERIES, HEAT, *_DECISION_FILES, *RUN_COLUMNS)
@@ -112,18 +131,25 @@ def _to_shared_fields(source: Manifest | RunResult) -> dict[str, Any]:
     return {name: getattr(source, name) for name in Manifest.__struct_fields__ if name in RunResult.__struct_fields__}
 
 
-def require_own_tables(directory: Path, columns: Mapping[str, Sequence[str]]) -> None:
-    """Raise StateError if one of these files lacks its columns. It is then the user's, and results would replace it."""
+def read_head(path: Path) -> list[str] | None:
+    """Return the header of a table that results may replace; None if it is missing or empty. Raises StateError."""
+    try:
+        with path.open(encoding="utf-8-sig", errors="replace") as file:
+            return next(csv.reader(io.StringIO(file.read(LARGE))), None)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error
+    except csv.Error:  # No table of results has such a long cell.
+        return []
+
+
+def require_own_tables(directory: Path, columns: Mapping[str, TableColumns]) -> None:
+    """Raise StateError if one of these files has other columns. It is then the user's, and results would replace it."""
     for name, wanted in columns.items():
         path = directory / name
-        try:
-            with path.open(encoding="utf-8-sig", errors="replace") as file:
-                head = file.readline(LARGE)
-        except FileNotFoundError:
-            continue
-        except OSError as error:
-            raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error
-        if head and not set(wanted) <= set(head.strip().split(",")):
+        head = read_head(path)
+        if head is not None and not wanted.matches(head):
             raise api.StateError(f"{path} is not a result of such a run and would be lost, wanted: another directory")
 
 
