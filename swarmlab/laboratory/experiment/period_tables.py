@@ -52,7 +52,7 @@ TASKS = TableLayout(
     (
         *("task", "predecessor", "job", "slot", "node"),
         *("arrival_seconds", "placed_seconds", "start_seconds", "end_seconds", "release_seconds"),
-        *("arrival_cause", "end_cause"),
+        *("pending_seconds", "arrival_cause", "end_cause"),
     ),
     ("service", "mode", "cpus", "memory"),
 )

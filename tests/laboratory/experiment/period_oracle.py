@@ -31,6 +31,7 @@ class Stay(NamedTuple):
     start: float
     end: float
     release: float
+    pending: float
     arrival_cause: str
     end_cause: str
     size: dict[str, float]
@@ -63,7 +64,7 @@ def _to_size(row: dict[str, str]) -> dict[str, float]:
 
 def read_stays(directory: Path) -> list[Stay]:
     texts = "task", "predecessor", "job", "service", "mode", "slot", "node", "arrival_cause", "end_cause"
-    times = "arrival", "placed", "start", "end", "release"
+    times = "arrival", "placed", "start", "end", "release", "pending"
     return [
         Stay(
             **{name: row[name] for name in texts},
@@ -207,6 +208,15 @@ def _compute_percentile(values: list[float], percent: int) -> float:
 
 def compute_pending_times(stays: list[Stay]) -> dict[str, float]:
     waits = [min(stay.placed, stay.end) - stay.arrival for stay in stays if stay.arrival_cause != "move"]
+    return _to_pending_metrics(waits)
+
+
+def read_pending_times(stays: list[Stay]) -> dict[str, float]:
+    """Return the same metrics from the column `pending_seconds`."""
+    return _to_pending_metrics([stay.pending for stay in stays if stay.pending != NEVER])
+
+
+def _to_pending_metrics(waits: list[float]) -> dict[str, float]:
     return {f"pending_seconds_p{percent}": _compute_percentile(waits, percent) for percent in (50, 90, 99)}
 
 
@@ -247,6 +257,24 @@ def compute_job_metrics(stays: list[Stay], periods: list[NodePeriod]) -> dict[st
         "slowdown_mean": fmean(slowdowns),
         "makespan_seconds": max(stay.end for stay in stays) - min(arrivals.values()),
         "preemptions": len({(stay.job, stay.placed, stay.end) for stay in stays if stay.end_cause == "preempted"}),
+    }
+
+
+def compute_completions(stays: list[Stay]) -> dict[str, float]:
+    """Return the metrics of tasks outside services and jobs. Each task arrives alone, and has to finish."""
+    by_name = {stay.task: stay for stay in stays}
+    spans = []
+    for last in stays:
+        if last.end_cause == "finished":
+            first = last
+            while first.predecessor:
+                first = by_name[first.predecessor]
+            spans.append((first.arrival, last.end))
+    completions = [end - arrival for arrival, end in spans]
+    return {
+        "completion_seconds_mean": fmean(completions),
+        "completion_seconds_p99": _compute_percentile(completions, 99),
+        "makespan_seconds": max(end for _, end in spans) - min(arrival for arrival, _ in spans),
     }
 
 

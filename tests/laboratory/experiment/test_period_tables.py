@@ -77,6 +77,37 @@ def test_the_rows_of_a_backlog():
     ]
 
 
+@pytest.mark.parametrize("cluster", ["1x2cpu/8GiB", "2x1cpu/8GiB"])
+@pytest.mark.parametrize(
+    ("text", "horizon", "wanted"),
+    [
+        ("job,arrival,lifetime,cpus,count\na,0,50,1,2\nhuge,1,5,9,1\nb,2,5,1,1\n", 0, [0, 0, 48, None]),
+        ("job,arrival,lifetime,cpus,count\na,0,50,1,2\nb,2,5,1,1\n", "20s", [0, 0, 18]),
+        ("job,arrival,lifetime,cpus,count,cancel_after\na,0,50,1,2,\nb,2,5,1,1,10\n", 0, [0, 0, None]),
+        ("arrival,lifetime,cpus\n0,50,1\n0,60,1\n2,5,1\n", 0, [0, 0, 48]),
+    ],
+    ids=["rejected", "horizon", "cancelled", "tasks"],
+)
+def test_pending_seconds_are_those_of_the_metrics(text, horizon, wanted, cluster):
+    result = play_table(text, cluster, **({"horizon": horizon} if horizon else {}))
+    assert [wait for [wait] in select(result.task_periods, "pending_seconds")] == wanted
+    assert result.metrics["pending_seconds_p99"] == max(wait or 0 for wait in wanted)
+
+
+def test_a_task_that_never_starts_is_pending_until_its_last_chance():
+    result = play_table("arrival,lifetime,cpus,count\n0,,1,1\n0,500,1,1\n2,5,2,1\n", "1x2cpu/8GiB")
+    [row] = [row for row in result.task_periods if row["node"] is None]
+    assert row["pending_seconds"] == result.metrics["pending_seconds_p99"] < row["end_seconds"] - 2
+
+
+def test_a_start_delay_is_pending_time():
+    Path("delay.py").write_text(
+        "from swarmlab.plugin import hookimpl\n\n@hookimpl\ndef swarmlab_start_delay():\n    return 7\n"
+    )
+    result = play_table("arrival,lifetime,cpus\n1,10,1\n", "1x2cpu/8GiB", plugins="./delay.py")
+    assert result.task_periods[0]["pending_seconds"] == result.metrics["pending_seconds_p99"] == 7
+
+
 def test_jobs_that_never_enter_the_cluster_have_rows():
     head = "job,arrival,lifetime,cpus,dependencies,cancel_after\n"
     result = play_table(head + "a,0,50,2,,\nhuge,1,5,9,,\nafter,2,5,1,huge,\nhasty,3,5,1,,10\n", "1x2cpu/8GiB")
@@ -113,6 +144,7 @@ def test_a_move_and_a_new_replica_in_a_freed_slot():
         ("new", "run_ended"),
         ("new", "scaled_down"),
     ]
+    assert [row["arrival_cause"] for row in result.task_periods if row["pending_seconds"] is None] == ["move"]
 
 
 def test_a_job_that_loses_one_of_its_nodes():
@@ -141,7 +173,7 @@ def test_a_global_task_restarts_on_its_node_after_a_sleep():
         "restart",
         first["task"],
     )
-    assert second["start_seconds"] == 520
+    assert (second["start_seconds"], second["pending_seconds"]) == (520, None)
     assert [row["state"] for row in result.node_periods][:4] == ["ready", "off", "booting", "ready"]
 
 
@@ -254,6 +286,43 @@ def test_a_table_of_the_user_stays(command, table):
     own.write_text("node,start_seconds\na,1\n")
     assert "would be lost" in command("--output=.").err
     assert own.read_text() == "node,start_seconds\na,1\n"
+
+
+@pytest.mark.parametrize(
+    ("command", "file"),
+    [
+        (run_sim, "task_periods.csv"),
+        (run_sim, "node_ids.csv"),
+        (run_ab, "node_periods.csv"),
+        (run_ab, "runs.csv"),
+        (run_ab, "spread/seed-1/task_periods.csv"),
+    ],
+)
+def test_a_table_with_a_column_of_the_user_stays(command, file):
+    command("--output=results")
+    path = Path("results", file)
+    pd.read_csv(path).assign(note="mine").to_csv(path, index=False)
+    assert f"{path} is not a result of such a run and would be lost" in command("--output=results").err
+    assert "mine" in path.read_text()
+
+
+def test_tables_with_labels_and_resources_are_replaced():
+    Path("nodes.csv").write_text('name,cpus,memory,gpu,labels\nn,2,8GiB,1,"a,b=c"\n')
+    assert [run_sim("--output=results", cluster="nodes.csv").code for _ in range(2)] == [0, 0]
+
+
+def test_a_single_run_keeps_the_tables_of_an_ab_test():
+    run_ab("--jobs=1", "--output=results")
+    wanted = Path("results/task_periods.csv").read_text()
+    assert "has the results of `ab`, which would be lost" in run_sim("--output=results").err
+    assert Path("results/task_periods.csv").read_text() == wanted
+    assert run_ab("--jobs=1", "--output=results", "--resume").code == 0
+
+
+@pytest.mark.parametrize("text", ["run,score\n", "x" * 200_000], ids=["table", "long"])
+def test_a_single_run_ignores_the_runs_csv_of_a_user(text):
+    Path("runs.csv").write_text(text)
+    assert run_sim("--output=.").code == 0
 
 
 def test_an_ab_test_keeps_the_tables_of_a_single_run():

@@ -157,6 +157,7 @@ class RecomputedRun:
         }
         assert recomputed.keys() & self.metrics.keys() >= {*ALWAYS, *wanted, *further}
         assert_agreement(self.metrics, recomputed, "in metrics.csv")
+        assert_agreement(self.metrics, oracle.read_pending_times(self.stays), "from pending_seconds")
 
     def require(self, *events):
         """Fail unless the run has these causes of a task's end and these states of a node, and a backlog."""
@@ -208,6 +209,20 @@ def test_nodes_that_no_workload_may_use(seed):
     settled = sorted(period for period in run.periods if period.end > 10)
     flags = [[period.is_usable for period in settled if period.node == f"n{number}"] for number in range(3)]
     assert flags == [[False], [False, True, False], [True]]
+
+
+@pytest.mark.search(1)
+@pytest.mark.parametrize(
+    "cluster", ["6x16cpu/64GiB + 2x32cpu/128GiB", "1x4cpu/64GiB + 1x8cpu/64GiB"], ids=["idle", "backlog"]
+)
+def test_tasks_that_outlast_the_simulation(cluster, seed):
+    flags = ["--workload=poisson:rate=10/m,tasks=60,cpu=choice:1:2", f"--cluster={cluster}"]
+    run = RecomputedRun(flags, "spread", seed)
+    run.check((), **oracle.compute_completions(run.stays))
+    last_end = max(stay.end for stay in run.stays)
+    assert last_end > run.ends["starts"]
+    assert {stay.end_cause for stay in run.stays} == {"finished"}
+    assert {period.end for period in run.periods} == {last_end}
 
 
 def test_a_node_that_a_stack_never_may_use_has_one_period():

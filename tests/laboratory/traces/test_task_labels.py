@@ -107,7 +107,9 @@ def test_invalid_labels_in_json_are_refused(tmp_path, label_sets, codes, error):
 
 
 def test_a_table_neither_reads_a_reserved_key_nor_writes_a_separator(tmp_path):
-    with pytest.raises(api.InvalidSpec, match=r"without the prefix 'swarmlab\.'.*invalid=skip to go on without task_labels"):
+    with pytest.raises(
+        api.InvalidSpec, match=r"without the prefix 'swarmlab\.'.*invalid=skip to go on without task_labels"
+    ):
         read(tmp_path, "arrival,cpus,task_labels\n0,1,a=b\n1,1,swarmlab.priority=3")
     trace = read(tmp_path, "arrival,lifetime,cpus,tier\n0,5,1,a|b\n1,5,1,c", "?class=tier")
     with pytest.raises(api.InvalidSpec, match=r"'class' = 'a\|b', wanted: a name that ends in .json"):

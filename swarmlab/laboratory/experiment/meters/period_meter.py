@@ -1,6 +1,6 @@
 """Records each stay of a task on a node, and each period in which a node is unchanged."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,6 +12,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import power_state
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.meters.meter import Meter
+from swarmlab.laboratory.experiment.meters.task_meter import find_last_chance
 from swarmlab.laboratory.experiment.meters.task_periods import TaskPeriods, to_cells
 from swarmlab.laboratory.experiment.period_tables import NODES, TASKS, Cells, TablePacker
 from swarmlab.laboratory.experiment.runs import RunResult
@@ -56,6 +57,8 @@ class PeriodMeter(Meter):
         self._open: dict[api.NodeId, tuple[int, _NodeRow]] = {}
         self._unusable = frozenset[api.NodeId]()
         self._has_sampled = False
+        #: Returns {running task: the instant at which it will finish}.
+        self.list_planned_ends: Callable[[], Mapping[api.TaskId, int]] = dict
         for node in cluster.view.nodes():
             self._update_node(node, has_power=True)
 
@@ -65,7 +68,7 @@ class PeriodMeter(Meter):
                 if type(node := change.object) is not api.Node:
                     continue
                 if change.kind is api.ChangeKind.REMOVED:
-                    self._end_period(node.id)
+                    self._end_period(node.id, self._cluster.elapsed)
                 else:
                     self._update_node(node, has_power=self._has_power(node.id))
         self._tasks.on_commit(event)
@@ -105,22 +108,28 @@ class PeriodMeter(Meter):
             self._begin_period(node.id, row)
 
     def _begin_period(self, node_id: api.NodeId, row: _NodeRow) -> None:
-        self._end_period(node_id)
+        self._end_period(node_id, self._cluster.elapsed)
         self._open[node_id] = self._cluster.elapsed, row
 
-    def _end_period(self, node_id: api.NodeId) -> None:
+    def _end_period(self, node_id: api.NodeId, end: int) -> None:
         if node_id not in self._open:
             return
         start, (name, state, has_failed, is_usable, cells) = self._open.pop(node_id)
-        end = self._cluster.elapsed
         if start < end:
             line = to_csv_line((name, start / api.SECOND, end / api.SECOND, state, has_failed, is_usable))
             self._packer.add(line, tuple(cells.items()), dict)
 
     def finish(self, result: RunResult) -> RunResult:
+        """Add the tables. A run stops when nothing can delay its tasks any more, so their planned ends are final."""
+        events = self._cluster.events
+        is_cut = bool(result.run.horizon) or result.done < 1
+        ends = {} if is_cut else self.list_planned_ends()
+        last_end = max([events.now, *ends.values()])
         for node_id in list(self._open):
-            self._end_period(node_id)
-        return replace(result, packed_tables={TASKS.file: self._tasks.finish(), NODES.file: self._packer.finish()})
+            self._end_period(node_id, last_end - events.start)
+        self._tasks.finish_tasks(ends)
+        tasks = self._tasks.finish(events.start + find_last_chance(result))
+        return replace(result, packed_tables={TASKS.file: tasks, NODES.file: self._packer.finish()})
 
 
 def _name_state(node: api.Node) -> str:

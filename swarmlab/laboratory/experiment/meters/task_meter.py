@@ -26,6 +26,11 @@ _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, 
 _CREATED, _UPDATED = api.ChangeKind.CREATED, api.ChangeKind.UPDATED
 
 
+def find_last_chance(result: RunResult) -> int:
+    """Return the time of the run until which a task that never starts has waited."""
+    return max(result.ends[Period.AVERAGES], result.ends[Period.STARTS] - SETTLED)
+
+
 class TaskMeter(Meter):
     """Counters that are updated with each commit of a run."""
 
@@ -141,8 +146,7 @@ class TaskMeter(Meter):
 
     def finish(self, result: RunResult) -> RunResult:
         view, end, restarts, moves = self._ended
-        last_chance = self._cluster.events.start + result.ends[self.period] - SETTLED
-        metrics = self.read(view.tasks(), end, max(end, last_chance))
+        metrics = self.read(view.tasks(), end, self._cluster.events.start + find_last_chance(result))
         metrics |= {"restarts": restarts, "moves": moves - self._warmup_moves}
         metrics["disruption"] = (metrics["moves"] + restarts) / max(metrics["placed"], 1.0)
         return result.with_metrics(metrics)

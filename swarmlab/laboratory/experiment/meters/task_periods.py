@@ -55,6 +55,8 @@ class TaskStay:
     end_cause: str = ""
     #: Whether its machine has failed under it.
     is_cut: bool = False
+    #: When its wait ended without a node, if the pending times count that wait.
+    waited_until: int | None = None
 
 
 class TaskPeriods:
@@ -69,6 +71,7 @@ class TaskPeriods:
         #: {(name of the service or kind, labels of the task itself): properties of the last such task}
         self._properties: dict[tuple[object, ...], _Properties] = {}
         self._node_cells: dict[api.NodeId, str] = {}
+        self._has_start_delays = bool(cluster.host.hooks.start_delays)
 
     def on_commit(self, event: Committed) -> None:
         """Follow the changes of tasks, and the losses of nodes."""
@@ -95,11 +98,17 @@ class TaskPeriods:
             if (stay := self._open.get(task.id)) is not None and stay.placed is not None:
                 stay.is_cut = True
 
-    def finish(self) -> PackedTable:
-        """End the open rows now, and return the table."""
+    def finish_tasks(self, ends: Mapping[api.TaskId, int]) -> None:
+        """Write the rows of running tasks that finish at these later instants."""
+        for name, end in ends.items():
+            self.write(self._open.pop(name), end, "finished")
+
+    def finish(self, last_chance: int) -> PackedTable:
+        """End the open rows now, and return the table. A task that is still pending has waited until `last_chance`."""
         now = self._events.now
         for name in list(self._open):
             stay, task = self._open.pop(name), self._cluster.view.task(name)
+            stay.waited_until = stay.end if stay.end_cause else last_chance
             if task is None or not is_excluded(task):
                 self.write(stay, now, "rejected" if task and self.is_rejected(task, stay) else "run_ended")
         return self._packer.finish()
@@ -143,9 +152,23 @@ class TaskPeriods:
         job = stay.job and to_csv_cell(stay.job)
         line = (
             f"{stay.task},{stay.predecessor},{job},{stay.slot},{stay.node},{arrival},{placed},{start},{end},{release},"
-            f"{stay.arrival_cause},{stay.end_cause or cause}"
+            f"{self._to_pending_cell(stay, now)},{stay.arrival_cause},{stay.end_cause or cause}"
         )
         self._packer.add(line, stay.properties, _to_shared_cells)
+
+    def _to_pending_cell(self, stay: TaskStay, now: int) -> str:
+        """Return the seconds that the metrics of pending times count for a task; empty if they do not count it."""
+        if stay.arrival_cause in ("move", "restart"):
+            return ""
+        end = stay.end if stay.end_cause else now
+        if stay.placed is None:
+            is_withdrawn = stay.waited_until is None and stay.properties.cells["mode"] != "standalone"
+            until = end if is_withdrawn else stay.waited_until
+        elif self._has_start_delays:
+            until = end if stay.start is None else stay.start
+        else:
+            until = stay.placed
+        return "" if until is None or until < stay.arrival else repr((until - stay.arrival) / 1e9)
 
     # --- commits
 

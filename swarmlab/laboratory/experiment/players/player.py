@@ -145,10 +145,12 @@ def create_player(
     host.scaling_platform = "" if prepared.profile is SWARMLAB else prepared.profile.title
     metrics = RunMetrics(run, cluster, prepared.specs, counts, prepared.end, on_sample)
     cluster.subscribe(metrics.on_commit)
+    periods = None
     if run.period_tables:  # Most runs can save this import.
         from swarmlab.laboratory.experiment.players.trace_periods import follow_cluster
 
-        metrics.add(follow_cluster(prepared, cluster, spool))
+        periods = follow_cluster(prepared, cluster, spool)
+        metrics.add(periods)
     _apply_profile(prepared.profile, cluster, metrics)
     if has_meter and host.hooks.powers:  # Most runs can save this import.
         from swarmlab.laboratory.experiment.power.power_controller import PowerController
@@ -169,6 +171,8 @@ def create_player(
         run.preemption_cost,
         run.checkpoint,
     )
+    if periods is not None:
+        periods.list_planned_ends = player.list_planned_ends
     if prepared.started:
         player.start_tasks(prepared.started)
         metrics.tasks.add_placements([(cluster.events.start, cluster.events.start)] * cluster.view.count(api.Task))

@@ -56,13 +56,13 @@ class TracePeriods(TaskPeriods):
             return stay.placed is None and task.service_annotations.name in self._rejected_kinds
         return stay.placed is None and self._prepared.rejected.item(task_number(task.id))
 
-    def finish(self) -> PackedTable:
+    def finish(self, last_chance: int) -> PackedTable:
         trace, prepared = self._trace, self._prepared
         for number in np.flatnonzero(self._is_unseen & (trace.at <= self._cluster.elapsed)).tolist():
             arrival = self._events.start + trace.at.item(number)
             cause = "rejected" if prepared.rejected[number] else "never_eligible"
             self.write(self.begin(self._to_task(number, f"t{number:09}"), arrival), arrival, cause)
-        return super().finish()
+        return super().finish(last_chance)
 
     def _to_task(self, number: int, name: str) -> api.Task:
         trace = self._trace
@@ -102,14 +102,15 @@ class PoolPeriods(TracePeriods):
         self._running[job] = self._begin_job(job, since)
         self.on_stop(job, now, "resized")
 
-    def finish(self) -> PackedTable:
+    def finish(self, last_chance: int) -> PackedTable:
         now = self._events.now
         for job in list(self._running):
             self.on_stop(job, now, "run_ended")
         for job, since in self._pool.waiting.items():
             for stay in self._begin_job(job, since):
+                stay.waited_until = last_chance
                 self.write(stay, now, "run_ended")
-        return super().finish()
+        return super().finish(last_chance)
 
     def _begin_job(self, job: int, since: int) -> list[TaskStay]:
         """Return the rows of the present tasks of a job, with the ids that `ElasticTracePlayer` gives them."""

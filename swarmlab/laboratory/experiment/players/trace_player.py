@@ -135,6 +135,10 @@ class TracePlayer:
         """Time of the last commit that changed a task."""
         return self._control_plane.last_change
 
+    def list_planned_ends(self) -> Mapping[api.TaskId, int]:
+        """Return {running task without a service: the instant at which its lifetime ends}."""
+        return self._end_of
+
     def describe_decision(self) -> str:
         """Return the time of the run, and the tasks that wait."""
         return describe_waiting(self._control_plane)
