@@ -92,7 +92,8 @@ def _task_meaning(task: api.TaskSpec) -> api.TaskSpec:
 
 def _container_meaning(container: api.ContainerSpec) -> api.ContainerSpec:
     """`init: false` replaces no task, but is stored, because it overrides an Engine's `init: true` in new tasks."""
-    normalized = normalize_task_spec(api.TaskSpec(container=container)).container or container
+    normalized = normalize_task_spec(api.TaskSpec(container=container)).container
+    assert normalized is not None, "the task has a container"
     return replace(normalized, init=container.init)
 
 

@@ -384,7 +384,7 @@ class Rollout:
 
 def _is_unplaced(slot: Sequence[api.Task]) -> bool:
     live = [task for task in slot if is_live(task)]
-    return bool(live) and all(is_unschedulable(task) or is_excluded(task) for task in live)
+    return bool(live) and all(map(is_unschedulable, live))
 
 
 def _has_succeeded(task: api.Task) -> bool:

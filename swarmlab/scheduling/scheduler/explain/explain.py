@@ -319,8 +319,9 @@ def _start_delay(task: api.Task, view: SchedulerView) -> str:
     if at <= view.now:
         return ""
     if find_delay_end(task, slot, view.snapshot) > view.now:
-        delay = api.format_duration(api.restart_policy(task.spec).delay or api.Duration(0))
-        return f"starts at {_format_time(at)}, after the restart delay of its service ({delay})"
+        delay = api.restart_policy(task.spec).delay
+        assert delay is not None, "the default is inserted"
+        return f"starts at {_format_time(at)}, after the restart delay of its service ({api.format_duration(delay)})"
     return f"starts when the task before it in its slot has stopped, at {_format_time(at)} at the latest"
 
 
