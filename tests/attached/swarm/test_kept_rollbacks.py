@@ -84,9 +84,16 @@ def test_a_restart_at_any_time_of_the_deployment_keeps_its_rollback(seed: int) -
 
 
 @pytest.mark.parametrize(
-    ("update", "is_older", "halts"), [("completed", False, False), ("paused", False, True), ("updating", True, True)]
+    ("update", "detail", "halts"),
+    [
+        ("completed", "", False),
+        ("paused", "", True),
+        ("updating", "older", True),
+        ("updating", "no start time", True),
+        ("completed", "rejected", True),
+    ],
 )
-def test_a_restart_takes_no_update_of_a_global_service_for_harm(update: str, is_older: bool, halts: bool) -> None:
+def test_a_restart_takes_no_update_of_a_global_service_for_harm(update: str, detail: str, halts: bool) -> None:
     """The stack has also replaced a global task on a node of the move. An older or paused update would not have."""
     shop = _Shop()
     begin = shop.swarm.now
@@ -94,8 +101,14 @@ def test_a_restart_takes_no_update_of_a_global_service_for_harm(update: str, is_
     shop.deploy("v2")
     shop.attached.run(60)
     agent = shop.swarm.services[shop.swarm.create_global("agent", update)]
-    if is_older:
+    if detail == "older":
         agent["UpdateStatus"]["StartedAt"] = format_time(api.Instant(begin - api.MINUTE))
+    if detail == "no start time":
+        del agent["UpdateStatus"]["StartedAt"]
+    if detail == "rejected":  # No update rejects a task.
+        agent["Spec"]["TaskTemplate"] = agent["PreviousSpec"]["TaskTemplate"] | {
+            "Placement": {"Constraints": ["node.id!=a"]}
+        }
     shop.swarm.change_node("a")
     shop.restart()
     shop.swarm.roll_back("shop")

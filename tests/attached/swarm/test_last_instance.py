@@ -15,6 +15,7 @@ from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig
 from swarmlab.attached.swarm.reading import ServiceReading
 from swarmlab.attached.swarm.spec_edits import has_remains
 from swarmlab.attached.swarm.temporary_specs import to_probe_spec
+from swarmlab.attached.swarm.unsafe_rollbacks import describe_held_rollback, describe_unfinished_move
 from swarmlab.edges.grpc.client import Client
 
 LOST = "service web: it was deployed during a move, and 'docker service rollback' no longer undoes that"
@@ -154,3 +155,13 @@ async def test_a_warning_names_a_removed_service_by_its_id(tmp_path: Path) -> No
     async with model_engine(tmp_path, SwarmKitModel("a")) as address, _attach(tmp_path / "state", address) as attach:
         attach.event_log.record("mover", "rollback-lost", {"service": "x7q", "why": "it has moved"})
     assert list(attach.list_rollback_warnings()) == ["service x7q: it has moved"]
+
+
+def test_a_global_service_is_not_told_to_scale() -> None:
+    service = api.Service(spec=api.ServiceSpec(annotations=api.Annotations("web"), global_=api.GlobalService()))
+    assert describe_held_rollback(service).remedy == f"to roll back, run {ROLL_BACK}; or start 'swarmlab attach'"
+
+
+def test_only_a_paused_update_needs_a_deployment_before_doctor() -> None:
+    service = api.Service(update_status=api.UpdateStatus(state=api.UpdateState.UPDATING))
+    assert describe_unfinished_move(service).remedy == "run 'swarmlab doctor'"

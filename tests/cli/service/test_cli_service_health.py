@@ -79,6 +79,23 @@ def test_ends_of_replaced_tasks_are_no_loop(state: TaskState, lifetime: int, is_
     assert bool(_texts(RUNS[0], _task(2, 10, TaskState.RUNNING), *ended)) == is_loop
 
 
+@pytest.mark.parametrize(
+    ("version", "image", "is_loop"),
+    [(1, "old", False), (1, "app:latest", True), (2, "old", True), (None, "old", True)],
+    ids=["earlier version", "other spelling", "present version", "no version"],
+)
+def test_only_failures_of_an_earlier_version_are_no_loop(version: int | None, image: str, is_loop: bool) -> None:
+    def to_spec(image: str) -> api.TaskSpec:
+        return api.TaskSpec(container=api.ContainerSpec(image=image))
+
+    service = replace(WEB, spec=replace(WEB.spec, task=to_spec("app")), spec_version=api.Version(2))
+    slot = [
+        replace(task, spec=to_spec(image), spec_version=version and api.Version(version))
+        for task in (_task(2, 5, TaskState.RUNNING), *FAILS)
+    ]
+    assert bool(_texts(RUNS[0], *slot, service=service)) is is_loop
+
+
 def test_a_node_that_returns_twice_is_no_loop() -> None:
     """Its task is replaced elsewhere, it reports the end, and a move brings the slot back."""
     tasks = [RUNS[0], _task(2, 10, TaskState.RUNNING)]

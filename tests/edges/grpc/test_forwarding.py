@@ -31,6 +31,7 @@ from swarmlab.api import (
     SessionMessage,
     SessionRequest,
     TaskSpec,
+    TooLarge,
     seconds,
 )
 from swarmlab.api.proto import control_pb2
@@ -349,7 +350,12 @@ async def test_only_a_read_without_a_response_is_repeated(short_path, monkeypatc
 
 @pytest.mark.parametrize(
     ("error", "is_repeated"),
-    [(ProposalDropped("handed over"), True), (NotLeader(), True), (ProposalUnknown("the lead was lost"), False)],
+    [
+        (ProposalDropped("handed over"), True),
+        (NotLeader(), True),
+        (ProposalUnknown("the lead was lost"), False),
+        (TooLarge("the config is too large"), False),
+    ],
 )
 async def test_a_write_is_repeated_only_if_it_has_changed_nothing(three, monkeypatch, error, is_repeated):
     """A leader of 0.13.0 fails the writes that arrive during a handover."""
@@ -373,6 +379,11 @@ async def test_a_write_is_repeated_only_if_it_has_changed_nothing(three, monkeyp
     with nullcontext() if is_repeated else pytest.raises(AbortedCall):
         await forwarded.unary_unary(request, context)
     assert attempts == ([leader, other] if is_repeated else [leader])
+
+
+def test_a_write_is_not_repeated_after_an_error_without_a_text():
+    error = grpc.aio.AioRpcError(grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.aio.Metadata(), grpc.aio.Metadata())
+    assert not forwarding._reached_no_leader(f"{V1}.Control/CreateConfig", error)
 
 
 async def test_a_stop_waits_for_an_open_write(three):

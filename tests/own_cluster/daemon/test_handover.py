@@ -9,6 +9,7 @@ from own_cluster.daemon.swarm_harness import SwarmHarness, a_service
 
 from swarmlab import api
 from swarmlab.control_plane.node import member_lifecycle
+from swarmlab.control_plane.node.replica import Replica
 from swarmlab.own_cluster.daemon import daemon
 
 MANAGER = api.NodeRole.MANAGER
@@ -39,6 +40,62 @@ async def test_a_join_does_not_end_before_the_manager_votes(tmp_path: Path, monk
             assert not joining.done()
         await joining
         assert len(leader.voters) == 2
+
+
+async def add_learner(swarm: SwarmHarness, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Join a manager that never gets its vote."""
+    monkeypatch.setattr(swarm.manager(swarm.leader).replica._changes, "promote_learners", lambda _: None)
+    monkeypatch.setattr(daemon, "READY_SECONDS", 0)
+    with pytest.raises(api.Precondition, match="timeout was reached before node joined"):
+        await swarm.join(name, MANAGER)
+    await swarm.until(lambda: swarm.is_manager(name) and swarm.manager(name).replica.leader, "the learner follows")
+    await swarm.processes[name].member.session_opened.wait()
+
+
+async def test_a_learner_says_what_it_lacks_and_no_quorum_needs_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        await start_managers(swarm, "m2")
+        await add_learner(swarm, "m3", monkeypatch)
+        learner = swarm.processes["m3"]
+        with pytest.raises(api.Precondition, match="it has no vote yet among the managers"):
+            await learner._wait_ready()
+        for name in ("m1", "m2"):
+            await swarm.kill(name)
+        await swarm.until(lambda: swarm.manager("m3").replica.leader is None, "m3 has no leader")
+        with pytest.raises(api.Precondition, match="no leader among the managers"):
+            await learner._wait_ready()
+        await learner.leave(force=True)
+        assert learner.state is api.DaemonState.INACTIVE
+
+
+async def test_the_only_voter_can_leave_its_silent_learner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        process = await swarm.init("m1")
+        await add_learner(swarm, "m2", monkeypatch)
+        await swarm.kill("m2")
+        monkeypatch.setattr(member_lifecycle, "LEAVE_ATTEMPTS", 1)
+        with pytest.raises(api.StateError, match="this node is out of the swarm"):
+            await process.leave(force=True)
+        assert process.state is api.DaemonState.INACTIVE
+
+
+async def test_a_removal_counts_although_its_answer_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        await start_managers(swarm, "m2")
+        [name] = set(swarm.processes) - {swarm.leader}
+        lifecycle = swarm.processes[name].member.lifecycle
+        request_removal = lifecycle._request_removal
+
+        async def lose_the_answer(replica: Replica) -> Exception:
+            await request_removal(replica)
+            await swarm.until(lambda: replica.status().removed, "the replica is removed")
+            return api.ProposalUnknown("the connection was closed")
+
+        monkeypatch.setattr(lifecycle, "_request_removal", lose_the_answer)
+        await swarm.processes[name].leave(force=True)
+        assert lifecycle.has_left_group
 
 
 async def test_the_leader_of_two_hands_over_before_it_leaves(tmp_path: Path) -> None:
@@ -148,3 +205,24 @@ async def test_a_stopping_manager_is_no_worker(tmp_path: Path, monkeypatch: pyte
             assert (await client.node_process()).role is MANAGER
         may_end.set()
         await stopping
+
+
+async def test_a_worker_says_so_also_while_it_stops(tmp_path: Path) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        await swarm.init("m1")
+        worker = await swarm.join("w1")
+        async with swarm.client("w1") as client:
+            with pytest.raises(api.Precondition, match="Worker nodes can't"):
+                await client.create_service(a_service())
+            await worker.lifecycle.stop_member()
+            with pytest.raises(api.Precondition, match="Worker nodes can't"):
+                await client.create_service(a_service())
+
+
+async def test_a_manager_that_has_left_the_group_says_so(tmp_path: Path) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        await start_managers(swarm, "m2")
+        assert await swarm.processes["m2"].member.lifecycle.leave() == ""
+        async with swarm.client("m2") as client:
+            with pytest.raises(api.Precondition, match="not a swarm manager now: it leaves the swarm"):
+                await client.create_service(a_service())

@@ -222,6 +222,14 @@ def test_a_dirty_slot_is_renewed(order: UpdateOrder, expected: list[str]) -> Non
     assert done(replace_tasks(KEY, [a_task("a", image="v1")], a_context(order=order), random.Random(1))) == expected
 
 
+@pytest.mark.parametrize(
+    ("state", "expected"), [(TaskState.PENDING, ["a>SHUTDOWN", "+READY"]), (TaskState.RUNNING, ["+RUNNING"])]
+)
+def test_start_first_stops_a_pending_task_but_none_on_a_lost_node(state: TaskState, expected: list[str]) -> None:
+    slot = [a_task("a", state, image="v1", node="lost")]
+    assert done(replace_tasks(KEY, slot, a_context(order=UpdateOrder.START_FIRST), random.Random(1))) == expected
+
+
 def test_a_slot_that_is_clean_or_under_way_is_not_renewed() -> None:
     slot = [a_task("a", image="v1"), a_task("b", TaskState.PENDING)]
     assert replace_tasks(KEY, slot, a_context(), random.Random(1)) == ()

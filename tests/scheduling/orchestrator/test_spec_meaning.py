@@ -9,6 +9,7 @@ from updated_service import change, images, state, with_service
 
 from swarmlab import api
 from swarmlab.framework.store import EMPTY, Snapshot, apply
+from swarmlab.scheduling.facts.comparable_specs import is_same_task_spec
 from swarmlab.scheduling.facts.data_nodes import FOLLOWS_DOCKER
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
 from swarmlab.scheduling.orchestrator.slots import DirtyCheck
@@ -228,6 +229,16 @@ def test_the_order_of_ports_matters_to_a_process(engine: str, expected: bool) ->
     view = to_view(replace(a_node("n1"), description=description))
     assert is_replaced(ports(80, 90), ports(90, 80), view, "n1") is expected
     assert not is_replaced(PLAIN, ports(), view, "n1")
+
+
+def test_a_node_without_a_description_runs_no_processes() -> None:
+    assert not is_replaced(ports(80, 90), ports(90, 80), to_view(replace(a_node("n1"), description=None)), "n1")
+
+
+def test_two_spellings_are_the_same_task_spec_except_in_docker() -> None:
+    one, other = (spec.task for spec in SAME["tag"])
+    assert [is_same_task_spec(one, other, view) for view in (OWN, STOCK_SWARM)] == [True, False]
+    assert not is_same_task_spec(one, container(image="other").task, OWN)
 
 
 def test_another_spelling_during_an_update_keeps_its_delay() -> None:
