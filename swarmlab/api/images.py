@@ -8,6 +8,8 @@ PULL_LABEL = "swarmlab.pull"
 PULL_VARIABLE = "SWARMLAB_PULL"
 DOCKER_HUB = "docker.io"
 _ID = re.compile(r"(sha256:)?[0-9a-f]{64}")
+#: An Engine also accepts the start of an id. Shorter ones than docker shows are taken for names, such as `cafe`.
+_SHORT_ID = re.compile(r"[0-9a-f]{12,}")
 _HUB_PREFIX = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/(?=[^/]+$))?")
 
 #: Image of a simulated task whose workload names none.
@@ -38,8 +40,12 @@ def has_tag(image: str) -> bool:
 
 def registry_of(image: str) -> str:
     """Return the host of the reference's registry."""
+    return image.partition("/")[0] if _starts_with_host(image) else DOCKER_HUB
+
+
+def _starts_with_host(image: str) -> bool:
     first, slash, _ = image.partition("/")
-    return first if slash and ("." in first or ":" in first or first == "localhost") else DOCKER_HUB
+    return bool(slash) and ("." in first or ":" in first or first == "localhost")
 
 
 def without_digest(image: str) -> str:
@@ -50,4 +56,15 @@ def without_digest(image: str) -> str:
 def familiar_image(name: str) -> str:
     """Return an image name as docker shows it: `nginx:latest` for `docker.io/library/nginx`."""
     short = _HUB_PREFIX.sub("", name, count=1)
+    if short != name and _starts_with_host(short):
+        # Without the prefix, `docker.io/localhost/app` would name another registry.
+        short = f"{DOCKER_HUB}/{short}"
     return short if not short or has_tag(short) or is_image_id(short) else f"{short}:latest"
+
+
+def normalize_image(image: str) -> str:
+    """Return one form for all spellings of a reference, for comparisons."""
+    name, at, digest = image.partition("@")
+    if not at and _SHORT_ID.fullmatch(name):
+        return image
+    return f"{familiar_image(name)}{at}{digest}"

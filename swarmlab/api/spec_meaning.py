@@ -15,7 +15,7 @@ from msgspec.structs import astuple, replace
 
 from swarmlab import api
 from swarmlab.api.defaults import with_defaults
-from swarmlab.api.images import familiar_image
+from swarmlab.api.images import normalize_image
 
 
 def normalize_spec(spec: api.ServiceSpec, find_network_id: Callable[[str], str] = str) -> api.ServiceSpec:
@@ -50,7 +50,7 @@ def _normalize_container(container: api.ContainerSpec) -> api.ContainerSpec:
     last_ulimits = {ulimit.name: ulimit for ulimit in container.ulimits}
     return replace(
         container,
-        image=familiar_image(container.image),
+        image=normalize_image(container.image),
         env=tuple(sorted(container.env, key=lambda variable: variable.partition("=")[0])),
         groups=_to_sorted_set(container.groups),
         privileges=container.privileges and _normalize_privileges(container.privileges),

@@ -30,6 +30,7 @@ OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
         ("ghcr.io/library/app", "ghcr.io/library/app:latest", "ghcr.io"),
         ("localhost/app", "localhost/app:latest", "localhost"),
         ("registry:5000/app", "registry:5000/app:latest", "registry:5000"),
+        ("docker.io/localhost/app", "docker.io/localhost/app:latest", "docker.io"),
         ("app.v2:1", "app.v2:1", "docker.io"),
         (f"nginx@{OLD}", f"nginx@{OLD}", "docker.io"),
         ("1" * 64, "1" * 64, "docker.io"),
@@ -39,6 +40,28 @@ OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 )
 def test_the_short_name_and_the_registry_of_an_image(image, familiar, registry):
     assert (images.familiar_image(image), images.registry_of(image)) == (familiar, registry)
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "is_same"),
+    [
+        ("app", "docker.io/library/app:latest", True),
+        ("cafe", "cafe:latest", True),
+        (f"app@{OLD}", f"library/app:latest@{OLD}", True),
+        (f"host:5000/app@{OLD}", f"host:5000/app:latest@{OLD}", True),
+        (f"{'a' * 12}@{OLD}", f"{'a' * 12}:latest@{OLD}", True),
+        ("index.docker.io/localhost/app", "docker.io/localhost/app", True),
+        (f"app@{OLD}", f"app@{NEW}", False),
+        (f"app@{OLD}", "app", False),
+        ("localhost/app", "docker.io/localhost/app", False),
+        ("ghcr.io/app", "docker.io/ghcr.io/app", False),
+        ("docker.io/app", "docker.io/docker.io/app", False),
+        ("a" * 12, f"{'a' * 12}:latest", False),
+        ("a" * 64, f"{'a' * 64}:latest", False),
+    ],
+)
+def test_which_references_mean_the_same_image(one, other, is_same):
+    assert (images.normalize_image(one) == images.normalize_image(other)) is is_same
 
 
 class FakeEngine:
