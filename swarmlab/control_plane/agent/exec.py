@@ -36,6 +36,10 @@ class StartRefused(api.ExecutorError):
     """The runtime has refused a START for good, before the program ran."""
 
 
+class NotPrepared(api.ExecutorError):
+    """A START has found nothing of the task on the node, and has started nothing."""
+
+
 class Execute(Effect, frozen=True):
     """Run `operation` for a task. The executor answers with one `Executed`.
 

@@ -9,6 +9,9 @@ A test compares this diagram with `TRANSITIONS`:
 
 ASSIGNED, ACCEPTED and READY are pauses: the task leaves them only while its desired state is higher. If START or WAIT
 fails without an exit code, something may still run: it is terminated before the task becomes FAILED.
+
+A task may be READY for a long restart delay, and its node may lose what was prepared. If its first START finds nothing,
+the task is prepared again while it is STARTING.
 """
 
 from collections.abc import Callable
@@ -23,6 +26,7 @@ from swarmlab.control_plane.agent.exec import (
     Execute,
     Executed,
     Interrupt,
+    NotPrepared,
     Persist,
     StartRefused,
     TaskRecord,
@@ -85,6 +89,7 @@ _FAILED = (
 TRANSITIONS = _FORWARD + _STOPPED + _FAILED
 
 _NEXT = {transition.start: transition for transition in _FORWARD}
+_PREPARE_AGAIN = Transition(_S.STARTING, _S.STARTING, ControllerOperation.PREPARE)
 _STOP = {transition.start: transition for transition in _STOPPED}
 _ENDS = {state: frozenset(transition.end for transition in TRANSITIONS if transition.start is state) for state in _NEXT}
 
@@ -121,6 +126,9 @@ class TaskMachine:
         self._terminating = False
         #: Error of the task while its remains are being terminated.
         self._failure: api.ExecutorError | None = None
+        #: No START can have run its program, so another preparation cannot make the program run twice.
+        self._is_unstarted = self.status.state < api.TaskState.STARTING
+        self._must_prepare_again = False
         #: Whether something of it may be on the node.
         self._made = status.state >= api.TaskState.PREPARING
         self._unsaved = not kept
@@ -166,7 +174,12 @@ class TaskMachine:
         if event.operation is not self.in_hand:
             return False
         cancelled, self._interrupted, self.in_hand = self._interrupted, False, None
-        if event.error is None:
+        is_first_start = self._is_unstarted and event.operation is ControllerOperation.START
+        if is_first_start:
+            self._is_unstarted = False
+        if is_first_start and isinstance(event.error, NotPrepared):
+            self._must_prepare_again = True
+        elif event.error is None:
             self._attempts = 0
             self._succeeded(event, now)
         elif not event.error.temporary:
@@ -206,7 +219,7 @@ class TaskMachine:
         return f"retry/{self.task.id}"
 
     def _next_transition(self) -> Transition | None:
-        """Return the next transition; None if the task stays. One that ends in its own start removes the task."""
+        """Return the next transition; None if the task stays. An ended task has one only for its removal."""
         state = self.status.state
         if state > api.TaskState.RUNNING:
             return (
@@ -221,7 +234,7 @@ class TaskMachine:
             return None
         if state is api.TaskState.READY and (self.has_predecessor or self.held):
             return None
-        transition = _NEXT[state]
+        transition = _PREPARE_AGAIN if self._must_prepare_again else _NEXT[state]
         if self.held and transition.operation in (ControllerOperation.PREPARE, ControllerOperation.START):
             return None
         return transition
@@ -236,6 +249,8 @@ class TaskMachine:
         match event.operation:
             case ControllerOperation.REMOVE:
                 self.gone = True
+            case ControllerOperation.PREPARE if self._must_prepare_again:
+                self._must_prepare_again = False
             case ControllerOperation.TERMINATE if self._failure is not None:
                 self._become(api.TaskState.FAILED, "", now, event, self._failure)
             case ControllerOperation.SHUTDOWN | ControllerOperation.TERMINATE:

@@ -2,6 +2,7 @@
 
 from itertools import pairwise
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -26,6 +27,7 @@ from swarmlab.control_plane.agent.exec import (
     Execute,
     Executed,
     Interrupt,
+    NotPrepared,
     Persist,
     TaskRecord,
 )
@@ -79,6 +81,29 @@ def test_a_state_of_a_later_manager_counts_as_the_one_below() -> None:
     assert a_machine(TaskState(400)).status.state is S.READY
     assert a_machine(TaskState(100)).status.state is S.ASSIGNED
     assert a_machine(TaskState(700)).status.state == 700
+
+
+@pytest.mark.parametrize(
+    ("state", "errors", "operations", "end"),
+    [
+        (S.READY, [NotPrepared("lost"), None, None], "start prepare start wait", S.RUNNING),
+        (S.READY, [NotPrepared("lost"), None, NotPrepared("lost"), None], "start prepare start terminate", S.FAILED),
+        (S.READY, [NotPrepared("lost"), ExecutorError("no image")], "start prepare", S.FAILED),
+        (S.READY, [ExecutorError("refused"), None], "start terminate", S.FAILED),
+        (S.STARTING, [NotPrepared("lost"), None], "start terminate", S.FAILED),
+    ],
+)
+def test_a_lost_preparation_is_repeated_once_unless_the_task_may_have_run(
+    state: TaskState, errors: list[ExecutorError | None], operations: str, end: TaskState
+) -> None:
+    machine, now = a_machine(state), Instant(5)
+    effects = machine.advance(now)
+    for error in errors:
+        assert machine.in_hand is not None
+        machine.on_executed(Executed(machine.task.id, machine.in_hand, error), now)
+        effects += machine.advance(now)
+    assert [effect.operation.value for effect in effects if isinstance(effect, Execute)] == operations.split()
+    assert machine.status.state is end
 
 
 def test_addresses_of_a_running_task_are_stored_and_reported_once() -> None:

@@ -13,7 +13,14 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.defaults import may_finish
 from swarmlab.api.objects import task_name
-from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, StartRefused, TaskLogLine
+from swarmlab.control_plane.agent.exec import (
+    Dependencies,
+    LogOptions,
+    NotPrepared,
+    RuntimeStatus,
+    StartRefused,
+    TaskLogLine,
+)
 from swarmlab.edges.docker.address import EngineAddress
 from swarmlab.edges.docker.engine import Engine
 from swarmlab.edges.docker.errors import EngineApiError
@@ -136,10 +143,11 @@ class DockerController:
 
     async def start(self) -> None:
         """Start the container, at most once, and wait until it is healthy if it has a health check."""
-        if not self._is_new:
+        # During a restart delay, `docker container prune` may have removed the container.
+        if not self._is_new or self._task.not_before is not None:
             inspected = await self._inspect()
             if inspected is None:
-                raise api.ExecutorError(f"not prepared on this node: no such container: {self._name}")
+                raise NotPrepared(f"not prepared on this node: no such container: {self._name}")
             if inspected["State"]["Status"] != "created":
                 await self._wait_healthy()
                 return

@@ -9,7 +9,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.defaults import may_finish
-from swarmlab.control_plane.agent.exec import Dependencies, LogOptions, RuntimeStatus, StartRefused, TaskLogLine
+from swarmlab.control_plane.agent.exec import (
+    Dependencies,
+    LogOptions,
+    NotPrepared,
+    RuntimeStatus,
+    StartRefused,
+    TaskLogLine,
+)
 from swarmlab.edges.directories import PASSABLE, create_directory
 from swarmlab.own_cluster.executors.container_spec import container_of
 from swarmlab.own_cluster.executors.process.child_process import LaunchSpec, signal_number
@@ -50,7 +57,7 @@ class ProcessController:
         """Start the process, at most once, and wait until it is healthy if it has a health check."""
         process = self._process
         if process.record is None:
-            raise api.ExecutorError("not prepared on this node")
+            raise NotPrepared("not prepared on this node")
         if not process.started:
             launch = self._launch(process, process.record.ports)
             health = parse_health_check(container_of(self._task).healthcheck)
