@@ -70,6 +70,8 @@ class RaftCluster:
         self._silence_ticks = silence_ticks
         self._fresh_ticks = fresh_ticks
         self._last_contact: dict[RaftId, int] = {}
+        #: {learner: end of its time to start and respond}
+        self._answer_due: dict[RaftId, int] = {}
         #: Members of another history whose refusal was recorded.
         self._refused: set[RaftId] = set()
         self.restore(image)
@@ -79,8 +81,12 @@ class RaftCluster:
         self.roster: MemberList = image.roster
         self.addresses.set_roster(self.roster)
 
-    def apply(self, change: ConfigChange) -> None:
+    def apply(self, change: ConfigChange, tick: int) -> None:
         self.roster = self.roster.changed(change)
+        if change.kind is ConfigChangeKind.ADD_LEARNER:
+            self._answer_due[change.raft_id] = tick + self._silence_ticks
+        else:
+            self._answer_due.pop(change.raft_id, None)
         if change.kind is ConfigChangeKind.REMOVE:
             self.addresses.remove(change.raft_id)
             self._last_contact.pop(change.raft_id, None)
@@ -144,12 +150,14 @@ class RaftCluster:
         """Return {node: its status in the group}.
 
         Followers do not exchange messages, so only a leader can detect unreachable members. A learner that
-        responds is `UNKNOWN`, since it does not count toward the quorum yet.
+        responds is `UNKNOWN`, since it does not count toward the quorum yet. So is one that has only just joined.
         """
 
         def to_reachability(raft_id: RaftId) -> api.Reachability:
             if self.is_reachable(raft_id, tick):
                 return api.Reachability.REACHABLE if raft_id in voters else api.Reachability.UNKNOWN
+            if tick < self._answer_due.get(raft_id, 0):
+                return api.Reachability.UNKNOWN
             return api.Reachability.UNREACHABLE if leader == self._own.raft_id else api.Reachability.UNKNOWN
 
         return {

@@ -491,7 +491,7 @@ class Replica:
     def _apply_change(self, entry: LogEntry) -> None:
         if entry.data:
             change = decode_change(entry.data)
-            self._group.apply(change)
+            self._group.apply(change, self._ticks)
             fields = {"kind": change.kind.name.lower(), "raft_id": change.raft_id, "index": entry.index}
             self._record("membership", fields)
             if change.kind is ConfigChangeKind.REMOVE and change.raft_id == self.member.raft_id:

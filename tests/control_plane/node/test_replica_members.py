@@ -45,6 +45,16 @@ def test_members_join_once_and_leave_for_good() -> None:
     assert again.tasks() == ["a"]
 
 
+def test_a_new_member_has_time_to_respond_before_it_is_unreachable() -> None:
+    group = ReplicaGroup(1)
+    founder = group.leader
+    founder.replica.join(NodeId("m2"), "m2:2377", lambda *_: None)
+    group.until(lambda: "m2" in founder.replica.managers())
+    assert founder.replica.managers()[NodeId("m2")].reachability is Reachability.UNKNOWN
+    group.run(5)
+    assert founder.replica.managers()[NodeId("m2")].reachability is Reachability.UNREACHABLE
+
+
 def test_a_learner_without_any_entry_is_not_promoted() -> None:
     """Its vote would delay all commits until it has the snapshot.
 
