@@ -515,7 +515,7 @@ async def is_manager(client: Client, node_id: api.NodeId, name: str) -> Converge
     """Return whether the node is a reachable member of the Raft group."""
     status = (await client.get_node(node_id)).manager_status
     if status is None:
-        return ConvergenceStatus(False, f"{name}: not a manager yet")
+        return ConvergenceStatus(False, f"{name}: has not joined the managers yet")
     return ConvergenceStatus(
         status.reachability is api.Reachability.REACHABLE, f"{name}: {status.reachability.name.lower()}"
     )
@@ -525,6 +525,12 @@ async def is_worker(client: Client, node_id: api.NodeId, name: str) -> Convergen
     """Return whether the node has left the Raft group and is a worker."""
     node = await client.get_node(node_id)
     done = node.manager_status is None and node.role is api.NodeRole.WORKER
+    return ConvergenceStatus(done, f"{name}: {'a worker' if done else 'still a manager'}")
+
+
+async def is_local_worker(client: Client, name: str) -> ConvergenceStatus:
+    """Return `is_worker` for the node of the client's own daemon, which loses its access to the cluster's state."""
+    done = (await client.node_process()).role is api.NodeRole.WORKER
     return ConvergenceStatus(done, f"{name}: {'a worker' if done else 'still a manager'}")
 
 

@@ -11,6 +11,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_named, find_node, update_spec
 from swarmlab.cli.connection.convergence import (
     cluster_converged,
+    is_local_worker,
     is_manager,
     is_worker,
     node_drained,
@@ -111,9 +112,7 @@ async def _docker_columns(client: Client, nodes: Sequence[api.Node]) -> tuple[Co
     """Return the columns that only --format has: whether a node serves the socket, and the state of its certificate."""
     from swarmlab.cli.swarm.settings import nodes_certified_by
 
-    here = ""
-    with suppress(api.Unsupported):  # A cluster in one process.
-        here = (await client.node_process()).node_id
+    here = await _find_local_node_id(client)
     authority = next((cluster.root_ca for cluster in await client.list_clusters()), api.RootCA())
     root = authority.root_rotation.ca_cert if authority.root_rotation is not None else authority.ca_cert
     ready = nodes_certified_by(nodes, root) if root else frozenset()
@@ -167,32 +166,52 @@ def warn_of_expiry(nodes: Sequence[api.Node]) -> None:
 
 async def promote(options: argparse.Namespace) -> None:
     """Make nodes managers."""
-    await _change_role(options, api.NodeRole.MANAGER)
+    async with connect(options) as client:
+        nodes = dict(zip(options.names, await find_named(client, options), strict=True))
+        for word, node in nodes.items():
+            await _change_role(client, word, node, api.NodeRole.MANAGER)
+        await warn_of_policy(client)
+        for word, node in nodes.items():
+            await wait_for(client, options, is_manager, node.id, word)
 
 
 async def demote(options: argparse.Namespace) -> None:
     """Make managers workers."""
-    await _change_role(options, api.NodeRole.WORKER)
-
-
-async def _change_role(options: argparse.Namespace, role: api.NodeRole) -> None:
-    manager = role is api.NodeRole.MANAGER
     async with connect(options) as client:
         nodes = dict(zip(options.names, await find_named(client, options), strict=True))
-        for word, node in nodes.items():
-            if node.spec.desired_role is role:
-                print(f"Node {word} is already a {role.name.lower()}.")
-                continue
-            await _change_fields(client, node, desired_role=role)
-            print(
-                f"Node {word} promoted to a manager in the swarm."
-                if manager
-                else f"Manager {word} demoted in the swarm."
-            )
-        if manager:
-            await warn_of_policy(client)
-        for word, node in nodes.items():
-            await wait_for(client, options, is_manager if manager else is_worker, node.id, word)
+        local_id = await _find_local_node_id(client)
+        others = {word: node for word, node in nodes.items() if node.id != local_id}
+        for word, node in others.items():
+            await _change_role(client, word, node, api.NodeRole.WORKER)
+        for word, node in others.items():
+            await wait_for(client, options, is_worker, node.id, word)
+        # This node comes last: as a worker, it can neither demote the others nor watch them.
+        if local := next((word for word in nodes if word not in others), None):
+            await _change_role(client, local, nodes[local], api.NodeRole.WORKER)
+            await wait_for(client, options, is_local_worker, local)
+
+
+async def _find_local_node_id(client: Client) -> api.NodeId | None:
+    """Return the node whose daemon serves the client; None if the server is no daemon."""
+    try:
+        return (await client.node_process()).node_id
+    except api.Unsupported:
+        return None
+
+
+async def _change_role(client: Client, word: str, node: api.Node, role: api.NodeRole) -> None:
+    is_promotion = role is api.NodeRole.MANAGER
+    if node.spec.desired_role is not role:
+        await _change_fields(client, node, desired_role=role)
+        print(
+            f"Node {word} promoted to a manager in the swarm."
+            if is_promotion
+            else f"Manager {word} demoted in the swarm."
+        )
+    elif (node.manager_status is not None) is is_promotion:
+        print(f"Node {word} is already a {role.name.lower()}.")
+    else:
+        print(f"Node {word} is already being {'promoted' if is_promotion else 'demoted'}.")
 
 
 async def _change_fields(client: Client, node: api.Node, **changes: object) -> None:
@@ -226,9 +245,17 @@ async def update(options: argparse.Namespace) -> None:
             spec = replace(spec, desired_role=api.NodeRole[options.role.upper()])
         apart = await unconverged_services(client) if should_wait(options) else frozenset()
         apart |= await _warn_of_waits(client, node, spec=spec)
+        demotes_itself = spec.desired_role is api.NodeRole.WORKER and node.id == await _find_local_node_id(client)
+        if demotes_itself and should_wait(options) and options.availability is not None:
+            raise UsageError(
+                "as a worker, this node cannot wait for tasks; change its availability first, and then its role",
+                "swarmlab node update",
+            )
         await update_spec(client, node, spec)
         print(node.id)
-        if spec.availability is api.Availability.DRAIN:
+        if demotes_itself:
+            await wait_for(client, options, is_local_worker, api.name_of(node))
+        elif spec.availability is api.Availability.DRAIN:
             await wait_for(client, options, node_drained, node.id, api.name_of(node), apart)
         else:
             await wait_for(client, options, cluster_converged, apart)
