@@ -47,7 +47,7 @@ class TracePeriods(TaskPeriods):
 
     def begin(self, task: api.Task, arrival: int, mode: str = "standalone") -> TaskStay:
         stay = super().begin(task, arrival, mode)
-        if stay.job and not task.service_id:
+        if stay.job:
             self._is_unseen[task_number(task.id)] = False
         return stay
 
