@@ -18,6 +18,8 @@ from swarmlab.laboratory.ab.trial_folder import TrialFolder
 from swarmlab.laboratory.experiment import period_tables
 from swarmlab.laboratory.experiment.execution import results
 from swarmlab.laboratory.experiment.players import player
+from swarmlab.laboratory.experiment.runs import Interrupted, Run
+from swarmlab.laboratory.experiment.simulate import simulate
 
 TABLES = ("task_periods", "node_periods")
 TASKS, CLUSTER = "poisson:rate=1/s,tasks=12,lifetime=exponential:5s", "2x2cpu/8GiB"
@@ -106,6 +108,27 @@ def test_a_start_delay_is_pending_time():
     )
     result = play_table("arrival,lifetime,cpus\n1,10,1\n", "1x2cpu/8GiB", plugins="./delay.py")
     assert result.task_periods[0]["pending_seconds"] == result.metrics["pending_seconds_p99"] == 7
+
+
+def test_only_a_replica_that_fits_on_no_machine_is_rejected():
+    result = play_table("arrival,cpus,service\n0,2,web\n1,2,web\n2,9,huge\n", "1x2cpu/8GiB", horizon="20s")
+    assert select(result.task_periods, "service", "node", "end_cause") == [
+        ("huge", None, "rejected"),
+        ("web", "node-1", "run_ended"),
+        ("web", None, "run_ended"),
+    ]
+
+
+def test_an_interrupted_run_invents_no_ends():
+    def interrupt(_share):
+        raise KeyboardInterrupt
+
+    Path("input.csv").write_text("arrival,lifetime,cpus\n0,500,1\n400,5,1\n")
+    with pytest.raises(Interrupted) as caught:
+        simulate(Run(workload="input.csv", cluster=CLUSTER, strategy="spread", period_tables=True), progress=interrupt)
+    [row] = caught.value.outcome.task_periods
+    assert (row["start_seconds"], row["end_cause"]) == (0, "run_ended")
+    assert row["end_seconds"] < 400
 
 
 def test_jobs_that_never_enter_the_cluster_have_rows():
@@ -254,6 +277,18 @@ def test_reused_runs_have_their_tables(flags, run_cache):
     assert wanted[0].count("\n") == 1 + 4 * 12
 
 
+def test_a_comparison_finds_its_tables_from_another_directory(monkeypatch):
+    compared = compare(TASKS, CLUSTER, candidate="binpack", seeds=2, skip_estimates=True, output="python", cache=False)
+    monkeypatch.chdir("python")
+    assert len(compared.task_periods) == 4 * 12
+
+
+def test_with_a_page_all_runs_have_tables_and_the_first_ones_have_samples():
+    assert run_ab("--jobs=1", "--html=page.html", "--output=ab").code == 0
+    found = {(run.seed, run.result.run.samples, len(run.result.task_periods)) for run in load_runs("ab")}
+    assert found == {(1, True, 12), (2, False, 12)}
+
+
 def test_runs_with_other_labels_and_resources_share_one_table():
     run_ab("--jobs=1", f"--candidate-cluster={CLUSTER}/gpu=2@rack=-a", "--output=ab")
     rows = period_tables.read_table(Path("ab/node_periods.csv"))
@@ -319,7 +354,7 @@ def test_a_single_run_keeps_the_tables_of_an_ab_test():
     assert run_ab("--jobs=1", "--output=results", "--resume").code == 0
 
 
-@pytest.mark.parametrize("text", ["run,score\n", "x" * 200_000], ids=["table", "long"])
+@pytest.mark.parametrize("text", ["run,score\n", "x" * 200_000, ""], ids=["table", "long", "empty"])
 def test_a_single_run_ignores_the_runs_csv_of_a_user(text):
     Path("runs.csv").write_text(text)
     assert run_sim("--output=.").code == 0
@@ -393,6 +428,7 @@ def test_spooled_rows_take_no_memory(tmp_path):
     size, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert size < Path(table.spool).stat().st_size / 2
+    assert Path(table.spool).stat().st_size < 10_000 * 20, "the rows are compressed together"
     assert (
         sum(part.count("\n") for part in period_tables.unpack_csv(period_tables.NODES, table, ("w", "a", 0))) == 10_001
     )

@@ -5,7 +5,7 @@ import pytest
 from swarmlab.laboratory.experiment.meters.usage_meter import UsageMeter
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin.hosting.usage_history import RETENTION, UsageHistory
 
 
 @pytest.mark.parametrize("steps", ["scale:cpus=0.5", "services | usage:span=3h,every=10m"])
@@ -17,6 +17,7 @@ def test_repeated_samples_equal_computed_ones(monkeypatch, steps):
     def record(history, new):
         samples.append(new)
         append(history, new)
+        assert [one.at for one in history.samples] == [one.at for one in samples if new.at - one.at < RETENTION]
 
     def read_samples():
         samples.clear()

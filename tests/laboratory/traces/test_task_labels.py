@@ -4,14 +4,16 @@ import json
 import re
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from swarmlab import api
 from swarmlab.laboratory.traces.formats.csv_format import write_csv
 from swarmlab.laboratory.traces.formats.json_format import write_json
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.laboratory.traces.task_labels import labels_of
-from swarmlab.laboratory.traces.trace import Trace, is_service
+from swarmlab.laboratory.traces.steps.overcommit import scale_reservations
+from swarmlab.laboratory.traces.task_labels import labels_of, list_label_keys, to_label_fields
+from swarmlab.laboratory.traces.trace import Trace, is_service, with_columns
 
 DLRM = (
     "instance_sn,role,app_name,cpu_request,gpu_request,rdma_request,memory_request,max_instance_per_node,"
@@ -202,6 +204,22 @@ def test_replicas_have_the_labels_of_their_service(tmp_path):
     assert list_qos(trace) == ["LS", "LS", "BE", None]
     assert trace.about["notes"][-1].endswith("instead of their own: 1")
     assert [len(read(tmp_path, text, f" | select:qos={value}")) for value in ("LS", "BE", "own")] == [2, 1, 1]
+
+
+def test_the_keys_include_a_qos_that_only_some_jobs_have(tmp_path):
+    assert list_label_keys(read(tmp_path, "job,arrival,lifetime,cpus,qos\na,0,5,1,high\nb,1,5,1,")) == ["qos"]
+
+
+def test_a_table_writes_no_key_with_an_equals_sign(tmp_path):
+    trace = with_columns(read(tmp_path, "arrival,cpus\n0,1"), label_sets=[{"a=b": "c"}])
+    with pytest.raises(api.InvalidSpec, match=r"'a=b' = 'c', wanted: a name that ends in .json"):
+        write_csv(trace, tmp_path / "tables")
+
+
+def test_a_trace_without_tasks_has_the_empty_set_of_labels_and_can_be_scaled(tmp_path):
+    empty = with_columns(read(tmp_path, CLASSES), tasks=np.zeros(0, np.intp))
+    assert empty.label_sets == to_label_fields([], slice(None))["label_sets"] == ({},)
+    assert len(scale_reservations(empty, 0.5, None)) == 0
 
 
 def list_usage(trace: Trace, second: int) -> list[tuple[float, float]]:

@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping, Sequence
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.control_plane.manager.meter import NodeLoads
 from swarmlab.control_plane.manager.meter.node_loads import ARM_NODES, ARM_SERVICES
@@ -69,3 +71,23 @@ def test_a_node_with_only_global_tasks_is_empty() -> None:
     nodes = [a_node(name, name) for name in "abc"]
     sample = sample_of(nodes, {"global": nodes, "web": nodes[1:2]})
     assert (sample.measures["nodes_used"], sample.measures["nodes_empty"]) == (1, 2)
+
+
+def test_a_node_without_a_resource_is_no_part_of_its_imbalance() -> None:
+    def with_cpus(name: str, cpus: int) -> api.Node:
+        description = api.NodeDescription(hostname=name, resources=api.Resources(nano_cpus=cpus * 10**9))
+        return replace(a_node(name, name), description=description)
+
+    task = api.Task(
+        id=api.TaskId("t"),
+        node_id=api.NodeId("busy"),
+        spec=api.TaskSpec(resources=api.ResourceRequirements(reservations=api.Resources(nano_cpus=10**9))),
+        status=api.TaskStatus(state=api.TaskState.RUNNING),
+        desired_state=api.TaskState.RUNNING,
+    )
+    objects: list[api.StoreObject] = [with_cpus("busy", 2), with_cpus("idle", 2), with_cpus("without", 0), task]
+    store = Store(ImmediateProposer(), lambda: api.Instant(0))
+    store.commit(api.Changes.each(map(api.Create, objects)))
+    columns = NodeColumns()
+    columns.reset(store.view)
+    assert NodeLoads(columns).imbalances()["cpu"] == 1

@@ -122,6 +122,15 @@ def test_a_queue_and_the_table_get_the_label_of_each_job(tmp_path, cluster):
     assert {row["job"]: row["label.class"] for row in result.task_periods} == wanted
 
 
+def test_a_start_delay_gets_the_label_of_each_task(tmp_path):
+    workload, classes = write_tasks(tmp_path, count=4)
+    delay = "def swarmlab_start_delay(start): return 7 if start.labels['qos'] == 'BE' else 3"
+    plugins = [write_code(tmp_path, f"@hookimpl\n{delay}")]
+    result = run_workload(workload, CLUSTER, plugins=plugins, period_tables=True, skip_estimates=True)
+    found = sorted((row["label.qos"], row["start_seconds"]) for row in result.task_periods)
+    assert found == sorted((qos, 7 if qos == "BE" else 3) for qos in classes)
+
+
 def test_overcommit_shortens_waits_and_overloads_nodes():
     workload = "poisson:100/s,tasks=4,lifetime=10m,cpu=2 | scale:cpus="
     plain, double = (run_workload(workload + factor, "1x4cpu/64GiB").metrics for factor in ("1", "0.5"))
