@@ -87,7 +87,8 @@ def _container_form(container: api.ContainerSpec) -> api.ContainerSpec:
 
 
 def _task_meaning(task: api.TaskSpec) -> api.TaskSpec:
-    return replace(normalize_task_spec(task), container=task.container and _container_meaning(task.container))
+    """The container is compared literally, because its equal fields have been kept already."""
+    return replace(normalize_task_spec(task), container=task.container)
 
 
 def _container_meaning(container: api.ContainerSpec) -> api.ContainerSpec:

@@ -44,7 +44,7 @@ async def test_a_join_does_not_end_before_the_manager_votes(tmp_path: Path, monk
 
 async def add_learner(swarm: SwarmHarness, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Join a manager that never gets its vote."""
-    monkeypatch.setattr(swarm.manager(swarm.leader).replica._changes, "promote_learners", lambda _: None)
+    monkeypatch.setattr(type(swarm.manager("m1").replica._changes), "promote_learners", lambda *_: None)
     monkeypatch.setattr(daemon, "READY_SECONDS", 0)
     with pytest.raises(api.Precondition, match="timeout was reached before node joined"):
         await swarm.join(name, MANAGER)
@@ -59,6 +59,7 @@ async def test_a_learner_says_what_it_lacks_and_no_quorum_needs_it(
         await start_managers(swarm, "m2")
         await add_learner(swarm, "m3", monkeypatch)
         learner = swarm.processes["m3"]
+        await swarm.until(lambda: len(swarm.manager("m3").replica.voters) == 2, "m3 has the log")
         with pytest.raises(api.Precondition, match="it has no vote yet among the managers"):
             await learner._wait_ready()
         for name in ("m1", "m2"):
