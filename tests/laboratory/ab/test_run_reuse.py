@@ -361,6 +361,7 @@ def test_the_key_covers_each_built_in_that_opens_a_file():
 
 
 LONG = f"{AB} --workload poisson:rate=1/s,tasks=20 --cluster {CLUSTER} --seeds 8 --all-seeds --jobs 2 -o json"
+LONG += " --decision-timeout 10m"  # It counts real time, so a busy machine could fail a run.
 
 
 def start(flags):
@@ -390,7 +391,11 @@ def test_a_killed_experiment_resumes(seed):
     assert len(list(load_runs("out"))) >= count - 1
     done = run_command(f"{LONG} {flags} --resume".split())
     assert int(re.findall(r"Reused (\d+) of 16", done.err)[0]) >= count
-    assert (read_report(done.out), len(list(load_runs("out")))) == (run_whole(arms), 16)
+    resumed, whole = read_report(done.out), run_whole(arms)
+    assert not resumed.get("failures"), resumed["failures"]
+    assert not whole.get("failures"), whole["failures"]
+    assert len(list(load_runs("out"))) == 16
+    assert resumed == whole
 
 
 @pytest.mark.slow
