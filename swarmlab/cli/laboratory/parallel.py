@@ -16,7 +16,7 @@ def choose_parts(flag: str, text: str | None, known: Iterable[str]) -> list[str]
     chosen = text.split(",") if text else known
     for name in chosen:
         if name not in known:
-            raise UsageError(f"{flag}: {name!r}{suggest_names(name, known)}, wanted: some of {','.join(known)}")
+            raise UsageError(f"{flag}: {name!r}, wanted: some of {','.join(known)}{suggest_names(name, known)}")
     return chosen
 
 

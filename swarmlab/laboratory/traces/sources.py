@@ -487,7 +487,7 @@ def _locate(text: str) -> _FileSource:
         raise api.InvalidSpec(f"{word!r} is a format, wanted: the path of a file or directory, or {word}:PATH")
     known = [*FORMATS, SWARM, *GENERATORS]
     raise api.InvalidSpec(
-        f"{word!r} is no file, format or generator{suggest_names(word, known)}, wanted: one of {', '.join(known)}"
+        f"{word!r} is no file, format or generator, wanted: one of {', '.join(known)}{suggest_names(word, known)}"
     )
 
 
@@ -498,7 +498,7 @@ def apply_transform(trace: Trace, text: str, seed: int = 0, place: int = 0) -> T
     word, _, rest = text.partition(":")
     if word not in STEPS:
         raise api.InvalidSpec(
-            f"unknown transform {word!r}{suggest_names(word, list(STEPS))}, wanted: one of {', '.join(STEPS)}"
+            f"unknown transform {word!r}, wanted: one of {', '.join(STEPS)}{suggest_names(word, list(STEPS))}"
         )
     if word == "usage" and (file := path_of(rest.partition("?")[0])) and file.is_file():
         raise api.InvalidSpec(

@@ -88,6 +88,7 @@ def test_the_logs_that_are_present_run_and_the_others_are_named(tmp_path, presen
         ("--log gpu.csv", "--nodes is missing"),
         ("--log batch.swf --nodes 2", "has its processors in its header"),
         ("--log gpu.csv --nodes 2 --rules easy", "wanted: some of fifo,sjf,srtf,tiresias"),
+        ("--log gpu.csv --nodes 2 --rules fifi", 'wanted: some of fifo,sjf,srtf,tiresias; did you mean "fifo"?'),
         ("--log batch.swf --rules easy --expected other.csv", "other.csv: no job of the log"),
         ("--log batch.swf --rules easy --expected batch.swf", "batch.swf: no column job"),
     ],

@@ -46,7 +46,7 @@ def read_settings(text: str, settings: Sequence[Setting], owner: str) -> dict[st
             key, value = known[0], part.strip()
         if key not in known:
             raise api.InvalidSpec(
-                f"{owner}: unknown setting {key!r}{suggest_names(key, known)}, wanted: {', '.join(known)}"
+                f"{owner}: unknown setting {key!r}, wanted: {', '.join(known)}{suggest_names(key, known)}"
             )
         if key in given:
             raise api.InvalidSpec(f"{owner}: {key} is given twice")

@@ -283,7 +283,7 @@ def parse_settings(text: str, names: Sequence[str], options: Sequence[str] = ())
                 "cancelled",
                 "invalid",
             ]
-            raise api.InvalidSpec(f"unknown column {name!r}{suggest_names(name, known)}, wanted: {', '.join(known)}")
+            raise api.InvalidSpec(f"unknown column {name!r}, wanted: {', '.join(known)}{suggest_names(name, known)}")
         elif not sign or not value:
             raise api.InvalidSpec(
                 f"{part!r}, wanted: {name}=COLUMN, with a name of the table's header or a number from 1"

@@ -64,7 +64,7 @@ def test_any_table_is_read_if_its_columns_are_named(tmp_path: Path) -> None:
     assert seconds(read(tmp_path, log, columns="arrival=2&lifetime=4&cpus=5")) == [(5, 60), (10, ENDLESS)]
     for columns, message in (
         ("arrival=none&cpus=5", "no column arrival"),
-        ("arrival=3&cpu=5", "unknown column 'cpu'; did you mean 'cpus'"),
+        ("arrival=3&cpu=5", r"unknown column 'cpu', wanted: .*; did you mean 'cpus'\?$"),
         ("arrival=3&memory=5:parsec", "unknown unit 'parsec'"),
         ("arrival=3&cpus=cores", "no column cores"),
     ):
