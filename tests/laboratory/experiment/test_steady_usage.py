@@ -29,3 +29,16 @@ def test_repeated_samples_equal_computed_ones(monkeypatch, steps):
     assert len({id(one.amounts) for one in samples}) < 0.7 * len(samples)
     monkeypatch.setattr(UsageMeter, "_is_steady", lambda _: False)
     assert found == read_samples()
+
+
+def test_a_replica_without_a_node_has_no_samples(monkeypatch):
+    workload = "services:1,replicas=3,cpu=2 | usage:span=20m"
+    add, counts = UsageHistory.add, set()
+
+    def record(history, at, slots, amounts):
+        counts.add(len(slots))
+        add(history, at, slots, amounts)
+
+    monkeypatch.setattr(UsageHistory, "add", record)
+    simulate(Run(workload=workload, cluster="2x3cpu/64GiB", strategy="spread", metrics=("placed",)))
+    assert max(counts) == 2
