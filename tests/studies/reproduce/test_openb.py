@@ -190,7 +190,9 @@ def test_missing_files_and_unknown_policies_are_reported(
         in capsys.readouterr().err
     )
     assert main(["reproduce", "openb", "--policies", "fgdd"]) == Exit.USAGE
-    assert "--policies: 'fgdd'; did you mean \"fgd\"?" in capsys.readouterr().err
+    error = capsys.readouterr().err
+    assert "--policies: 'fgdd', wanted: some of random," in error
+    assert error.endswith('; did you mean "fgd"?\n')
     assert main(["reproduce", "openb", "--at", "7"]) == Exit.USAGE
     nodes, pods = write_lists(tmp_path)
     pods.write_text(pods.read_text() + "p99,x,1,0,0,,LS,Running,0,1,0\n")
