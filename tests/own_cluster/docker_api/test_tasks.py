@@ -105,12 +105,13 @@ async def test_filters(docker: DockerApi) -> None:
     """A service and a node may be named in any way, but must exist. Labels are those of the service."""
     other, gone = a_service("other"), api.TaskState.SHUTDOWN
     old = api.Version(7)
+    old_endpoint = api.Endpoint(api.EndpointSpec(ports=(api.PortConfig(target_port=81),)))
     docker.put(
         replace(WEB, spec_version=api.Version(9)),
         other,
         NODE,
         a_task(WEB, 1, NODE, id="new", spec_version=api.Version(9)),
-        a_task(WEB, 1, NODE, gone, gone, id="old", spec_version=old, endpoint=api.Endpoint(api.EndpointSpec())),
+        a_task(WEB, 1, NODE, gone, gone, id="old", spec_version=old, endpoint=old_endpoint),
         a_task(other, 1, id="other1"),
     )
 
