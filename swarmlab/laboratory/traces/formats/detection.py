@@ -68,6 +68,8 @@ _EARLIEST_DATE = 20 * LATEST_START
 #: Endings of data files.
 _TEXTS = (".csv", ".txt", ".json", ".jsonl", ".tsv", ".swf")
 _DATA = (*_TEXTS, ".parquet", ".xlsx")
+#: The first columns of the tables of `--output`. They may lie beside a workload, and look like tasks or machines.
+_RESULTS_HEADER = "workload,arm,seed,"
 #: Number of files in a folder that are opened to find its format.
 MOST_FILES = 20
 #: Bytes at the beginning of a file that determine its format.
@@ -282,6 +284,8 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
             first = next(filter(Path.is_file, list_directory(file)), file) if file.is_dir() else file
             start = read_text(first, START)
         except api.InvalidSpec, api.NotFound:
+            continue
+        if start.startswith(_RESULTS_HEADER):
             continue
         for name in _formats_of(start):
             if name != KUBERNETES or has_nodes_or_pods(start):
