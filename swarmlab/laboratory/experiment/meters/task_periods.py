@@ -24,7 +24,7 @@ _CREATED, _UPDATED = api.ChangeKind.CREATED, api.ChangeKind.UPDATED
 #: Prefix of the labels in which swarmlab stores settings and progress.
 _INTERNAL = "swarmlab."
 #: Most entries of the cache of properties. A workload may have a kind for each task.
-_MOST_CACHED = 2000
+_MAX_CACHED = 2000
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -125,7 +125,7 @@ class TaskPeriods:
         key = (service.name, *[item for item in labels.items() if not item[0].startswith(_INTERNAL)])
         known = self._properties.get(key)
         if known is None or not _has_same_properties(known.task, task) or known.cells["mode"] != mode:
-            if len(self._properties) == _MOST_CACHED:
+            if len(self._properties) == _MAX_CACHED:
                 self._properties.clear()
             cells = to_cells(reservations(task.spec), _read_labels(task))
             known = self._properties[key] = _Properties(task, {"service": service.name, "mode": mode, **cells})

@@ -14,7 +14,7 @@ from swarmlab.laboratory.traces.trace import NO_JOB, Trace, with_columns
 from swarmlab.scheduling.facts.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
 
 #: Most keys or values that an error lists.
-_MOST_LISTED = 20
+_MAX_LISTED = 20
 
 
 def _parse_selection(text: str) -> tuple[str, list[str]]:
@@ -81,8 +81,8 @@ def _list_all_labels(trace: Trace) -> tuple[NDArray[np.intp], list[dict[str, str
 
 def _list_names(names: set[str]) -> str:
     ordered = sorted(sorted(names), key=natural_sort_key)
-    more = f" and {len(ordered) - _MOST_LISTED:,} more" if len(ordered) > _MOST_LISTED else ""
-    return ", ".join(ordered[:_MOST_LISTED]) + more
+    more = f" and {len(ordered) - _MAX_LISTED:,} more" if len(ordered) > _MAX_LISTED else ""
+    return ", ".join(ordered[:_MAX_LISTED]) + more
 
 
 def classify_tasks(trace: Trace, settings: Mapping[str, Any], _: PortableRandom) -> Trace:
