@@ -35,6 +35,7 @@ def write_inputs(directory: Path, scale: int) -> None:
     documents = {
         "shop.yml": to_stack(draw_applications(40 * scale)),
         "full.yml": to_full_stack(draw_applications(40 * scale)),
+        "zone-terms.yml": to_stack_with_zone_terms(draw_applications(40 * scale)),
         "stack.yml": to_stack(draw_applications(40)),
         "live.yml": to_stack(applications),
         "outage.yml": to_scenario(nodes, applications, outage, "10m"),
@@ -104,6 +105,15 @@ def to_full_stack(applications: list[Application]) -> Document:
     for name in "logs", "metrics":
         stack["services"][name] = {"image": "agent", "deploy": {"mode": "global"}}
     return {**stack, "volumes": volumes}
+
+
+def to_stack_with_zone_terms(applications: list[Application]) -> Document:
+    """Return the stack without rules, but with a soft anti-affinity between zones for every second service."""
+    stack = to_stack(applications)
+    for each in applications[::2]:
+        labels = {"swarmlab.affinity.zones": "service!=self domain=zone weight=10"}
+        stack["services"][each.name]["deploy"]["labels"] = labels
+    return stack
 
 
 def to_kube_node(number: int) -> Document:
