@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from swarmlab_strategies import STRATEGIES
+
 from survey.inputs import KUBE_NODES
 from survey.steps import Command, Idle, Script, StartCluster, Step, StopCluster
 
@@ -57,6 +59,7 @@ def list_rows(scale: int) -> Iterator[Row]:
     yield Row("help", "", (Command("--help"),))
     yield Row("start", "workers", (StartCluster(4 * scale),))
     yield from _list_strategy_rows(scale)
+    yield from _list_arrival_rows(scale)
     yield from _list_plugin_rows(scale)
     yield from _list_workload_rows(scale)
     yield from _list_experiment_rows(scale)
@@ -75,6 +78,20 @@ def _list_strategy_rows(scale: int) -> Iterator[Row]:
     yield simulate("kube-reboots", f"{reboots} --strategy rebalance --skip-estimates", f"{CLUSTER}, failures")
     yield simulate("full-stack-rebalance", f"{write_stack_flags('./full.yml', scale)} --strategy rebalance")
     yield simulate("zone-terms-rebalance", f"{write_stack_flags('./zone-terms.yml', scale)} --strategy rebalance")
+
+
+def _list_arrival_rows(scale: int) -> Iterator[Row]:
+    """Yield a row for each built-in strategy: virtual machines arrive one by one, and fill 60 % of the CPUs."""
+    sizes = "cpu=choice:1:2:4:8,memory=choice:2GiB:4GiB:8GiB:16GiB:32GiB"
+    arrivals = f"poisson:rate={100 * scale}/h,tasks={400 * scale},lifetime=exponential:1h,{sizes}"
+    nodes = f"{20 * scale}x32cpu/128GiB"
+    gpus = "/".join(f"gpu_{number}=1000" for number in range(4))
+    for strategy, module in STRATEGIES.items():
+        if module.startswith("gpu."):
+            flags = f"--workload {arrivals},generic=gpu_any=460 --cluster {nodes}/{gpus}"
+        else:
+            flags = f"--workload {arrivals} --cluster {nodes}"
+        yield simulate(f"arrivals-{strategy}", f"{flags} --strategy {strategy}", "nodes, tasks")
 
 
 def _list_plugin_rows(scale: int) -> Iterator[Row]:

@@ -58,6 +58,13 @@ def test_each_row_has_valid_commands_and_inputs():
     assert all(load_scenario(Path(file)) for file in scenarios)
 
 
+def test_each_listed_strategy_has_a_row_of_arrivals():
+    listed = {line.split()[0] for line in run_command(["strategy", "ls"]).lines[1:] if not line.startswith(" ")}
+    rows = [row for name, row in ROWS.items() if name.startswith("arrivals-")]
+    assert {row.steps[0].words[-1] for row in rows} == listed
+    assert "first-fit" in listed
+
+
 def test_the_large_size_has_ten_times_the_nodes_and_services():
     sizes = []
     for scale in 1, 10:
