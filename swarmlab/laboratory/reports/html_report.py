@@ -62,7 +62,7 @@ h2 { font-size: 1.15rem; margin: 2.5rem 0 .5rem; }
 h3 { font-size: 1rem; margin: 1.75rem 0 .25rem; }
 code { font: 13px/1.5 ui-monospace, monospace; overflow-wrap: anywhere; }
 pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-space: pre-wrap; }
-.scene { display: block; width: min(100vw - 3rem, 88rem); height: min(60rem, 90vh); min-height: 48rem;
+.scene { display: block; width: min(100vw - 3rem, 88rem); height: min(60rem, 100svh - 1rem);
   margin: 1rem 0 .5rem calc(50% - min(50vw - 1.5rem, 44rem)); border: 1px solid var(--faint); border-radius: .5rem; }
 .plot { background: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
 .plot svg { display: block; width: 100%; min-width: 36rem; height: auto; }
@@ -89,7 +89,7 @@ th { font-weight: 600; } td { vertical-align: top; }
 .overview .definition td { padding: 0 0 .3rem; border-bottom: 1px solid var(--faint); font-size: .87em; }
 .definition span { display: block; position: sticky; left: 0; width: min(100%, 100vw - 3rem); }
 summary { cursor: pointer; margin: .75rem 0; overflow-wrap: anywhere; }
-@media screen and (max-width: 46rem) { .scene { height: 96rem; }
+@media screen and (max-width: 46rem) {
   .cells { grid-template-columns: repeat(auto-fit, minmax(min(100%, var(--least)), 1fr)); } }
 @media print { body { padding: 0; font-size: 12px; } h1 { font-size: 1.1rem; } h2, h3, .note { break-after: avoid; }
   .scene { width: 100%; height: 50rem; margin: .5rem 0; } .scene, .plot, table { break-inside: avoid; } }

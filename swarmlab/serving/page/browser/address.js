@@ -58,6 +58,15 @@ export class Address {
   }
 
   /**
+   * Store the theme that the user has chosen, so that it outlasts a reload.
+   * @param {string} name
+   */
+  writeTheme(name) {
+    this.#parameters.set("theme", name);
+    this.#replaceFragment();
+  }
+
+  /**
    * Move the key from the address into the tab's storage, so that a copied link does not have it.
    * @param {URLSearchParams} parameters
    */

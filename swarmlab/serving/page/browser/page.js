@@ -95,6 +95,7 @@ export class Page {
     historyButton.onclick = () => this.openNamed("list", "history", historyButton);
     this.#theme.button.onclick = () => {
       this.#theme.set(this.#theme.isDark ? "light" : "dark");
+      this.#address.writeTheme(this.#theme.name);
       this.#draw();
     };
     window.onhashchange = () => this.#followAddress();
@@ -254,15 +255,14 @@ export class Page {
     this.openNamed(open.kind, open.name, this.#search.field, armIndex, open.change);
   }
 
-  /** Show other arms at the same time on the clock. If the playback is over, they play from the start. */
+  /** Show other arms at the same time on the clock. */
   #showChosenArms() {
     if (!this.#arms) return;
     const { second, position, scene: before } = this.view;
     const wasRunning = this.#playback.isRunning;
     const scene = this.#arms.readScene();
     this.show(scene);
-    if (position >= before.length) return;
-    this.goTo(scene.time.toPosition(second));
+    this.goTo(position < before.length ? scene.time.toPosition(second) : scene.length);
     if (wasRunning) this.togglePlay();
   }
 

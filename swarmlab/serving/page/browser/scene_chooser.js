@@ -8,10 +8,12 @@ import { readScene } from "page/scene/scene.js";
 /** @import { Scene } from "page/scene/scene.js" */
 
 const STORY_LABEL = "Rejoin demo";
+const STORY_FAILURE = "The demo could not be loaded: the cluster simulates it. Try again once the cluster answers.";
 
 export class SceneChooser {
   #liveButton = createElement("button", { value: "live" }, "Live cluster");
   #storyButton = createElement("button", { value: "story" }, STORY_LABEL);
+  #failure = findElement("#failure", HTMLElement);
   /** @type {Scene | null} */
   #story = null;
   #feed;
@@ -30,26 +32,25 @@ export class SceneChooser {
   }
 
   /**
-   * Press the button of a scene, and return the scene.
+   * Press the button of a scene, and return the scene. If the story cannot be loaded, that is the live cluster.
    * @param {string | null} name "story"; anything else is the live cluster.
    */
   async choose(name) {
-    const isStory = name === "story";
-    const scene = isStory ? await this.#loadStory() : required(this.#feed.scene);
-    this.#liveButton.ariaPressed = String(!isStory);
-    this.#storyButton.ariaPressed = String(isStory);
-    return scene;
+    setText(this.#failure, "");
+    const story = name === "story" ? await this.#loadStory() : null;
+    this.#liveButton.ariaPressed = String(!story);
+    this.#storyButton.ariaPressed = String(Boolean(story));
+    return story ?? required(this.#feed.scene);
   }
 
   async #loadStory() {
     if (this.#story) return this.#story;
     setText(this.#storyButton, "Simulating the demo…");
-    try {
-      const response = await fetch("/page/story");
-      this.#story = readScene(await response.json(), false);
-      return this.#story;
-    } finally {
-      setText(this.#storyButton, STORY_LABEL);
-    }
+    const packed = await fetch("/page/story")
+      .then((response) => response.json())
+      .catch(() => setText(this.#failure, STORY_FAILURE));
+    setText(this.#storyButton, STORY_LABEL);
+    if (packed) this.#story = readScene(packed, false);
+    return this.#story;
   }
 }

@@ -74,7 +74,9 @@ export class ArmPanel {
     const change = strategy === this.census.arm.strategy ? "" : `, now ${strategy}`;
     setText(this.#strategyName, this.#hasMenu ? change : strategy);
     this.element.ariaLabel = `strategy ${strategy}`;
-    setText(this.#verdict, summary.verdicts.get(this.census) ?? "");
+    const verdict = summary.verdicts.get(this.census) ?? "";
+    setText(this.#verdict, verdict);
+    this.#verdict.title = verdict;
     if (this.#view.scene.isLive) this.#drawOffer();
   }
 

@@ -48,7 +48,9 @@ export class MetricChart {
       const outline = steps.length ? `${steps.join("")}H${axis.width}` : "";
       return createSvgElement("path", { class: `line line${index % LINE_STYLES}`, d: outline });
     });
-    const plot = createSvgElement("svg", { role: "img", "aria-label": `${title}, over time` });
+    // The plot is lower in a low window.
+    const scale = { viewBox: `0 0 ${axis.width} ${PLOT_HEIGHT + 2 * PLOT_TOP}`, preserveAspectRatio: "none" };
+    const plot = createSvgElement("svg", { role: "img", "aria-label": `${title}, over time`, ...scale });
     // The first strategy lies on top, because its line is the dashed one.
     plot.append(...paths.reverse());
     const keys = scene.arms.map(({ strategy }, index) => {

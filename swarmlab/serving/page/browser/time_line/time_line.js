@@ -1,6 +1,6 @@
 // The line of time at the foot of the page, with its slider and buttons.
 
-import { findElement } from "page/basics/elements.js";
+import { findElement, setText } from "page/basics/elements.js";
 import { TimeAxis } from "page/time_line/axis.js";
 import { createLanes } from "page/time_line/lanes.js";
 import { MetricChart } from "page/time_line/metric_chart.js";
@@ -14,6 +14,7 @@ export class TimeLine {
   #lanes = findElement("#lanes", HTMLElement);
   #overlay = findElement("#over", HTMLElement);
   #cursor = findElement("#now", HTMLElement);
+  #clock = findElement("#clock", HTMLElement);
   #slider = findElement("#seek", HTMLInputElement);
   #playButton = findElement("#play", HTMLElement);
   #backButton = findElement("#back", HTMLElement);
@@ -69,6 +70,7 @@ export class TimeLine {
     this.#cursor.style.left = `${x}px`;
     this.#cursor.style.setProperty("--to-end", `${this.#axis.width - x}px`);
     this.#cursor.dataset.clock = clock;
+    setText(this.#clock, clock);
     for (const { element, middle } of this.#ticks) element.hidden = Math.abs(middle - x) < 8 * clock.length + 22;
     this.#slider.value = String(view.position);
     this.#slider.ariaValueText = `${clock}, ${headline}`;
