@@ -9,7 +9,7 @@ from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.execution import versions
-from swarmlab.laboratory.experiment.execution.backends import RunJob, run_job
+from swarmlab.laboratory.experiment.execution.backends import RunJob, SerialBackend, run_job
 from swarmlab.laboratory.experiment.execution.paired_runs import PairedRuns
 from swarmlab.laboratory.experiment.runs import Run
 
@@ -22,11 +22,6 @@ FILES = {
     "plain.yml": STACK,
     "profiles.yml": STACK + "  debug: {image: a, profiles: [debug]}\n",
 }
-
-
-class SerialBackend:
-    def results(self, jobs):
-        return ((job, run_job(job)) for job in jobs)
 
 
 @pytest.fixture(scope="module")
@@ -50,7 +45,7 @@ def count_pairs(earlier_python, tmp_path, monkeypatch):
         run = Run(workload=workload, cluster="2x4cpu/8GiB", strategy="spread")
         pythons = {"earlier": earlier_python, "present": ""}
         runs = PairedRuns(pythons, lambda arm, _: RunJob(arm=arm, run=run, python=pythons[arm]))
-        list(runs.run([0], SerialBackend()))
+        list(runs.run([0], SerialBackend(run_job)))
         return len(runs.pairs("earlier", "present"))
 
     yield count

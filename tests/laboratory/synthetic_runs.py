@@ -1,12 +1,12 @@
 """Backend with synthetic results: both arms share the load of a seed, and each has its own noise."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 
 import numpy as np
 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.trial_report import TrialPlan
-from swarmlab.laboratory.experiment.execution.backends import JobResult, RunJob, run_job
+from swarmlab.laboratory.experiment.execution.backends import Backend, JobResult, RunJob, run_job
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 
 METRICS = ("pending_seconds_p99", "allocation_cpu", "fragmentation_cpu", "fragmentation_memory", "moves", "restarts")
@@ -21,7 +21,7 @@ def a_plan(*, seeds: int = 30, first_seed: int = 1, rules: ComparisonRules = DEF
     return TrialPlan(arms=arms, setting=setting, seeds=seeds, first_seed=first_seed, rules=rules, early=early)
 
 
-class SyntheticBackend:
+class SyntheticBackend(Backend[RunResult]):
     """Backend that generates results without runs.
 
     Args:
@@ -37,10 +37,8 @@ class SyntheticBackend:
         self.change = change
         self.noise = noise
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
-        # The report must not depend on the order.
-        for job in sorted(jobs, key=lambda job: (-job.run.seed, job.arm)):
-            yield job, self._result(job)
+    def take_result(self, job: RunJob) -> JobResult:
+        return self._result(job)
 
     def _result(self, job: RunJob) -> JobResult:
         seed = job.run.seed
@@ -62,21 +60,14 @@ class SyntheticBackend:
             heat=((1, 2), (0, 3)),
         )
 
-    def close(self) -> None:
-        pass
 
-
-class CachingBackend:
+class CachingBackend(Backend[RunResult]):
     """Backend with real runs, each of which it simulates once."""
 
     def __init__(self) -> None:
         self._results: dict[str, JobResult] = {}
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
-        for job in jobs:
-            if repr(job.run) not in self._results:
-                self._results[repr(job.run)] = run_job(job)
-            yield job, self._results[repr(job.run)]
-
-    def close(self) -> None:
-        pass
+    def take_result(self, job: RunJob) -> JobResult:
+        if repr(job.run) not in self._results:
+            self._results[repr(job.run)] = run_job(job)
+        return self._results[repr(job.run)]

@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from swarmlab.cli.output.formats import progress_bar
 from swarmlab.formats.notation.errors import UsageError, suggest_names
 from swarmlab.framework.process.resources import count_processors
-from swarmlab.laboratory.experiment.execution.backends import ProcessPool
+from swarmlab.laboratory.experiment.execution.process_pool import ProcessPool
 
 
 def choose_parts(flag: str, text: str | None, known: Iterable[str]) -> list[str]:

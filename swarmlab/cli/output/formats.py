@@ -269,8 +269,10 @@ def format_age(nanoseconds: int) -> str:
 class ProgressLines:
     """Prints the progress once a minute on standard error. The time left follows from the speed since the last line."""
 
-    def __init__(self, what: str, clock: Callable[[], float] = time.monotonic) -> None:
-        self._what, self._clock = what, clock
+    def __init__(
+        self, what: str, clock: Callable[[], float] = time.monotonic, list_notes: Callable[[], list[str]] = list
+    ) -> None:
+        self._what, self._clock, self._list_notes = what, clock, list_notes
         self._start = self._last_time = clock()
         self._last_share = 0.0
 
@@ -281,22 +283,30 @@ class ProgressLines:
             per_minute = 60 * (share - self._last_share) / (now - self._last_time)
             left = f", about {max(1, (1 - share) / per_minute):,.0f} min left" if per_minute > 0 else ""
             print_line(f"{self._what}: {int(100 * share)} % after {(now - self._start) / 60:.0f} min{left}", error=True)
+            for note in self._list_notes():
+                print_line(note, error=True)
             self._last_time, self._last_share = now, share
 
 
 @contextmanager
 def progress_bar(
-    what: str, *, quiet: bool = False, lines: bool = False, is_late: bool = False
+    what: str,
+    *,
+    quiet: bool = False,
+    lines: bool = False,
+    is_late: bool = False,
+    list_notes: Callable[[], list[str]] = list,
 ) -> Iterator[Callable[[float], None] | None]:
     """Show a progress bar with speed and remaining time, and yield a function that sets its share from 0 to 1.
 
     Yield None with `quiet`. If standard error is not a terminal, yield `ProgressLines` with `lines`, otherwise None.
     With `is_late`, the bar and its thread begin with the first share, so that the process can fork until then.
+    `list_notes` returns the lines that are shown below the progress.
     """
     if quiet or not sys.stderr.isatty():
-        yield ProgressLines(what) if lines and not quiet else None
+        yield ProgressLines(what, list_notes=list_notes) if lines and not quiet else None
         return
-    from rich.console import Console
+    from rich.console import Console, RenderableType
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeRemainingColumn
     from rich.text import Text
 
@@ -305,8 +315,13 @@ def progress_bar(
             speed = task.finished_speed or task.speed
             return Text("" if speed is None else f"{speed:.1%}/s", style="progress.data.speed")
 
+    class ProgressWithNotes(Progress):
+        def get_renderables(self) -> Iterator[RenderableType]:
+            yield from super().get_renderables()
+            yield from map(Text, list_notes())
+
     columns = (TextColumn("{task.description}"), BarColumn(), TaskProgressColumn(), Rate(), TimeRemainingColumn())
-    shown = Progress(*columns, console=Console(stderr=True), transient=True)
+    shown = ProgressWithNotes(*columns, console=Console(stderr=True), transient=True)
     task = shown.add_task(what, total=1.0)
 
     def show_share(share: float) -> None:

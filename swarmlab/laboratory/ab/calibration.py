@@ -6,7 +6,7 @@ made worse. A light workload, on which two queues seldom differ, shows how often
 Two movers, one useful and one harmful, show how often the price of moves leads to the wrong verdict.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from random import Random
 from statistics import fmean
@@ -105,14 +105,13 @@ class _RecordedBackend(Backend[RunResult]):
         self._hurt = worsened
         self._factor = factor
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
-        for job in jobs:
-            base, other = self._pairs[job.run.seed - 1]
-            if self._hurt and job.arm == "candidate":
-                metrics = {**other.metrics, self._hurt: self._factor * other.metrics[self._hurt]}
-                yield job, replace(other, metrics=metrics)
-            else:
-                yield job, other if job.arm == "candidate" else base
+    def take_result(self, job: RunJob) -> JobResult:
+        base, other = self._pairs[job.run.seed - 1]
+        if job.arm != "candidate":
+            return base
+        if not self._hurt:
+            return other
+        return replace(other, metrics={**other.metrics, self._hurt: self._factor * other.metrics[self._hurt]})
 
 
 def run_pairs(

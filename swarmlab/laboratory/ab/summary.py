@@ -360,6 +360,12 @@ def mark_bound(text: str, effect: MetricChange, arm: str) -> str:
     return f">= {text}" if arm in effect.lower_bounds else text
 
 
+def describe_objective(comparison: Comparison) -> str:
+    """Return the largest change of the objective, or else of a metric with a threshold; empty without results."""
+    effects = [effect for effect in comparison.judged if effect.role == "aim"] or comparison.judged
+    return describe_change(min(effects, key=_order_by_change)) if effects else ""
+
+
 def describe_change(effect: MetricChange) -> str:
     """Return the change of a metric in words, such as `move count is 12 instead of 3`."""
     info = effect.info

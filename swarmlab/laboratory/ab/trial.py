@@ -6,6 +6,7 @@ from itertools import chain
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.quantities import count_of
 from swarmlab.laboratory.ab.aims import require_known_aims
 from swarmlab.laboratory.ab.baselines import join_baselines, worst_verdict
 from swarmlab.laboratory.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
@@ -40,6 +41,7 @@ from swarmlab.laboratory.ab.site_replay import (
 )
 from swarmlab.laboratory.ab.summary import (
     describe_objection,
+    describe_objective,
     describe_possible_loss,
     describe_untested,
     verdict_sentence,
@@ -109,6 +111,7 @@ class Trial:
         #: {arm: {seed: waits}} in a question about a site.
         self._waits: dict[str, dict[int, RunWaits]] = {arm: {} for arm in self._arms}
         self._analyses: list[int] = []
+        self._interim_report: TrialReport | None = None
         self._interrupted = False
         #: As in `Run`. The runs show them.
         self._stateful: tuple[str, ...] = ()
@@ -135,8 +138,10 @@ class Trial:
 
         backend.on_progress = show_progress
         try:
+            backend.cancel()  # An earlier test may have left runs. This may fork, and so precedes a progress bar.
+            show_progress(0.0)
             for count in plan.analyses:
-                for job, result in self._run_seeds(range(plan.first_seed, plan.first_seed + count), backend):
+                for job, result in self._run_seeds(count, backend):
                     self._check(job.arm, result)
                     for baseline, finder in self._differences.items():
                         if job.arm == baseline or not plan.is_baseline(job.arm):
@@ -154,26 +159,42 @@ class Trial:
                 report = self.report()
                 if not self._can_compare() or all(map(self._is_final, report.all_comparisons)):
                     break
+                self._interim_report = report
         except KeyboardInterrupt:
             self._interrupted = True
             self._check_baselines()
             return self.report()
         return report
 
+    def describe_interim_estimates(self) -> list[str]:
+        """Return a line for each candidate with its objective at the last interim analysis, for a progress bar."""
+        if self._interim_report is None:
+            return []
+        lines = []
+        for comparison in self._interim_report.comparisons:
+            if estimate := describe_objective(comparison):
+                whose = f" of {self._arms[comparison.candidate].label}" if self.plan.pair_count > 1 else ""
+                whom = f" against {self._arms[comparison.baseline].label}" if self.plan.baseline_count > 1 else ""
+                lines.append(f"Interim estimate{whose}{whom}, {count_of(comparison.seeds, 'seed')}: {estimate}")
+        return lines
+
     def _check_baselines(self) -> None:
         for arm in self.plan.baselines:
             require_most_work(self.outcomes(arm.name).values())
 
-    def _run_seeds(self, seeds: range, backend: Backend[RunResult]) -> Iterator[tuple[RunJob, RunResult | FailedRun]]:
-        """Execute the missing runs. Repeat all if a measuring copy has disagreed with its original."""
-        yield from self._runs.run(seeds, backend)
+    def _run_seeds(self, count: int, backend: Backend[RunResult]) -> Iterator[tuple[RunJob, RunResult | FailedRun]]:
+        """Execute the missing runs of the first seeds. Repeat all if a measuring copy disagrees with its original."""
+        all_seeds = range(self.plan.first_seed, self.plan.first_seed + self.plan.seeds)
+        seeds, later_seeds = all_seeds[:count], all_seeds[count:]
+        yield from self._runs.run(seeds, backend, later_seeds)
         found = find_stateful({arm: self.outcomes(arm) for arm in self._arms}, self.plan.measure_owners)
         if not found.issubset(self._stateful):
             self._stateful, self._differences = tuple(sorted(found.union(self._stateful))), _create_finders(self.plan)
             for arm, results in self.results.items():
                 for seed in self.outcomes(arm):
                     del results[seed]
-            yield from self._runs.run(seeds, backend)
+            backend.cancel()
+            yield from self._runs.run(seeds, backend, later_seeds)
 
     def _without_unused_rows(self, result: RunResult) -> RunResult:
         """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""

@@ -59,7 +59,7 @@ class ArmRun(NamedTuple):
 
 
 class TrialFolder:
-    """Writes each run when it ends, so that the rows of all seeds need not fit in memory, and a kill loses none."""
+    """Writes the runs one by one, so that the rows of all seeds need not fit in memory, and a kill leaves them."""
 
     def __init__(self, directory: Path, workloads: Sequence[str], arms: Mapping[str, str]) -> None:
         """`arms` is {name of an arm: its title}."""

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.command_line import run_command
 
 from swarmlab import api
-from swarmlab.cli.output.formats import ProgressLines
+from swarmlab.cli.output.formats import ProgressLines, progress_bar
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_folder import TrialFolder
 from swarmlab.laboratory.ab.trial_report import TrialPlan
@@ -109,6 +109,18 @@ def test_the_progress_of_a_comparison_grows_within_a_run():
     Trial(plan).run(create_backend("local", 1), shares.append)
     assert any(0 < share < 0.5 for share in shares)
     assert shares[-1] == 1
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_notes_follow_the_progress(is_terminal, capsys, monkeypatch):
+    if is_terminal:
+        monkeypatch.setattr("sys.stderr.isatty", lambda: True)
+        monkeypatch.setenv("TERM", "xterm")
+        with progress_bar("easy", list_notes=lambda: ["Interim [bold]"]) as progress:
+            progress(0.5)
+    else:
+        ProgressLines("easy", iter([0, 60]).__next__, lambda: ["Interim [bold]"])(0.5)
+    assert "Interim [bold]" in capsys.readouterr().err
 
 
 def test_without_a_terminal_a_line_each_minute_has_the_time_left(capsys):

@@ -1,6 +1,6 @@
 """Error rate and detection rate of complete comparisons, including interim analyses."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from statistics import fmean
 
@@ -74,12 +74,11 @@ def swarmlab_schedule(turn):
 class DrawingBackend(CachingBackend):
     """Each seed runs a workload that is drawn from `WORKLOADS`."""
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
-        for job in jobs:
-            yield job, self.result(job.run, Random(job.run.seed).randrange(WORKLOADS))
+    def take_result(self, job: RunJob) -> JobResult:
+        return self.result(job.run, Random(job.run.seed).randrange(WORKLOADS))
 
     def result(self, run: Run, workload: int) -> JobResult:
-        [(_, result)] = super().results([RunJob(arm="", run=replace(run, seed=workload))])
+        result = super().take_result(RunJob(arm="", run=replace(run, seed=workload)))
         names = [name for name in result.metrics if name.startswith(("wait_", "slowdown", "completion", "un"))]
         return replace(result, metrics={name: result.metrics[name] for name in names}, classes=())
 

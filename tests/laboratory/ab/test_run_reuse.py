@@ -18,10 +18,11 @@ from laboratory.input_kinds import INPUTS, write_inputs
 from support.command_line import SWARMLAB, run_command
 from support.waiting import PATIENCE_SECONDS, wait_until
 
+import swarmlab
 from swarmlab import api
 from swarmlab.laboratory import compare, load_runs
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.experiment.execution import fixed_inputs, run_keys
+from swarmlab.laboratory.experiment.execution import fixed_inputs, run_keys, run_reuse
 from swarmlab.laboratory.experiment.execution.backends import RunJob, SerialBackend
 from swarmlab.laboratory.experiment.execution.experiment_snapshot import ExperimentSnapshot
 from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
@@ -67,6 +68,12 @@ def test_a_reused_run_gives_the_same_files(kind):
 
     first, second = run(), run()
     assert ("Reused" in first[0], "Reused 2 of 2 runs" in second[0], first[1:]) == (False, True, second[1:])
+
+
+def test_the_manifest_of_a_run_does_not_depend_on_its_process():
+    for jobs in 1, 2:
+        ab(f"{BUILT_IN} --no-cache --jobs {jobs} --output out{jobs}")
+    assert Path("out1/spread/seed-1/manifest.json").read_text() == Path("out2/spread/seed-1/manifest.json").read_text()
 
 
 def test_each_part_of_the_key_gives_a_new_run(monkeypatch):
@@ -116,12 +123,85 @@ def test_nothing_is_stored_or_reused_after_swarmlab_has_changed(monkeypatch, run
     assert not run_cache.exists()
 
 
+@pytest.fixture
+def source(monkeypatch):
+    """The only source file of swarmlab. A call of `start_process` stands for its import."""
+    Path("source.py").write_text("")
+    monkeypatch.setattr(run_keys, "_list_source_files", lambda: ["source.py"])
+    monkeypatch.setattr(run_keys, "_hash_installation", lambda: Path("source.py").read_bytes())
+    monkeypatch.setattr(run_reuse, "MIN_CHECK_SECONDS", float("inf"))
+    monkeypatch.setattr("swarmlab._IMPORTED_NS", 0)
+    return Path("source.py")
+
+
+def start_process(seeds, said=None):
+    """Return a backend that has imported the present source, and has taken the results of some seeds."""
+    swarmlab._IMPORTED_NS = Path("source.py").stat().st_ctime_ns + 1
+    settings = ReuseSettings(pytest.fail if said is None else said.append, directory=Path("out"), resumes=True)
+    backend = ReusingBackend(lambda: SerialBackend(lambda _: "result"), str, settings)
+    take_results(backend, seeds)
+    return backend
+
+
+def take_results(backend, seeds):
+    for seed in seeds:
+        run = Run(workload="poisson", strategy="spread", seed=seed)
+        backend.take_result(RunJob(arm="", run=run, inputs=read_inputs(InputSources.of(run))))
+
+
+def rewrite(file):
+    """Write a file without a difference, as after an edit that was undone."""
+    before = file.stat().st_ctime_ns
+
+    def has_new_time():
+        file.write_bytes(file.read_bytes())
+        return file.stat().st_ctime_ns > before
+
+    wait_until(has_new_time, lambda: "the time of the file is the same")
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_no_run_since_an_edit_of_swarmlab_is_reused(is_killed, source, run_cache):
+    first = start_process([1], said := [])
+    rewrite(source)
+    take_results(first, [2])
+    if not is_killed:
+        first.close()
+        assert "swarmlab has changed" in said[0]
+        assert [*run_cache.iterdir(), *Path("out/.runs").iterdir()] == []
+    assert start_process([2]).reused == 0
+
+
+def test_the_runs_of_a_killed_process_are_reused_and_then_confirmed(source):
+    start_process([1, 2])
+    start_process([1, 2], said := []).close()
+    rewrite(source)
+    assert (said, start_process([1, 2]).reused) == (["Reused 2 of 2 runs."], 2)
+
+
+def test_another_machine_reuses_only_confirmed_runs(source, monkeypatch):
+    first = start_process([1])
+    monkeypatch.setattr(run_reuse, "MIN_CHECK_SECONDS", 0)
+    take_results(first, [2])
+    monkeypatch.setattr(run_reuse, "MIN_CHECK_SECONDS", float("inf"))
+    take_results(first, [3])
+    monkeypatch.setattr("platform.node", lambda: "another")
+    assert start_process([1, 2, 3]).reused == 2
+
+
+def test_the_source_files_are_checked_at_the_start_and_the_end(source, monkeypatch):
+    checked = []
+    monkeypatch.setattr(run_keys, "has_changed_since_import", checked.append)
+    start_process(range(10), []).close()
+    assert checked == ["source.py"] * 2
+
+
 def test_which_store_serves_which_run(monkeypatch):
     def count(*plugins, **settings):
         run = Run(workload="poisson", strategy="spread", plugins=plugins)
         job = RunJob(arm="", run=run, inputs=read_inputs(InputSources.of(run)))
         backend = ReusingBackend(lambda: SerialBackend(lambda _: "result"), str, ReuseSettings(said.append, **settings))
-        assert list(backend.results([job])) == [(job, "result")]
+        assert backend.take_result(job) == "result"
         backend.close()
         return backend.reused
 

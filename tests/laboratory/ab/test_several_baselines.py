@@ -13,6 +13,7 @@ from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan
+from swarmlab.laboratory.experiment.execution.backends import Backend
 from swarmlab.laboratory.experiment.meters.measures import parse_measures
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.reports.junit import junit_report
@@ -22,18 +23,17 @@ from swarmlab.laboratory.reports.sweep_charts import sweep_curves
 SMALL = ("services:count=4,replicas=1", "4x8cpu/32GiB")
 
 
-class NormalRuns:
+class NormalRuns(Backend):
     """Backend whose arms have (mean, deviation) moves."""
 
     def __init__(self, arms):
         self.arms, self.runs = arms, Counter()
 
-    def results(self, jobs):
-        for job in jobs:
-            self.runs[key := f"{job.arm} {job.run.seed}"] += 1
-            metrics = {"moves": random.Random(key).gauss(*self.arms[job.arm])}
-            fails = key == "flaky 2" or job.arm == "broken"
-            yield job, FailedRun(error="no") if fails else RunResult(run=job.run, metrics=metrics, log_sha256=key)
+    def take_result(self, job):
+        self.runs[key := f"{job.arm} {job.run.seed}"] += 1
+        metrics = {"moves": random.Random(key).gauss(*self.arms[job.arm])}
+        fails = key == "flaky 2" or job.arm == "broken"
+        return FailedRun(error="no") if fails else RunResult(run=job.run, metrics=metrics, log_sha256=key)
 
 
 def judge(metric="moves", gates=(), first_seed=1, **arms):

@@ -28,7 +28,7 @@ class Terminal(io.StringIO):
 
 if __name__ == "__main__":
     from swarmlab.cli.output.formats import progress_bar
-    from swarmlab.laboratory.experiment.execution.backends import ProcessPool
+    from swarmlab.laboratory.experiment.execution.process_pool import ProcessPool
 
     sys.is_owner, sys.stderr = True, Terminal()
     if sys.argv[1] == "bar":
@@ -80,7 +80,7 @@ def test_a_comparison_starts_no_more_processes_than_it_has_runs(monkeypatch):
 def test_a_pool_that_cannot_start_all_its_processes_ends_the_others():
     program = (
         "import resource\n"
-        "from swarmlab.laboratory.experiment.execution.backends import ProcessPool\n"
+        "from swarmlab.laboratory.experiment.execution.process_pool import ProcessPool\n"
         "resource.setrlimit(resource.RLIMIT_NOFILE, (24, 24))\n"
         "ProcessPool(40)"
     )

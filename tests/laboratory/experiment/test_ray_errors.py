@@ -22,7 +22,7 @@ class FakeRayTaskError(FakeRayError):
 @pytest.fixture
 def ray(monkeypatch: pytest.MonkeyPatch) -> Mock:
     fake = Mock(exceptions=SimpleNamespace(RayError=FakeRayError, RayTaskError=FakeRayTaskError))
-    fake.wait = lambda pending, num_returns: (pending[:1], pending[1:])
+    fake.wait = lambda pending, **_: (pending[:1], pending[1:])
     monkeypatch.setitem(sys.modules, "ray", fake)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     return fake
@@ -57,5 +57,5 @@ def test_a_failed_connection_is_no_verdict(ray: Mock, monkeypatch: pytest.Monkey
 )
 def test_a_failed_task_names_its_cause(ray: Mock, error: Exception, cause: str) -> None:
     ray.get.side_effect = error
-    [(_, failed)] = RayBackend(1).results([Mock()])
+    failed = RayBackend(1).take_result(Mock())
     assert failed.error == f"Ray: {cause}"

@@ -218,7 +218,8 @@ def _run_trials(
                 )
             )
             title = " / ".join(arm.label for arm in plan.arms)[:40]
-            with progress_bar(title, quiet=bool(options.quiet), lines=True) as progress:
+            notes = trials[-1].describe_interim_estimates
+            with progress_bar(title, quiet=bool(options.quiet), lines=True, is_late=True, list_notes=notes) as progress:
                 report = trials[-1].run(backend, progress)
             report = replace(report, reused=backend.reused - sum(earlier.reused for earlier in reports))
             report = with_next_tests(report, partial(write_next_command, options, swept_workloads(options)[place]))

@@ -1,28 +1,25 @@
 """Backends that execute runs: this process, a pool of processes, or a Ray cluster."""
 
-import gc
 import logging
-import multiprocessing
 import os
-import signal
-import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from concurrent.futures import Future, ProcessPoolExecutor
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, wait
 from concurrent.futures.process import BrokenProcessPool
 from contextlib import contextmanager, nullcontext
-from importlib import import_module
+from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.framework.process.resources import can_fork, count_processors
-from swarmlab.framework.process.standard_streams import guard_standard_streams
+from swarmlab.framework.process.resources import count_processors
 from swarmlab.laboratory.experiment.execution.candidate_process import share_libraries
 from swarmlab.laboratory.experiment.execution.fixed_inputs import FixedInputs, require_inputs
+from swarmlab.laboratory.experiment.execution.process_pool import ProcessPool, add_progress
 from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
@@ -30,116 +27,18 @@ from swarmlab.plugin.hosting.calls.tracebacks import format_traceback
 from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
 
 if TYPE_CHECKING:
-    from multiprocessing.sharedctypes import Synchronized
-
     from swarmlab.laboratory.experiment.players.player import RunObserver
 
 
-#: Seconds between two reports of the progress of a pool.
+#: Most seconds between two reports of the progress of parallel runs.
 _POLL = 0.5
-_ENDING_SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
-#: In a process of a pool: the sum of the completed shares of all processes' present runs.
-_pool_progress: Synchronized[float] | None = None
+#: Limits the memory for results that wait, and the work that is lost if an experiment stops early.
+MAX_SPECULATIVE_JOBS_PER_WORKER = 2
+#: Time for cancelled runs to finish. A new pool takes about as long to import what its runs need.
+_MAX_CANCEL_SECONDS = 0.5
 
-
-class ProcessPool:
-    """Pool of processes that ignore Ctrl-C, so that they print no tracebacks. `close` stops them.
-
-    Where it is safe, they are forks of this process, and so share its imports and its server for plugins. Therefore
-    create the pool before any thread, such as that of a progress bar.
-
-    Args:
-        count: Number of processes.
-        modules: What all of them need. It is imported once for all forks.
-    """
-
-    def __init__(self, count: int, modules: Sequence[str] = ()) -> None:
-        # `close` must not stop the processes of other pools.
-        self._before = {child.pid for child in multiprocessing.active_children()}
-        for module in modules:
-            import_module(module)
-        forks = can_fork()
-        context = multiprocessing.get_context("fork" if forks else "spawn")
-        self._progress = context.Value("d", 0.0)
-        self._pool = ProcessPoolExecutor(count, context, initializer=_prepare_process, initargs=(self._progress,))
-        if forks:
-            # Until `_prepare_process`, a fork has the signal handlers of this process.
-            blocked = signal.pthread_sigmask(signal.SIG_BLOCK, _ENDING_SIGNALS)
-            try:
-                self._pool.submit(int)  # The executor forks all processes at its first call.
-            except OSError as error:
-                self.close()  # Otherwise this process would wait at its exit for those that have started.
-                raise api.Precondition(f"cannot start {count} processes: {error.strerror}; try fewer --jobs") from error
-            finally:
-                signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def map_unordered[A, R](
-        self,
-        function: Callable[[A], R],
-        arguments: Sequence[A],
-        is_needed: Callable[[A], bool] = lambda _: True,
-        on_progress: Callable[[float], None] = lambda _: None,
-    ) -> Iterator[tuple[A, Future[R]]]:
-        """Call the function with each argument, and yield (argument, future) in the order of completion.
-
-        Arguments that are no longer needed are left out. `on_progress` is as for `Backend`.
-        If a process is killed, for example for lack of memory, the unfinished futures raise BrokenProcessPool.
-        """
-        pending = {self._pool.submit(function, argument): argument for argument in arguments}
-        completed: SimpleQueue[Future[R]] = SimpleQueue()
-        for future in pending:
-            future.add_done_callback(completed.put)
-        while pending:
-            try:
-                future = completed.get(timeout=_POLL)
-            except Empty:
-                on_progress(self._progress.get_obj().value)  # Without the lock, which a killed process may hold.
-                continue
-            argument = pending.pop(future)
-            if not is_needed(argument):
-                continue
-            yield argument, future
-            for other, waiting in pending.items():
-                if not is_needed(waiting):
-                    other.cancel()
-
-    def close(self) -> None:
-        """Stop all processes, also busy ones."""
-        for child in multiprocessing.active_children():
-            if child.pid not in self._before:
-                child.terminate()
-        # A process may have sent half of a result. The executor waits for the rest while its own end of the pipe is
-        # open, and has no public way to close that.
-        if results := getattr(self._pool, "_result_queue", None):
-            results._writer.close()
-        self._pool.shutdown(cancel_futures=True)
-
-
-def _prepare_process(progress: Synchronized[float]) -> None:
-    """Ignore the signals that a terminal sends to all processes. The parent handles them, and ends this one."""
-    global _pool_progress
-    _pool_progress = progress
-    guard_standard_streams()
-    gc.freeze()  # In a fork, a collection would write to all objects of the parent, and so copy its memory.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _ENDING_SIGNALS)
-    threading.Thread(target=_end_with_parent, daemon=True).start()
-
-
-def _end_with_parent() -> None:
-    """End this process if the parent is killed. It would wait for its next job forever."""
-    parent = multiprocessing.parent_process()
-    assert parent is not None, "this is a process of a pool"
-    parent.join()
-    os._exit(1)
+#: Arm and seed, which identify a job among those of an A/B test.
+type JobId = tuple[str, int]
 
 
 class RunJob(api.Value, frozen=True, kw_only=True):
@@ -156,6 +55,10 @@ class RunJob(api.Value, frozen=True, kw_only=True):
     objects: tuple[str, ...] = ()
     #: As for `simulate`.
     spool: Path | None = None
+
+    @property
+    def id(self) -> JobId:
+        return self.arm, self.run.seed
 
     @contextmanager
     def freeze(self) -> Iterator[None]:
@@ -177,6 +80,8 @@ def run_job(
 ) -> JobResult:
     """Execute a job in this process. The rest is as for `simulate`, if the current version runs the job."""
     try:
+        for table in job.spool.iterdir() if job.spool else ():
+            table.unlink()  # It is from an unfinished attempt to execute or load the run.
         with job.freeze():
             if job.python:
                 from swarmlab.laboratory.experiment.execution.versions import simulate_in
@@ -205,9 +110,7 @@ def _run_in_pool(job: RunJob) -> JobResult:
 
     def count(share: float) -> None:
         nonlocal counted
-        assert _pool_progress is not None, "this is a process of a pool"
-        with _pool_progress.get_lock():
-            _pool_progress.value += share - counted
+        add_progress(share - counted)
         counted = share
 
     share_libraries()
@@ -217,39 +120,141 @@ def _run_in_pool(job: RunJob) -> JobResult:
 
 
 class Backend[R](ABC):
-    """Executes runs. `R` is the result of a successful one."""
+    """Executes runs. `R` is the result of a successful one.
 
-    #: Called now and then with the sum of the completed shares of the unfinished runs, if the backend has it.
+    The caller announces jobs with `start`, and then takes their results one by one. So it sees the same results in
+    the same order, whatever the number of workers is.
+    """
+
+    #: Called now and then with the sum of the completed shares of the jobs whose results have not been taken.
     on_progress: Callable[[float], None] = staticmethod(lambda _: None)
+    #: Called as soon as a job has a result and is not speculative, which may be long before the result is taken.
+    on_finish: Callable[[RunJob, R | FailedRun], None] = staticmethod(lambda _job, _result: None)
+
+    def start(self, jobs: Sequence[RunJob], speculative: Iterable[RunJob] = ()) -> None:  # noqa: B027
+        """Let workers begin with these jobs, in this order. Earlier jobs continue only if they are listed again.
+
+        Args:
+            jobs: The jobs whose results the caller takes next.
+            speculative: The jobs that may follow. Workers that would be idle execute the first ones.
+        """
 
     @abstractmethod
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
-        """Yield each job with its result, in the order of completion.
+    def take_result(self, job: RunJob) -> R | FailedRun:
+        """Wait for the result of a job, and return it. The job need not have been started."""
 
-        Jobs of an arm that has reached a limit may be left out.
-        """
+    def cancel(self) -> None:  # noqa: B027
+        """Stop all jobs, so that all workers are free for others."""
 
     def close(self) -> None:  # noqa: B027
         """Release all resources. Unfinished runs are stopped."""
 
 
 class SerialBackend[R](Backend[R]):
-    """Calls `execute` with one job after the other, in this process."""
+    """Calls `execute` in this process when a result is taken."""
 
     def __init__(self, execute: Callable[[RunJob], R | FailedRun]) -> None:
         self._execute = execute
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
-        ended = set[str]()
+    def take_result(self, job: RunJob) -> R | FailedRun:
+        result = self._execute(job)
+        self.on_finish(job, result)
+        return result
+
+
+@dataclass
+class _StartedJob[R, H]:
+    """Job that was passed to the workers, until its result is taken."""
+
+    job: RunJob
+    handle: H
+    is_speculative: bool = True
+    result: R | FailedRun | None = None
+
+
+class ParallelBackend[R, H](Backend[R]):
+    """Base class of the backends with workers. `H` is the handle of a submitted job, such as a future."""
+
+    def __init__(self) -> None:
+        self._started: dict[JobId, _StartedJob[R, H]] = {}
+        #: Those of them without a result.
+        self._unfinished: dict[H, _StartedJob[R, H]] = {}
+
+    @abstractmethod
+    def _count_workers(self) -> int:
+        """Return how many jobs can run at the same time."""
+
+    @abstractmethod
+    def _submit(self, job: RunJob) -> H:
+        """Add a job to the end of the queue of the workers."""
+
+    @abstractmethod
+    def _wait(self) -> H | None:
+        """Return the next job that has ended; None if there is none within `_POLL` seconds."""
+
+    @abstractmethod
+    def _read(self, handle: H) -> R | FailedRun:
+        """Return the result of a job that has ended."""
+
+    @abstractmethod
+    def _withdraw(self, handle: H) -> None:
+        """Remove a job from the queue. One that runs may continue."""
+
+    def _sum_shares(self) -> float:
+        """Return the sum of the completed shares of the running jobs, if it is known."""
+        return 0.0
+
+    def start(self, jobs: Sequence[RunJob], speculative: Iterable[RunJob] = ()) -> None:
+        ahead = list(islice(speculative, MAX_SPECULATIVE_JOBS_PER_WORKER * self._count_workers()))
+        wanted = {job.id for job in (*jobs, *ahead)}
+        for job_id in [job_id for job_id in self._started if job_id not in wanted]:
+            self._forget(job_id)
         for job in jobs:
-            if job.arm not in ended:
-                result = self._execute(job)
-                yield job, result
-                if reached_limit(result):
-                    ended.add(job.arm)
+            self._require(job)
+        for job in ahead:
+            self._start_once(job)
+
+    def take_result(self, job: RunJob) -> R | FailedRun:
+        started = self._require(job)
+        while started.result is None:
+            handle = self._wait()
+            if handle is not None and handle in self._unfinished:
+                self._finish(self._unfinished.pop(handle))
+            self.on_progress(len(self._started) - len(self._unfinished) + self._sum_shares())
+        del self._started[job.id]
+        return started.result
+
+    def cancel(self) -> None:
+        self.start([])
+
+    def _start_once(self, job: RunJob) -> _StartedJob[R, H]:
+        if job.id in self._started and self._started[job.id].job != job:
+            self._forget(job.id)
+        if job.id not in self._started:
+            started = _StartedJob[R, H](job, self._submit(job))
+            self._started[job.id] = self._unfinished[started.handle] = started
+        return self._started[job.id]
+
+    def _require(self, job: RunJob) -> _StartedJob[R, H]:
+        """Start a job unless that has been done, and end its time as a speculative one."""
+        started = self._start_once(job)
+        if started.is_speculative and started.result is not None:
+            self.on_finish(job, started.result)
+        started.is_speculative = False
+        return started
+
+    def _finish(self, started: _StartedJob[R, H]) -> None:
+        started.result = self._read(started.handle)
+        if not started.is_speculative:
+            self.on_finish(started.job, started.result)
+
+    def _forget(self, job_id: JobId) -> None:
+        handle = self._started.pop(job_id).handle
+        if self._unfinished.pop(handle, None):
+            self._withdraw(handle)
 
 
-class ProcessPoolBackend[R](Backend[R]):
+class ProcessPoolBackend[R](ParallelBackend[R, Future[R | FailedRun]]):
     """Backend with a pool of processes on this machine.
 
     Args:
@@ -262,28 +267,76 @@ class ProcessPoolBackend[R](Backend[R]):
     def __init__(
         self, execute: Callable[[RunJob], R | FailedRun], count: int, *, workloads: Sequence[str] = (), advice: str = ""
     ) -> None:
-        self._execute = execute
+        super().__init__()
+        self._execute, self._count = execute, count
         for_scenarios = ["swarmlab.sim"] if any(map(is_scenario, workloads)) else []
-        self._processes = ProcessPool(count, ["swarmlab.laboratory.experiment.simulate", *for_scenarios])
+        self._modules = ["swarmlab.laboratory.experiment.simulate", *for_scenarios]
+        self._processes = ProcessPool(count, self._modules)
         self._killed = FailedRun(error=f"the process of the run was killed, possibly because memory ran out{advice}")
+        self._ended: SimpleQueue[Future[R | FailedRun]] = SimpleQueue()
+        #: The jobs that were withdrawn too late, and so still run.
+        self._abandoned: list[Future[R | FailedRun]] = []
+        self._may_speculate = True
+        self._has_speculated = False
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
-        ended = set[str]()
-        futures = self._processes.map_unordered(self._execute, jobs, lambda job: job.arm not in ended, self.on_progress)
-        for job, future in futures:
-            try:
-                result = future.result()
-            except BrokenProcessPool:
-                result = self._killed
-            if reached_limit(result):
-                ended.add(job.arm)
-            yield job, result
+    def start(self, jobs: Sequence[RunJob], speculative: Iterable[RunJob] = ()) -> None:
+        super().start(jobs, speculative if self._may_speculate else ())
+        self._has_speculated |= any(started.is_speculative for started in self._started.values())
+
+    def take_result(self, job: RunJob) -> R | FailedRun:
+        result = super().take_result(job)
+        if result is not self._killed or not self._has_speculated:
+            return result
+        # A killed process fails all runs of its pool, and a speculative run may have been the cause.
+        others = [started.job for started in self._started.values() if not started.is_speculative]
+        self._may_speculate = self._has_speculated = False
+        super().cancel()
+        self._restart()
+        self.start([job, *others])
+        return super().take_result(job)
+
+    def cancel(self) -> None:
+        super().cancel()
+        if wait(self._abandoned, _MAX_CANCEL_SECONDS).not_done:
+            self._restart()
+        self._abandoned.clear()
 
     def close(self) -> None:
         self._processes.close()
 
+    def _restart(self) -> None:
+        self._processes.close()
+        self._processes = ProcessPool(self._count, self._modules)
 
-class RayBackend(Backend[RunResult]):
+    def _count_workers(self) -> int:
+        return self._count
+
+    def _submit(self, job: RunJob) -> Future[R | FailedRun]:
+        future = self._processes.submit(self._execute, job)
+        future.add_done_callback(self._ended.put)
+        return future
+
+    def _wait(self) -> Future[R | FailedRun] | None:
+        try:
+            return self._ended.get(timeout=_POLL)
+        except Empty:
+            return None
+
+    def _read(self, handle: Future[R | FailedRun]) -> R | FailedRun:
+        try:
+            return handle.result()
+        except BrokenProcessPool:
+            return self._killed
+
+    def _withdraw(self, handle: Future[R | FailedRun]) -> None:
+        if not handle.cancel():
+            self._abandoned.append(handle)
+
+    def _sum_shares(self) -> float:
+        return self._processes.progress
+
+
+class RayBackend(ParallelBackend[RunResult, Any]):
     """Executes each run as a task of a Ray cluster: that at `RAY_ADDRESS`, otherwise a new one on this machine.
 
     Each machine needs the same version of swarmlab, and the working directory with all input files at the same path.
@@ -291,6 +344,7 @@ class RayBackend(Backend[RunResult]):
 
     def __init__(self, jobs: int | None) -> None:
         """Connect to Ray, or start it with `jobs` parallel runs. Raises `InvalidSpec` if that fails."""
+        super().__init__()
         try:
             import ray
         except ImportError as error:
@@ -305,22 +359,32 @@ class RayBackend(Backend[RunResult]):
         except Exception as error:  # Ray's errors have no common base class.
             what = f"connect to Ray at {address}" if address else "start Ray"
             raise api.InvalidSpec(f"--backend ray cannot {what}: {' '.join(str(error).split())}") from error
+        self._remote = self._ray.remote(_run_in)
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
+    def _count_workers(self) -> int:
+        return int(self._ray.cluster_resources().get("CPU", 0))
+
+    def _submit(self, job: RunJob) -> Any:
+        return self._remote.remote(str(Path.cwd()), job)
+
+    def _wait(self) -> Any:
+        ended, _ = self._ray.wait(list(self._unfinished), num_returns=1, timeout=_POLL)
+        return ended[0] if ended else None
+
+    def _read(self, handle: Any) -> JobResult:
         ray = self._ray
-        remote = ray.remote(_run_in)
-        folder = str(Path.cwd())
-        pending = {remote.remote(folder, job): job for job in jobs}
-        while pending:
-            [done], _ = ray.wait(list(pending), num_returns=1)
-            job = pending.pop(done)
-            try:
-                yield job, ray.get(done)
-            except ray.exceptions.RayError as error:
-                # The text of a failed task is a traceback, whose last line has the cause.
-                lines = str(error).strip().splitlines() or [type(error).__name__]
-                is_traceback = isinstance(error, ray.exceptions.RayTaskError)
-                yield job, FailedRun(error=f"Ray: {lines[-1] if is_traceback else lines[0]}")
+        try:
+            result: JobResult = ray.get(handle)
+        except ray.exceptions.RayError as error:
+            # The text of a failed task is a traceback, whose last line has the cause.
+            lines = str(error).strip().splitlines() or [type(error).__name__]
+            is_traceback = isinstance(error, ray.exceptions.RayTaskError)
+            return FailedRun(error=f"Ray: {lines[-1] if is_traceback else lines[0]}")
+        return result
+
+    def _withdraw(self, handle: Any) -> None:
+        # Without force, Ray interrupts the worker at any line, and then uses it for other runs.
+        self._ray.cancel(handle, force=True)
 
     def close(self) -> None:
         """Disconnect from the cluster, and stop it if it was started here."""

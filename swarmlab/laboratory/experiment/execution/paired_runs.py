@@ -4,12 +4,14 @@ Two runs of one seed have the same workload and the same faults. So their differ
 much less noise than two independent runs would.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.laboratory.experiment.execution.backends import Backend, RunJob, reached_limit
+from swarmlab.laboratory.experiment.execution.run_keys import has_effects
 from swarmlab.laboratory.experiment.players.admission import format_work_share
 from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode
@@ -69,28 +71,40 @@ class PairedRuns[R]:
         #: {seed: whether its first run has skipped services of a stack}
         self._skips: dict[int, bool] = {}
 
-    def run(self, seeds: Iterable[int], backend: Backend[R]) -> Iterator[tuple[RunJob, R | FailedRun]]:
-        """Execute the missing runs of these seeds. Store each result and yield it, in the order of completion.
+    def run(
+        self, seeds: Iterable[int], backend: Backend[R], later_seeds: Sequence[int] = ()
+    ) -> Iterator[tuple[RunJob, R | FailedRun]]:
+        """Execute the missing runs of these seeds. Store each result and yield it, by seed and arm.
 
-        The arms take turns, so that other load on the machine affects them equally.
+        The arms take turns, so that other load on the machine affects them equally. Idle workers begin with the
+        `later_seeds`, whose results are seen only if another call has these seeds.
 
         Raises:
             InvalidSpec: A part of the input is lost or cannot be true, so that the runs answer another question.
                 Or the arms have simulated different services.
         """
-        jobs = [
-            _with_common_start(self._create_job(arm, seed))
-            for seed in seeds
-            for arm, results in self.results.items()
-            if arm not in self.ended and seed not in results
-        ]
-        for job, result in backend.results(jobs):
+        jobs = deque(self._create_missing_jobs(seeds))
+        backend.start(jobs, self._create_speculative_jobs(later_seeds))
+        while jobs:
+            job = jobs.popleft()
+            result = backend.take_result(job)
             if isinstance(result, RunResult):
                 self._check_input(job.run.seed, result)
             self.results[job.arm][job.run.seed] = result if isinstance(result, FailedRun) else self._trim(result)
             if reached_limit(result):
                 self.ended.add(job.arm)
+                jobs = deque(other for other in jobs if other.arm != job.arm)
+                backend.start(jobs, self._create_speculative_jobs(later_seeds))
             yield job, result
+
+    def _create_missing_jobs(self, seeds: Iterable[int]) -> Iterator[RunJob]:
+        for seed in seeds:
+            for arm, results in self.results.items():
+                if arm not in self.ended and seed not in results:
+                    yield _with_common_start(self._create_job(arm, seed))
+
+    def _create_speculative_jobs(self, seeds: Iterable[int]) -> Iterator[RunJob]:
+        return (job for job in self._create_missing_jobs(seeds) if not has_effects(job))
 
     def _check_input(self, seed: int, result: RunResult) -> None:
         require_no_doubts(result)

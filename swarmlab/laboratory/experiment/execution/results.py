@@ -198,10 +198,20 @@ def _read_versions() -> dict[str, str]:
 
 def _to_manifest(outcome: RunResult) -> bytes:
     manifest = Manifest(versions=_read_versions(), inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
-    # Include default values, for readers without this program.
-    fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
-    fields = map_texts(hide_logins, map_texts(decode_names, fields))
+    fields = map_texts(hide_logins, map_texts(decode_names, _with_defaults(manifest)))
     return msgspec.json.format(msgspec.json.encode(fields), indent=2) + b"\n"
+
+
+def _with_defaults(value: object) -> Any:
+    """Return a value with dicts in place of structs, so that readers without this program get the default values.
+
+    msgspec would omit some of them, depending on whether the result has come from another process.
+    """
+    if isinstance(value, msgspec.Struct):
+        return {name: _with_defaults(field) for name, field in msgspec.structs.asdict(value).items()}
+    if isinstance(value, tuple):
+        return tuple(map(_with_defaults, value))
+    return value
 
 
 def _to_tables(outcome: RunResult) -> dict[str, ResultTable]:

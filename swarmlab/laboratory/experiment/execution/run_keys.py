@@ -5,6 +5,7 @@ import os
 import platform
 import sys
 import time
+from contextlib import suppress
 from functools import cache
 from importlib import import_module
 from pathlib import Path
@@ -43,9 +44,25 @@ class CacheRule:
 
     def is_self_contained(self, job: RunJob) -> bool:
         """Return whether a job runs only built-in code, which reads nothing that its key lacks, and writes nothing."""
-        run = job.run
-        specs = (*list_specs(run), *run.measures, *run.baseline_measures)
-        return not job.python and _WITH_EFFECTS.isdisjoint(specs) and self._are_shipped(specs)
+        return not job.python and not has_effects(job) and self._are_shipped(_list_all_specs(job))
+
+
+def has_effects(job: RunJob) -> bool:
+    """Return whether a built-in plugin of a job writes a file or reads live samples."""
+    return not _WITH_EFFECTS.isdisjoint(_list_all_specs(job))
+
+
+def _list_all_specs(job: RunJob) -> tuple[str, ...]:
+    return (*list_specs(job.run), *job.run.measures, *job.run.baseline_measures)
+
+
+def stamp_installation() -> str:
+    """Return a hash that changes for good when a file of swarmlab is written, even if the edit is undone."""
+    digest = hashlib.sha256(os.fsencode(platform.node()))  # The containers of an image have equal files.
+    for file in _list_source_files():
+        with suppress(FileNotFoundError):
+            digest.update(repr((file, os.stat(file).st_ctime_ns)).encode())  # noqa: PTH116
+    return digest.hexdigest()[:16]
 
 
 def is_installation_unchanged() -> bool:

@@ -1,6 +1,10 @@
 """Stores finished runs in a directory, a file for each. Any number of processes may share it.
 
 A file has a checksum, the length of the compressed result, that result, and the blocks of its period tables.
+
+A run is wrong if swarmlab's files were edited before it ended, and it takes too long to check them after each run. So
+the name of a new file has the stamp that these files had at the start. After an edit, no process looks for that name.
+Once a check has found no edit, the file loses the stamp, and so serves every installation with the same code.
 """
 
 import hashlib
@@ -34,20 +38,35 @@ class RunStore:
         directory: It is created with the first run.
         say: Called with a warning when the first run cannot be stored.
         limit: Most bytes, beyond which the least recently used runs are removed; None: no limit.
+        stamp: The result of `stamp_installation`.
     """
 
-    def __init__(self, directory: Path, say: Callable[[str], None], limit: int | None = None) -> None:
-        self._directory, self._say, self._limit = directory, say, limit
+    def __init__(self, directory: Path, say: Callable[[str], None], limit: int | None = None, stamp: str = "") -> None:
+        self._directory, self._say, self._limit, self._stamp = directory, say, limit, stamp
+        #: Keys of the runs that were saved or loaded with the stamp.
+        self.unconfirmed = set[str]()
         #: Bytes since the last call of `trim`.
         self._written = 0
         self._has_warned = False
+
+    def __contains__(self, key: str) -> bool:
+        return self._find_file(key) is not None
+
+    def _to_path(self, key: str, stamp: str = "") -> Path:
+        return self._directory / (f"{key}.{stamp}{_SUFFIX}" if stamp else f"{key}{_SUFFIX}")
+
+    def _find_file(self, key: str) -> Path | None:
+        # The file with the stamp may replace a damaged one.
+        return next(filter(os.path.isfile, (self._to_path(key, self._stamp), self._to_path(key))), None)
 
     def load[R](self, key: str, kind: type[R], spool: Path | None = None) -> R | None:
         """Return the stored result; None if there is none, or if its file is damaged.
 
         A run with period tables needs the directory `spool`, to which they are copied.
         """
-        path = self._directory / f"{key}{_SUFFIX}"
+        path = self._find_file(key)
+        if path is None:
+            return None
         try:
             with path.open("rb") as file:
                 if file.read(_CHECKSUM_BYTES) != _compute_checksum(key, file):
@@ -58,6 +77,8 @@ class RunStore:
             return None
         with suppress(OSError):  # A store that is read-only removes nothing, and so needs no time of use.
             os.utime(path)
+        if path != self._to_path(key):
+            self.unconfirmed.add(key)
         return result
 
     def save(self, key: str, result: object) -> None:
@@ -73,7 +94,8 @@ class RunStore:
 
     def _write(self, key: str, result: object) -> None:
         create_directory(self._directory)
-        path = self._directory / f"{key}{_SUFFIX}"
+        path = self._to_path(key, self._stamp)
+        self.unconfirmed.add(key)
         # With the suffix, `trim` removes the draft of a killed process.
         with (
             replace_atomically(path, 0o600, draft_name=os.urandom(8).hex() + _SUFFIX) as draft,
@@ -85,6 +107,19 @@ class RunStore:
             checksum = _compute_checksum(key, file)
             file.seek(0)
             file.write(checksum)
+
+    def confirm(self) -> None:
+        """Remove the stamp from the unconfirmed runs. Call it after a check that swarmlab's files are unchanged."""
+        while self.unconfirmed:
+            key = self.unconfirmed.pop()
+            with suppress(OSError):  # It was not written, or another process has renamed or removed it.
+                self._to_path(key, self._stamp).replace(self._to_path(key))
+
+    def discard_unconfirmed(self) -> None:
+        """Remove the unconfirmed runs."""
+        while self.unconfirmed:
+            with suppress(OSError):  # As in `confirm`.
+                self._to_path(self.unconfirmed.pop(), self._stamp).unlink()
 
     def trim(self) -> None:
         """Remove runs until the store is within its limit."""
@@ -120,11 +155,11 @@ class RunStore:
                     path.unlink(missing_ok=True)
 
 
-def open_cache(say: Callable[[str], None]) -> RunStore | None:
+def open_cache(say: Callable[[str], None], stamp: str) -> RunStore | None:
     """Return the store in the user's cache; None if it is turned off. Raises InvalidSpec."""
     try:
         limit = parse_bytes(os.environ.get("SWARMLAB_CACHE_SIZE") or "1GiB")
-        return RunStore(find_cache() / "runs", say, limit) if limit else None
+        return RunStore(find_cache() / "runs", say, limit, stamp) if limit else None
     except api.InvalidSpec as error:
         raise api.InvalidSpec(f"SWARMLAB_CACHE_SIZE: {error}") from error
     except RuntimeError:  # The user has no home directory, as in some containers.
