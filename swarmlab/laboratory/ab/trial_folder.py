@@ -165,7 +165,7 @@ def _to_placements(reasons: RunReasons | None) -> ResultTable:
 def load_runs(directory: PathArgument) -> Iterator[ArmRun]:
     """Yield the runs that `swarmlab ab --output DIR` has written, one at a time, by workload, arm and seed.
 
-    After an interruption, these are the finished ones.
+    After an interruption, these are the runs before the first unfinished one.
 
     Raises:
         NotFound: The directory has no comparison.

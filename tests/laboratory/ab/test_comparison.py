@@ -239,7 +239,7 @@ def test_interruption_gives_a_partial_report() -> None:
 
     report = Trial(a_plan(early=False)).run(SyntheticBackend(change))
     assert report.interrupted
-    assert report.comparisons[0].seeds == 17  # the backend runs the seeds 30 to 14
+    assert report.comparisons[0].seeds == 12
     assert report.verdict == "worse"
 
 

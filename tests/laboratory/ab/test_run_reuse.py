@@ -72,7 +72,7 @@ def test_a_reused_run_gives_the_same_files(kind):
 
 def test_the_manifest_of_a_run_does_not_depend_on_its_process():
     for jobs in 1, 2:
-        ab(f"{BUILT_IN} --no-cache --jobs {jobs} --output out{jobs}")
+        run_command(f"{AB} {BUILT_IN} --seeds 1 --no-cache --jobs {jobs} --output out{jobs}".split())
     assert Path("out1/spread/seed-1/manifest.json").read_text() == Path("out2/spread/seed-1/manifest.json").read_text()
 
 

@@ -8,6 +8,7 @@ from collections import Counter, deque
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from laboratory.synthetic_runs import SyntheticBackend, a_plan
@@ -189,6 +190,15 @@ def test_the_next_workload_gets_all_workers_and_no_result_of_the_last(connect, t
         trial.run(backend, lambda _: busy.append(len(ray.running)))
     assert busy[0] == 0
     assert {result.run.workload for result in trial.outcomes("new").values()} == {"other"}
+
+
+def test_speculative_runs_are_cancelled_if_all_runs_are_repeated(connect, monkeypatch):
+    monkeypatch.setattr("swarmlab.laboratory.ab.trial.find_stateful", lambda *_: {"depth"})
+    _, backend = connect(64, better)
+    backend.cancel = Mock(wraps=backend.cancel)
+    (trial := Trial(PLAN)).run(backend)
+    assert [result.run.stateful_measures for result in trial.outcomes("new").values()] == [("depth",)] * 30
+    assert backend.cancel.call_count == 2
 
 
 def test_a_job_never_gets_the_result_of_another_with_its_arm_and_seed(connect, tmp_path):

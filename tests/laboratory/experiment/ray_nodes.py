@@ -90,3 +90,15 @@ def test_ray_gives_the_period_tables_of_the_local_backend() -> None:
 
 def test_without_an_address_a_running_cluster_is_left_alone(two_nodes: str) -> None:
     assert compare("--jobs=1") == compare("--backend=ray", "--jobs=2", nodes=1)
+
+
+def test_a_sweep_that_stops_early_gives_the_report_of_the_local_backend() -> None:
+    words = ["ab", "--candidate=binpack", "--cluster=8x4cpu/8GiB", "--no-cache", "--report-only", "--skip-estimates"]
+    words += ["--metric=imbalance_cpu"]
+    words += [f"--workload=poisson:rate=1/s,tasks={tasks},lifetime=30s" for tasks in (20, 21)]
+    local, on_ray = (
+        subprocess.check_output([sys.executable, "-m", "swarmlab", *words, *flags], text=True)
+        for flags in (["--jobs=1"], ["--backend=ray", "--jobs=2"])
+    )
+    assert "10 seeds" in local
+    assert on_ray == local
