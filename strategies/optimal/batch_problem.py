@@ -10,7 +10,6 @@ from functools import cached_property
 from typing import Any
 
 import numpy as np
-from swarmlab_strategies.rebalance.leveling import spread_branches
 from swarmlab_strategies.rebalance.resource_kinds import free_resources
 
 from swarmlab.plugin import (
@@ -28,6 +27,7 @@ from swarmlab.plugin import (
 
 from .affinity_model import AffinityModel, allowed_nodes, group_choices
 from .cpsat import create_goal, value_of
+from .label_spread import find_label_bounds
 from .objectives import BALANCE, DIGITS, UNEVENNESS, BatchObjective
 from .proofs import count_fitting, count_needed
 
@@ -96,6 +96,15 @@ class BatchProblem:
         """Goals to minimise, the most important first."""
         return [*self._goals()]
 
+    def list_cells(self) -> list[tuple[int, int]]:
+        """Return (row, place) of the variables that can be above 0."""
+        return [(row, place) for row, place in np.argwhere(self._room[:, self.places]).tolist()]
+
+    def count_tasks_with_room(self) -> int:
+        """Return the number of tasks in the groups that have room on some node."""
+        with_room = {row.at for row, room in zip(self.rows, self._room, strict=True) if room.any()}
+        return sum(self.groups[at].count for at in with_room)
+
     def counts_of(self, plan: Plan) -> list[list[int]]:
         """Return the variables of a plan: a row for each row of the problem, a column for each place."""
         every = self._affinity.split(to_counts(plan, self.groups, self._view).T.astype(np.int64))
@@ -125,24 +134,28 @@ class BatchProblem:
 
     def with_bounds(self, placed: int) -> list[Goal]:
         """Return the goals, with the lower bounds that need no search. The initial plan has `placed` tasks."""
-        if not _varies(self.goals[-1]):
-            *others, last = self.goals
-            return [*others, {**last, "least": value_of(last, [])}]
         bounds = self._find_bounds(placed)
-        return [{**goal, "least": bounds.get(goal["name"], goal["least"])} for goal in self.goals]
+        *others, last = [{**goal, "least": bounds.get(goal["name"], goal["least"])} for goal in self.goals]
+        return [*others, last if _varies(last) else {**last, "least": value_of(last, [])}]
 
     def _find_bounds(self, placed: int) -> Mapping[str, float]:
         limit = np.zeros((len(self._nodes), len(self.groups)), np.int64)
+        for row, room in zip(self.rows, self._room, strict=True):
+            limit[self.places, row.at] += room[self.places]
+        most = np.minimum(self._counts, limit.sum(axis=0))
+        # A better plan may replace several tasks with one of a higher priority.
+        may_shrink = placed != most.sum() and len({group.priority for group in self.groups}) > 1
+        fewest = 0 if may_shrink else placed
+        labels = find_label_bounds(self._objective.label_spreads, limit, most, fewest)
         if self.is_fractional:
-            for row, room in zip(self.rows, self._room, strict=True):
-                limit[self.places, row.at] += room[self.places]
-            is_complete = placed == np.minimum(self._counts, limit.sum(axis=0)).sum()
-            # A better plan may replace several tasks with one of a higher priority.
-            may_shrink = not is_complete and len({group.priority for group in self.groups}) > 1
-            return self._objective.find_bounds(limit, 0 if may_shrink else placed)
+            return {**labels, **self._objective.find_bounds(limit, fewest)}
+        return {**labels, **self._bound_integer_objective(placed)}
+
+    def _bound_integer_objective(self, placed: int) -> Mapping[str, float]:
         if placed < self._counts.sum() or self.scale != 1:
             return {}
         if self._name == "spread":
+            limit = np.zeros((len(self._nodes), len(self.groups)), np.int64)
             limit[self.places] = self._counts
             return {"spread": round(self._objective.find_bounds(limit, placed)["spread"])}
         return {"pack": self._least_nodes()} if self._name == "pack" else {}
@@ -180,7 +193,7 @@ class BatchProblem:
         """Divide the usable nodes into classes, and keep as many nodes of each as can get a task."""
         usable = np.flatnonzero(self._room.any(axis=0)) if len(self.groups) else np.array([], np.int64)
         features = [self._tasks, *self._own.values(), *self._room, *self._faulty, *self._scores, *self._free]
-        features += [codes for group in self.groups for codes in spread_branches(group, self._nodes)]
+        features += [spread.domains for spread in self._objective.label_spreads]
         features += self._affinity.node_features()
         features += [domains for _, domains, _ in self._domain_limits]
         if self._name in (BALANCE, "load"):
@@ -258,7 +271,7 @@ class BatchProblem:
         worse = [(at, col, self.rows[at].rank) for at, col, _ in cells if self.rows[at].rank]
         if worse:
             yield create_goal("second choices", least=0, linear=worse)
-        yield from self._preferences()
+        yield from self._label_goals()
         if not self._name:
             return
         if self._objective.leveled:
@@ -294,27 +307,17 @@ class BatchProblem:
                 squares.append((weight, base.item(node), [term for term in terms if term[2]]))
         return create_goal(name, constant=constant, squares=squares, **parts)
 
-    def _preferences(self) -> Iterator[Goal]:
-        """Return a goal for each level of spread preferences: the sum of squares over its domains."""
-        layers = [[*spread_branches(group, self._nodes)] for group in self.groups]
-        for depth in range(max(map(len, layers), default=0)):
-            squares = []
-            seen = set()
-            for group, domains in zip(self.groups, layers, strict=True):
-                if depth >= len(domains) or (group.service, group.preferences) in seen:
-                    continue
-                seen.add((group.service, group.preferences))
-                among = [
-                    at
-                    for at, other in enumerate(self._of)
-                    if (other.service, other.preferences) == (group.service, group.preferences)
-                ]
-                own = self._nodes.tasks_of(group.service).astype(np.int64)
-                codes = domains[depth]
-                for code in range(int(codes.max(initial=-1)) + 1):
-                    inside = np.flatnonzero(codes[self.places] == code).tolist()
-                    squares.append((1, int(own[codes == code].sum()), self._cells(among, inside)))
-            yield create_goal(f"spread over label {depth + 1}", squares=squares)
+    def _label_goals(self) -> Iterator[Goal]:
+        """Yield a goal for each level of spread preferences: the sum of squares over its domains."""
+        goals: dict[str, Goal] = {}
+        for spread in self._objective.label_spreads:
+            goal = goals.setdefault(spread.goal, create_goal(spread.goal))
+            rows = [number for number, row in enumerate(self.rows) if row.at in spread.among]
+            domains = spread.domains[self.places]
+            for code, running in enumerate(spread.running.tolist()):
+                inside = np.flatnonzero(domains == code).tolist()
+                goal["squares"].append((1, running, self._cells(rows, inside)))
+        yield from goals.values()
 
     def _load_heights(self) -> Iterator[_Heights]:
         """Yield the load of each resource. The root of its weight is a factor, so its square needs none."""

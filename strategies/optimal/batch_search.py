@@ -18,6 +18,7 @@ from swarmlab.plugin import (
 )
 
 from .batch_problem import to_counts
+from .label_spread import find_label_bounds
 from .objectives import BatchObjective
 from .proofs import check_bound, count_fitting, count_needed, to_proof
 from .search_goals import SearchGoals
@@ -148,6 +149,11 @@ class BatchSearch:
         has_known_tasks = placed == most.sum() and not self._goals.is_weighted.any()
         if problem.frozen.any():
             return bounds
+        labels = find_label_bounds(self._objective.label_spreads, problem.limit, most, placed)
+        for at, (name, value) in enumerate(zip(self._names, self._to_values(values), strict=True)):
+            # A proof is about the first goal that misses its bound. A weak bound must not hide a gain in the objective.
+            if labels.get(name) == value:
+                bounds[at] = value
         if has_known_tasks and self._objective.name == "pack":
             usable, in_use = problem.limit.any(axis=1), nodes.guests > 0
             demand = (problem.need * most).sum(axis=1) - problem.free[:, usable & in_use].sum(axis=1)

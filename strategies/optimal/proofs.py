@@ -6,7 +6,7 @@ from itertools import zip_longest
 
 import numpy as np
 
-from swarmlab.plugin import NOT_SEARCHED, Floats, Ints, Proof
+from swarmlab.plugin import NOT_SEARCHED, Counts, Floats, Ints, Proof, level
 
 #: Reasons why a value is not proven.
 RAN_OUT = "the budget ran out"
@@ -79,3 +79,9 @@ def count_fitting(need: Floats | Ints, counts: Ints, free: Floats | Ints) -> int
 def count_needed(free: Floats | Ints, demand: Floats | Ints) -> int:
     """Return how many of the first nodes have the demand for each resource."""
     return int((free.cumsum(axis=1) - free < demand[:, None]).any(axis=0).sum())
+
+
+def level_squares(held: Counts | Ints, room: Ints, count: int) -> int:
+    """Return the least sum of squares after adding `count` tasks."""
+    tasks = held + level(held, room, count, held)
+    return int(tasks @ tasks)

@@ -1,9 +1,8 @@
 """The goals of `optimal` as costs of a `SearchProblem`. Placing and moving use the same ones."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
-from swarmlab_strategies.rebalance.leveling import spread_branches
 
 from swarmlab.plugin import (
     FAILURES,
@@ -18,6 +17,7 @@ from swarmlab.plugin import (
     StandaloneTasks,
 )
 
+from .label_spread import LabelSpread
 from .objectives import COST, UNEVENNESS, BatchObjective
 
 #: Most numbers of tasks in one call of the hook.
@@ -48,7 +48,7 @@ class SearchGoals:
         for at, _, rule in problem.list_weighted_rules(view):  # `AffinityModel.costs` has the same ones.
             problem.rules.append(rule)
             self.is_weighted[at] = True
-        self._add_preferences()
+        self._add_label_spreads(objective.label_spreads)
         failing = np.array([self._nodes.failures_of(group) >= FAILURES for group in problem.groups]).T
         if failing.any() and problem.home is None:  # Such nodes take no moves, and a task that runs there may stay.
             self.names[tier := max(self.names) + 1] = "tasks on nodes where they fail"
@@ -64,18 +64,12 @@ class SearchGoals:
         if objective.settings.levels_first:
             self._add_service_squares(_LEVEL, objective.leveled)
 
-    def _add_preferences(self) -> None:
-        problem, alike = self._problem, dict[tuple[str, tuple[str, ...]], list[int]]()
-        for at, group in enumerate(problem.groups):
-            if group.preferences:
-                alike.setdefault((group.service, group.preferences), []).append(at)
-        top = _LEVEL + max((len(keys) for _, keys in alike), default=0)
-        for among in alike.values():
-            group = problem.groups[among[0]]
-            for depth, codes in enumerate(spread_branches(group, self._nodes)):
-                there = np.bincount(codes, self._nodes.tasks_of(group.service)).astype(np.int64)
-                problem.rules.append(DomainRule("square", codes, [], among, 0, there, top - depth))
-                self.names[top - depth] = f"spread over label {depth + 1}"
+    def _add_label_spreads(self, spreads: Sequence[LabelSpread]) -> None:
+        top = _LEVEL + 1 + max((spread.depth for spread in spreads), default=0)
+        for spread in spreads:
+            tier = top - spread.depth
+            self._problem.rules.append(DomainRule("square", spread.domains, [], spread.among, 0, spread.running, tier))
+            self.names[tier] = spread.goal
 
     def _add_service_squares(self, tier: int, services: Mapping[ServiceId, list[int]]) -> None:
         """Add the sum over services and nodes of (tasks of the service)^2."""

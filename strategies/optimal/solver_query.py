@@ -12,6 +12,7 @@ from swarmlab.plugin import ClusterView, NodeId, Placement, Plan, Proof
 from .batch_problem import BatchProblem
 from .proofs import CHANGED, RAN_OUT, check_bound, to_proof
 from .rounding import round_down
+from .single_task import is_best_for_single_task
 from .solver_process import Solver
 
 
@@ -132,11 +133,10 @@ def build_query(problem: BatchProblem, start: Plan, view: ClusterView) -> Solver
     """Return the query to improve `start`; or `start` with its proof, if simple bounds prove it optimal."""
     start_counts = problem.counts_of(start)
     before = problem.values(start_counts)
-    placed = sum(placement.total for placement in start.placements)
-    goals = problem.with_bounds(placed)
-    if not problem.cells or all(
-        check_bound(goal["least"], value) == value for goal, value in zip(goals, before, strict=True)
-    ):
+    if not problem.cells or is_best_for_single_task(problem, start_counts):
+        return Plan(start.placements, _proof_of(problem, before, before, before))
+    goals = problem.with_bounds(sum(placement.total for placement in start.placements))
+    if all(check_bound(goal["least"], value) == value for goal, value in zip(goals, before, strict=True)):
         return Plan(start.placements, _proof_of(problem, before, before, before))
     return SolverQuery(problem, start, view, problem.request(goals, start_counts))
 
