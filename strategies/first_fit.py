@@ -25,13 +25,9 @@ class FirstFit(Strategy):
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         """Return scores that grow with the age of the oldest task."""
         if self._ages is None or self._ages[0] != view.serial:
-            oldest = np.zeros(len(nodes))
-            bound = {service.id for service in view.services.values() if service.is_node_bound}
-            for task in view.all_tasks():
-                at = nodes.index(task.node_id)
-                if task.active and at is not None and task.service not in bound:
-                    oldest[at] = max(oldest[at], task.age / SECOND)
-            self._ages = view.serial, oldest
+            tasks, oldest = view.stored_tasks, np.zeros(len(nodes), np.int64)
+            np.maximum.at(oldest, tasks.node, tasks.age * tasks.is_guest)
+            self._ages = view.serial, oldest / SECOND
         ages = self._ages[1]
         values = (1 + (nodes.guests > 0) + ages) / (2 + ages.max(initial=0))
         return Scores(np.where(nodes.failures_of(group) < FAILURES, values, 0.0))

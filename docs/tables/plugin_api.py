@@ -24,6 +24,7 @@ ARGUMENTS = {
     "PlainCluster": "cluster",
     "Group": "group",
     "NodeTable": "nodes",
+    "TaskTable": "tasks",
     "ClusterView": "view",
     "Trigger": "trigger",
     "Turn": "turn",

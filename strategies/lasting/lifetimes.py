@@ -6,8 +6,9 @@ begins as that of its size, and that of a size as that of all tasks. A declared 
 """
 
 import math
-from collections.abc import Hashable, Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from functools import cached_property
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -15,15 +16,11 @@ from swarmlab.plugin import (
     AGE_CLASSES,
     SECOND,
     ClusterView,
-    Duration,
     Floats,
     Group,
-    Instant,
     Ints,
     Reservation,
     RunTimes,
-    ServiceView,
-    TaskView,
     declared_run_time,
 )
 
@@ -46,51 +43,92 @@ _FEW, _SEVERAL = 2, 10
 _SIGNIFICANT = 5
 
 
-class _TaskClass(NamedTuple):
-    """Tasks with one life table."""
+class _TaskClasses(NamedTuple):
+    """Classes of tasks, each with one life table. All arrays have an entry for each class."""
 
-    #: Name of the service; empty if they have none.
-    service: str
-    size: Hashable
-    declared: Duration | None
+    #: Row of its size in the `_AgeCounts` of sizes, and of its service in those of services.
+    size: Ints
+    service: Ints
+    #: Declared run time in nanoseconds; 0 for none.
+    declared: Ints
+
+
+class _AgeCounts:
+    """What is known of each size, or of each service. The last row is for one without any tasks."""
+
+    def __init__(self, keys: Iterable[Hashable], history: Mapping[Any, RunTimes]) -> None:
+        #: {size or name of a service: its row}
+        self.rows = {key: row for row, key in enumerate(dict.fromkeys((*keys, *history)))}
+        #: Tasks that have ended in each age class.
+        self.ended = np.zeros((len(self.rows) + 1, len(_STARTS)))
+        self.ended[[self.rows[key] for key in history]] = _rows(times.ended for times in history.values())
+        #: The share of each age class that the running tasks have passed, added up.
+        self.passed = np.zeros_like(self.ended)
+
+    def find_rows(self, keys: Iterable[Hashable]) -> Ints:
+        """Return the row of each key."""
+        return np.array([self.rows.get(key, len(self.rows)) for key in keys], np.int64)
 
 
 class LifetimeForecast:
-    """Forecast for one view. Creating it reads all tasks.
+    """Forecast for one view, from the columns of its stored tasks.
 
     Tasks that belong to their node, as of a global service or a DaemonSet, are left out: they keep none in use.
     """
 
     def __init__(self, view: ClusterView) -> None:
-        self._history, nodes, services = view.run_times, view.nodes, view.services
-        active = [
-            (task, at) for task in view.all_tasks() if task.active and (at := nodes.index(task.node_id)) is not None
-        ]
+        history, tasks = view.run_times, view.stored_tasks
+        is_guest = tasks.is_guest
         #: Active tasks of each node, with those that belong to it.
-        self.counts = np.bincount([at for _, at in active], minlength=len(nodes))
-        active = [(task, at) for task, at in active if not _is_node_bound(services.get(task.service))]
-        #: Tasks that keep nodes in use, and the index of the node of each.
-        self.tasks: Sequence[TaskView] = [task for task, _ in active]
-        self.nodes: Ints = np.array([at for _, at in active], np.int64)
-        classes: dict[_TaskClass, int] = {}
-        own = [classes.setdefault(_class_of(task, services.get(task.service)), len(classes)) for task in self.tasks]
-        rows, ages = np.array(own, np.int64), np.array([task.run_time for task in self.tasks]) / SECOND
-        spent = np.zeros((len(classes), len(_STARTS)))
-        np.add.at(spent, rows, np.clip(ages[:, None] - _STARTS, 0, _WIDTHS))
-        #: {size or name of a service: the share of each age class that its running tasks have passed, added up}
-        self._passed: dict[Hashable, Floats] = {}
-        for task_class, passed in zip(classes, spent / _WIDTHS, strict=True):
-            for key in (task_class.size, task_class.service) if task_class.service else (task_class.size,):
-                self._passed[key] = self._passed.get(key, 0) + passed
-        self._sizes = {size_of(times.reservation): times for times in self._history.sizes}
-        ended = _rows(times.ended for times in self._history.sizes).sum(axis=0)
-        seconds = _rows(times.seconds for times in self._history.sizes).sum(axis=0) + spent.sum(axis=0)
+        self.counts = np.bincount(tasks.node, minlength=len(view.nodes))
+        #: The index of the node of each task that keeps one in use.
+        self.nodes: Ints = tasks.node[is_guest]
+        self._ages = tasks.run_time[is_guest] / SECOND
+        self._created = (view.now - tasks.age[is_guest]) // SECOND
+
+        size_indexes, reservations = tasks.by_reservation
+        sizes = [*map(size_of, reservations)]
+        self._sizes = _AgeCounts(sizes, {size_of(times.reservation): times for times in history.sizes})
+        size_rows = self._sizes.find_rows(sizes)[size_indexes[is_guest]]
+
+        service_indexes, service_ids = tasks.by_service
+        services = [view.services.get(each) if each else None for each in service_ids]
+        names = [service.name if service else "" for service in services]
+        self._services = _AgeCounts(filter(None, names), history.services)
+        service_indexes = service_indexes[is_guest]
+        service_rows = self._services.find_rows(names)[service_indexes]
+        declared = np.array([_find_declared(service.labels) if service else 0 for service in services], np.int64)
+
+        self._task_classes, firsts = _number_distinct(size_rows, service_rows)
+        self._classes = _TaskClasses(size_rows[firsts], service_rows[firsts], declared[service_indexes[firsts]])
+        spent = np.zeros((len(firsts), len(_STARTS)))
+        _apply_at(np.add, spent, self._task_classes, np.clip(self._ages[:, None] - _STARTS, 0, _WIDTHS))
+        _apply_at(np.add, self._sizes.passed, self._classes.size, spent / _WIDTHS)
+        _apply_at(np.add, self._services.passed, self._classes.service, spent / _WIDTHS)
+        self._services.passed[-1] = 0  # Tasks without a service say nothing about each other.
+
+        ended = _rows(times.ended for times in history.sizes).sum(axis=0)
+        seconds = _rows(times.seconds for times in history.sizes).sum(axis=0) + spent.sum(axis=0)
         self._overall = _ending_shares(ended, spent.sum(axis=0) / _WIDTHS, _UNKNOWN, _FEW)
-        self._is_informative = _depends_on_age(ended, seconds) or any(one.declared for one in classes)
-        #: For each of `tasks` and `AHEAD`: the chance that it still runs.
-        self.running = _still_running(self._life_tables(list(classes)), rows, ages)
-        #: For each node and each of `AHEAD`: the chance that all of its tasks have ended.
-        self.empty = self._chances_of_empty(len(nodes), view.now)
+        self._is_informative = _depends_on_age(ended, seconds) or bool(self._classes.declared.any())
+
+    @cached_property
+    def running(self) -> Floats:
+        """For each task of `nodes` and each of `AHEAD`: the chance that it still runs."""
+        return _still_running(self._life_tables(self._classes), self._task_classes, self._ages)
+
+    @cached_property
+    def empty(self) -> Floats:
+        """For each node and each of `AHEAD`: the chance that all of its tasks have ended.
+
+        Tasks created in one second tend to end together. So on a node, only the longest of them counts.
+        """
+        batches, firsts = _number_distinct(self._created, self.nodes)
+        longest = np.zeros((len(firsts), len(AHEAD)))
+        _apply_at(np.maximum, longest, batches, self.running)
+        empty = np.ones((len(self.counts), len(AHEAD)))
+        _apply_at(np.multiply, empty, self.nodes[firsts], 1 - longest)
+        return empty
 
     def is_informative(self, group: Group) -> bool:
         """Return whether run times are declared, or the ends of tasks depend on their age."""
@@ -98,42 +136,23 @@ class LifetimeForecast:
 
     def running_of(self, group: Group) -> Floats:
         """Return for each of `AHEAD` the chance that a new task of the group still runs."""
-        name = group.service_name if group.service else ""
-        table = self._life_tables([_TaskClass(name, size_of(group.reservation), declared_run_time(group.labels))])
+        size = self._sizes.find_rows([size_of(group.reservation)])
+        service = self._services.find_rows([group.service_name if group.service else ""])
+        table = self._life_tables(_TaskClasses(size, service, np.array([_find_declared(group.labels)])))
         found: Floats = np.interp(AHEAD, _LIMITS, table[0])
         return found
 
-    def _life_tables(self, classes: Sequence[_TaskClass]) -> Floats:
+    def _life_tables(self, classes: _TaskClasses) -> Floats:
         """Return for each class and each of `_LIMITS` the share of the tasks that reach this age."""
-        none, zeros = RunTimes(), np.zeros(len(_STARTS))
-        shares = _ending_shares(
-            _rows(self._sizes.get(one.size, none).ended for one in classes),
-            _rows(self._passed.get(one.size, zeros) for one in classes),
-            self._overall,
-            _SEVERAL,
-        )
-        for row, one in enumerate(classes):
-            if one.declared is not None:
-                due = int(np.searchsorted(_STARTS, one.declared / SECOND, side="right")) - 1
-                shares[row, :due], shares[row, due], shares[row, due + 1 :] = _EARLY, _ON_TIME, _UNKNOWN
-        shares = _ending_shares(
-            _rows(self._history.services.get(one.service, none).ended for one in classes),
-            _rows(self._passed.get(one.service, zeros) for one in classes),
-            shares,
-            _FEW,
-        )
-        return np.concatenate([np.ones((len(classes), 1)), np.cumprod(1 - shares, axis=1)], axis=1)
-
-    def _chances_of_empty(self, count: int, now: Instant) -> Floats:
-        """Tasks created in one second tend to end together. So on a node, only the longest of them counts."""
-        batches: dict[tuple[int, int], int] = {}
-        keys = zip(self.nodes.tolist(), ((now - task.age) // SECOND for task in self.tasks), strict=True)
-        own = np.array([batches.setdefault(key, len(batches)) for key in keys], np.int64)
-        longest = np.zeros((len(batches), len(AHEAD)))
-        np.maximum.at(longest, own, self.running)
-        empty = np.ones((count, len(AHEAD)))
-        np.multiply.at(empty, np.array([node for node, _ in batches], np.int64), 1 - longest)
-        return empty
+        sizes, services = self._sizes, self._services
+        shares = _ending_shares(sizes.ended[classes.size], sizes.passed[classes.size], self._overall, _SEVERAL)
+        if classes.declared.any():
+            due = np.searchsorted(_STARTS, classes.declared / SECOND, side="right")[:, None] - 1
+            age_classes = np.arange(len(_STARTS))
+            declared = np.where(age_classes < due, _EARLY, np.where(age_classes == due, _ON_TIME, _UNKNOWN))
+            shares = np.where(classes.declared[:, None] > 0, declared, shares)
+        shares = _ending_shares(services.ended[classes.service], services.passed[classes.service], shares, _FEW)
+        return np.concatenate([np.ones((len(shares), 1)), np.cumprod(1 - shares, axis=1)], axis=1)
 
 
 def expected_seconds(chances: Floats) -> Floats:
@@ -143,19 +162,27 @@ def expected_seconds(chances: Floats) -> Floats:
     return found
 
 
-def _is_node_bound(service: ServiceView | None) -> bool:
-    return service is not None and service.is_node_bound
-
-
 def size_of(reservation: Reservation) -> Hashable:
     """Return a key that equal reservations share."""
     return reservation.nano_cpus, reservation.memory_bytes, *reservation.generic.items(), *reservation.devices.items()
 
 
-def _class_of(task: TaskView, service: ServiceView | None) -> _TaskClass:
-    if service is None:
-        return _TaskClass("", size_of(task.reservation), None)
-    return _TaskClass(service.name, size_of(task.reservation), declared_run_time(service.labels))
+def _find_declared(labels: Mapping[str, str]) -> int:
+    return declared_run_time(labels) or 0
+
+
+def _number_distinct(major: Ints, minor: Ints) -> tuple[Ints, Ints]:
+    """Number the distinct pairs as they first occur. Return the number of each pair, and where each first occurs."""
+    keys = major * (minor.max(initial=0) + 1) + minor
+    _, firsts, numbers = np.unique(keys, return_index=True, return_inverse=True)
+    order = firsts.argsort()
+    return order.argsort()[numbers], firsts[order]
+
+
+def _apply_at(operation: np.ufunc, target: Floats, rows: Ints, values: Floats) -> None:
+    """Do `operation.at(target, rows, values)`, which is several times as fast on flat arrays."""
+    width = target.shape[1]
+    operation.at(target.reshape(-1), (rows[:, None] * width + np.arange(width)).reshape(-1), values.reshape(-1))
 
 
 def _rows(rows: Iterable[Sequence[float] | Floats]) -> Floats:
@@ -173,7 +200,8 @@ def _still_running(tables: Floats, rows: Ints, ages: Floats) -> Floats:
     # Tasks older than the last class are read as if they had just reached it.
     times = np.minimum(ages, _STARTS[-1])[:, None] + np.concatenate([[0], AHEAD])
     classes = np.searchsorted(_STARTS, times, side="right") - 1
-    first, last = tables[rows[:, None], classes], tables[rows[:, None], classes + 1]
+    cells = rows[:, None] * tables.shape[1] + classes
+    first, last = tables.take(cells), tables.take(cells + 1)
     reached = first + (last - first) * (times - _STARTS[classes]) / _WIDTHS[classes]
     found: Floats = reached[:, 1:] / reached[:, :1]
     return found

@@ -110,6 +110,8 @@ class PlainView(ClusterView):
     options: Mapping[str, object] = {}
     version = 1
     now = Instant(0)
+    #: No strategy that runs on this view reads them.
+    tasks = stored_tasks = None
 
     def __init__(self, nodes: list[PlainNode], services: list[PlainService], tasks: list[TaskView]) -> None:
         self.own_nodes = sorted(nodes, key=lambda node: node.name)

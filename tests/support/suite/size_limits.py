@@ -37,6 +37,8 @@ SHORTCUTS = {
     f"{_SCHEDULER}.columns.node_table": {"FEW": (1, 2)},
     f"{_SCHEDULER}.columns.node_traits": {"MAX_VALUES": (1, 2), "MAX_TAINTS": (1,)},
     f"{_SCHEDULER}.columns.task_counts": {"MOST_COLUMNS": (1, 2), "MOST_TOUCHED": (1, 3)},
+    f"{_SCHEDULER}.columns.task_rows": {"MAX_SPARE_ROWS": (0, 3)},
+    f"{_SCHEDULER}.columns.task_table": {"MAX_BRANCHES": (1, 2)},
     f"{_SCHEDULER}.views.decision_history": {"FEW": (1, 3)},
     f"{_SCHEDULER}.views.object_views": {"MOST_READERS": (1,)},
     f"{_SCHEDULER}.queue.turn_draft": {"_MOST_BRANCHES": (1, 2)},

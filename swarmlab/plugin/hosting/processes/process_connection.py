@@ -7,6 +7,7 @@ import socket
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import msgspec
@@ -31,6 +32,7 @@ from swarmlab.plugin.hosting.processes.plugin_wire import (
     READ_VERSION,
     RULES,
     SERVER,
+    TABLES,
     TRACE,
     Answer,
     Call,
@@ -257,8 +259,9 @@ class ProcessConnection(PluginConnection):
             return target.rng.getstate()
         if name == "set_rng":
             return target.rng.setstate(*self.decode(call.arguments, (RngState,)))
-        is_of_table = isinstance(target, NodeTable) or name.startswith("nodes.")
-        function, is_property = members_of(NodeTable if is_of_table else ClusterView)[name.removeprefix("nodes.")]
+        table, _, member = name.rpartition(".")
+        own_class = NodeTable if isinstance(target, NodeTable) else ClusterView
+        function, is_property = members_of(TABLES[table] if table else own_class)[member]
         found = self._read(call.target, name)
         if not is_property:
             return found(*map(self.same, self.decode(call.arguments, types_of(function)[0])))
@@ -274,9 +277,8 @@ class ProcessConnection(PluginConnection):
         return getattr(rules, method)(*self.decode(call.arguments, types))
 
     def _read(self, number: int, path: str) -> Any:
-        """Return a member of a view or node table, or of the node table of a view ("nodes.NAME")."""
-        target, name = self._objects[number], path.removeprefix("nodes.")
-        return getattr(target if name == path else target.nodes, name)
+        """Return a member of a view or node table, or of one of the `TABLES` of a view."""
+        return attrgetter(path)(self._objects[number])
 
     def same(self, value: Any) -> Any:
         """Return the equal group or placement that was sent or received before, else `value`."""

@@ -12,7 +12,17 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import ClusterView, MoveRules, NodeTable, NodeView, ServiceView, TaskView, Trigger, read_only
+from swarmlab.plugin import (
+    ClusterView,
+    MoveRules,
+    NodeTable,
+    NodeView,
+    ServiceView,
+    TaskTable,
+    TaskView,
+    Trigger,
+    read_only,
+)
 from swarmlab.plugin.hosting.processes.plugin_wire import BRANCHES, RULES, PluginConnection, members_of, types_of
 from swarmlab.plugin.hosting.queues.job_placer import ClusterPlacer
 from swarmlab.plugin.names import to_argument
@@ -41,7 +51,10 @@ class ManagerConnection(PluginConnection):
 
 
 class RemoteObject:
-    """A view or node table of the manager. Each value is read once."""
+    """A view or table of the manager. Each value is read once."""
+
+    #: The member of a view that returns this table.
+    _table_name = "nodes"
 
     def __init__(
         self, server: ManagerConnection, number: int, shared: dict[Any, Any] | None = None, view: Any = None
@@ -51,7 +64,7 @@ class RemoteObject:
         #: {(member, arguments): (arguments, value)}, of all branches and of this one.
         self._shared: dict[Any, Any] = {} if shared is None else shared
         self._own: dict[Any, Any] = {} if view is None else view._own
-        #: The view, for its node table.
+        #: The view, for its tables.
         self._view = view
         #: {member: value} that came with the call.
         self.sent: Mapping[str, msgspec.Raw] = {} if view is None else view.sent
@@ -66,7 +79,7 @@ class RemoteObject:
         # Arguments are stored with the value, so that no other object gets their id.
         key = (function, *[one if isinstance(one, _SCALAR_TYPES) else id(one) for one in arguments])
         if key not in cache:
-            path = name if self._view is None else f"nodes.{name}"
+            path = name if self._view is None else f"{self._table_name}.{name}"
             result = types_of(function)[1]
             cache[key] = (
                 arguments,
@@ -99,6 +112,16 @@ def _members(cls: type) -> dict[str, Any]:
 
 _ViewMembers: Any = type("_ViewMembers", (RemoteObject, ClusterView), _members(ClusterView))
 _TableMembers: Any = type("_TableMembers", (RemoteObject, NodeTable), _members(NodeTable))
+_TaskMembers: Any = type("_TaskMembers", (RemoteObject, TaskTable), _members(TaskTable))
+
+
+class RemoteTaskTable(_TaskMembers):  # type: ignore[misc]
+    """The task table with this name of a view of the manager. It shares no value with other tables."""
+
+    def __init__(self, view: RemoteView, name: str) -> None:
+        super().__init__(view._server, view.number, None, view)
+        self._table_name = name
+        self._own = self._shared = view._own.setdefault(name, {})
 
 
 class RemoteNodeTable(_TableMembers):  # type: ignore[misc]
@@ -141,6 +164,14 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
     @property
     def nodes(self) -> RemoteNodeTable:
         return RemoteNodeTable(self._server, self.number, self._shared, self)
+
+    @property
+    def tasks(self) -> RemoteTaskTable:
+        return RemoteTaskTable(self, "tasks")
+
+    @property
+    def stored_tasks(self) -> RemoteTaskTable:
+        return RemoteTaskTable(self, "stored_tasks")
 
     @property
     def services(self) -> ServiceMapping:

@@ -10,6 +10,7 @@ from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
 from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
+from swarmlab.scheduling.scheduler.columns.task_rows import TaskRowTracker
 from swarmlab.scheduling.scheduler.rules.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.scheduling.scheduler.views.view_state import SharedViewState
@@ -22,6 +23,7 @@ class SchedulerColumns(NodeColumns):
         super().__init__()
         #: Terms of the services. `cluster_view` updates them, so a view is valid until the next one is created.
         self.affinity_index = AffinityIndex()
+        self._task_rows = TaskRowTracker()
         self._followed: Snapshot | None = None
 
     @property
@@ -38,13 +40,16 @@ class SchedulerColumns(NodeColumns):
     ) -> tuple[RepeatedFailure, ...]:
         changes = tuple(changes)
         self.affinity_index.apply_commit(changes)
-        for kind in (NodeTaskLists, TaskCounts):
-            if kind in self._node_cache:
-                formerly_pending = tuple(formerly_pending)
-                states: list[object] = [*formerly_pending]
-                for change in changes:
-                    states += change.old, change.object
-                self._node_cache[kind].apply_commit(self.version, view.version, states)
+        followers = [self._node_cache[kind] for kind in (NodeTaskLists, TaskCounts) if kind in self._node_cache]
+        if self._task_rows.touched is not None:
+            followers.append(self._task_rows)
+        if followers:
+            formerly_pending = tuple(formerly_pending)
+            states: list[object] = [*formerly_pending]
+            for change in changes:
+                states += change.old, change.object
+            for follower in followers:
+                follower.apply_commit(self.version, view.version, states)
         return super().apply_commit(view, changes, formerly_pending)
 
     def follow(self, view: Snapshot) -> None:
@@ -58,7 +63,8 @@ class SchedulerColumns(NodeColumns):
 
     def cluster_view(self, view: Snapshot, now: api.Instant, rng: random.Random, host: Host) -> SchedulerView:
         """Return the cluster at `view`, the last applied commit, with the filters and plugins of `host`."""
-        result = SchedulerView(SharedViewState(BaseColumns(self, view, now), rng, host, self.affinity_index))
+        base = BaseColumns(self, view, now)
+        result = SchedulerView(SharedViewState(base, rng, host, self.affinity_index, self._task_rows))
         self.affinity_index.refresh(view, host, result)
         host.plugin_notes.names.on_nodes(self._node_cache, result.nodes)
         return result

@@ -3,6 +3,7 @@
 import random
 from abc import abstractmethod
 from collections.abc import Mapping
+from functools import cached_property
 from itertools import chain
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -22,6 +23,7 @@ from swarmlab.plugin import (
     NodeContents,
     RunTimeHistory,
     ServiceView,
+    TaskTable,
     TaskUsage,
     TaskView,
     Usage,
@@ -105,6 +107,14 @@ class StoreReads(StepwiseView):
     @property
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
         return self._root.services
+
+    @cached_property
+    def tasks(self) -> TaskTable:
+        return self._root.task_tables.after_change(self.table.last_change)
+
+    @cached_property
+    def stored_tasks(self) -> TaskTable:
+        return self._root.task_tables.after_moves(self._moved_tasks)
 
     def tasks_of(self, service: api.ServiceId) -> tuple[TaskView, ...]:
         tasks = self.snapshot.tasks_of(service) or chain(

@@ -26,6 +26,8 @@ from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
 from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
+from swarmlab.scheduling.scheduler.columns.task_rows import TaskRowTracker
+from swarmlab.scheduling.scheduler.columns.task_table import TaskTables
 from swarmlab.scheduling.scheduler.rules.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.rules.tied_groups import FollowingGroup
 from swarmlab.scheduling.scheduler.rules.unchecked_tasks import list_unchecked
@@ -59,11 +61,13 @@ class SharedViewState[View: NumberedBranch]:
         rng: random.Random,
         host: Host,
         affinity_index: AffinityIndex,
+        task_rows: TaskRowTracker,
     ) -> None:
         self.base, self.serial = base, next(_SERIALS)
         self.rng = rng
         self.host = host
         self.affinity_index = affinity_index
+        self._task_rows = task_rows
         #: {group id: group} of all requested groups.
         self.groups: dict[str, Group] = {}
         #: {group id: the group of one of its tasks} of the groups that are placed one by one.
@@ -109,6 +113,10 @@ class SharedViewState[View: NumberedBranch]:
     @cached_property
     def task_counts(self) -> TaskCounts:
         return self.base.cached(TaskCounts, lambda: TaskCounts(self.base.node_rows.index))
+
+    @cached_property
+    def task_tables(self) -> TaskTables:
+        return TaskTables(self.base, self._task_rows.read(self.base.view, self.base.node_rows))
 
     @property
     def snapshot(self) -> Snapshot:

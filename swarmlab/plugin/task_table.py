@@ -1,0 +1,78 @@
+"""The active tasks of a view as columns."""
+
+from abc import ABC, abstractmethod
+
+from swarmlab import api
+from swarmlab.plugin.decisions import Flags, Ints, Texts
+from swarmlab.plugin.groups import Reservation
+
+
+class TaskTable(ABC):
+    """Read-only arrays with one entry for each active task on a node. Since plugin API 1.8.
+
+    Tasks are sorted by id, and those that a branch has placed come last. A column is computed when it is first read.
+    """
+
+    #: Begins the error for a misspelled member; see `summarize_exception`.
+    __missing_member__ = "the task table has no attribute"
+
+    def __len__(self) -> int:
+        return len(self.node)
+
+    def __repr__(self) -> str:
+        return f"<table of {len(self)} tasks, with columns such as .node, .service and .age>"
+
+    @property
+    @abstractmethod
+    def ids(self) -> Texts:
+        """Task id, for `view.task`; empty for a task that the branch has placed."""
+
+    @property
+    @abstractmethod
+    def node(self) -> Ints:
+        """Index of the task's node in the columns of `nodes`."""
+
+    @property
+    @abstractmethod
+    def service(self) -> Texts:
+        """Service id; empty for a task without a service."""
+
+    @property
+    @abstractmethod
+    def is_guest(self) -> Flags:
+        """Whether the task keeps its node in use, unlike one of a global service or DaemonSet."""
+
+    @property
+    @abstractmethod
+    def nano_cpus(self) -> Ints:
+        """Reserved nano-CPUs."""
+
+    @property
+    @abstractmethod
+    def memory_bytes(self) -> Ints:
+        """Reserved memory in bytes."""
+
+    @property
+    @abstractmethod
+    def age(self) -> Ints:
+        """Nanoseconds since the task was created."""
+
+    @property
+    @abstractmethod
+    def run_time(self) -> Ints:
+        """Nanoseconds that it has run, including the time before any moves."""
+
+    @property
+    @abstractmethod
+    def expected_end(self) -> Ints:
+        """Unix time in nanoseconds at which it has run for its label `swarmlab.runtime`, or else for 100 years."""
+
+    @property
+    @abstractmethod
+    def by_service(self) -> tuple[Ints, tuple[api.ServiceId, ...]]:
+        """A pair: an index for each task, and the distinct service ids."""
+
+    @property
+    @abstractmethod
+    def by_reservation(self) -> tuple[Ints, tuple[Reservation, ...]]:
+        """A pair: an index for each task, and the distinct `Reservation` objects, which include devices."""

@@ -1,0 +1,173 @@
+"""The active tasks as rows of numbers, which follow commits and branches at the cost of what has changed.
+
+A row is written once and never changes. So the tasks of a version or branch are only a list of row numbers, and
+earlier lists stay valid.
+"""
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Hashable, Iterable
+from enum import IntEnum
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.framework.store import Snapshot
+from swarmlab.plugin import Group, Ints, Reservation, declared_run_time
+from swarmlab.scheduling.moves import running_since
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, reservation_of
+from swarmlab.scheduling.scheduler.columns.node_columns import NodeRows
+from swarmlab.scheduling.scheduler.columns.task_counts import MOST_TOUCHED
+
+#: All rows are written anew, which drops the unused ones, when they exceed twice the tasks of last time by so many.
+MAX_SPARE_ROWS = 1000
+
+
+class RowField(IntEnum):
+    """The numbers of a row. An instant or duration that the task does not have is 0."""
+
+    NODE = 0
+    SERVICE = 1
+    RESERVATION = 2
+    NANO_CPUS = 3
+    MEMORY_BYTES = 4
+    CREATED_AT = 5
+    RUNNING_SINCE = 6
+    DECLARED_RUN_TIME = 7
+
+
+class RowStore:
+    """Append-only rows. Services and reservations are stored as integer codes."""
+
+    def __init__(self) -> None:
+        #: The task of each row; empty for one that a branch has placed.
+        self.ids: list[str] = []
+        #: One line for each `RowField`, and one column for each row.
+        self.numbers = np.zeros((len(RowField), 64), np.int64)
+        #: {service: its code}, in the order of the codes.
+        self.services: dict[api.ServiceId, int] = {}
+        #: The reservation of each code.
+        self.reservations: list[Reservation] = []
+        self._reservation_codes: dict[Hashable, int] = {}
+
+    def add_task(self, task: api.Task, node: int) -> int:
+        """Return a new row for a stored task on the node with this index."""
+        size = self._encode(task.service_id, reservation_of(task.spec))
+        declared = declared_run_time(task.service_annotations.labels)
+        return self._add(task.id, (node, *size, task.meta.created_at or 0, running_since(task) or 0, declared or 0))
+
+    def add_placed(self, group: Group, node: int) -> int:
+        """Return a new row for tasks of the group on the node with this index."""
+        size = self._encode(group.service, group.reservation)
+        return self._add("", (node, *size, group.arrived, 0, declared_run_time(group.labels) or 0))
+
+    def encode_reservation(self, wanted: Reservation) -> int:
+        """Return the code of a reservation."""
+        key = wanted.nano_cpus, wanted.memory_bytes, tuple(wanted.generic.items()), tuple(wanted.devices.items())
+        if key not in self._reservation_codes:
+            self._reservation_codes[key] = len(self.reservations)
+            self.reservations.append(wanted)
+        return self._reservation_codes[key]
+
+    def _encode(self, service: api.ServiceId, wanted: Reservation) -> tuple[int, int, int, int]:
+        service_code = self.services.setdefault(service, len(self.services))
+        return service_code, self.encode_reservation(wanted), wanted.nano_cpus, wanted.memory_bytes
+
+    def _add(self, task: str, numbers: tuple[int, ...]) -> int:
+        row = len(self.ids)
+        if row == self.numbers.shape[1]:
+            self.numbers = np.concatenate([self.numbers, np.zeros_like(self.numbers)], axis=1)
+        self.numbers[:, row] = numbers
+        self.ids.append(task)
+        return row
+
+
+class TaskRows:
+    """The rows of one version or branch: stored tasks by id, and then placed ones. Change only a new copy."""
+
+    def __init__(self, store: RowStore, stored: Iterable[int] = (), placed: Iterable[int] = ()) -> None:
+        self.store = store
+        self._stored = array("q", stored)
+        self._placed = array("q", placed)
+
+    def copy(self) -> TaskRows:
+        """Return equal rows that may be changed."""
+        return TaskRows(self.store, self._stored, self._placed)
+
+    def to_indexes(self) -> Ints:
+        """Return the row numbers as an array."""
+        return np.frombuffer(self._stored + self._placed, np.int64)
+
+    def add_task(self, task: api.Task, node: int) -> None:
+        """Add a stored task on the node with this index."""
+        self._stored.insert(self._bisect(task.id), self.store.add_task(task, node))
+
+    def remove_task(self, task: api.TaskId) -> None:
+        """Remove a stored task, if it is there."""
+        at = self._bisect(task)
+        if at < len(self._stored) and self.store.ids[self._stored[at]] == task:
+            del self._stored[at]
+
+    def add_placed(self, group: Group, node: int, count: int) -> None:
+        """Add tasks of a group on the node with this index."""
+        self._placed.extend([self.store.add_placed(group, node)] * count)
+
+    def remove_alike(self, group: Group, node: int, count: int) -> None:
+        """Remove tasks of the group's service from a node: placed ones first, then by equal size, then the newest."""
+        store, rows = self.store, self.to_indexes()
+        is_here = store.numbers[RowField.NODE, rows] == node
+        is_alike = store.numbers[RowField.SERVICE, rows] == store.services.get(group.service, -1)
+        alike = np.flatnonzero(is_here & is_alike)
+        numbers = store.numbers[:, rows[alike]]
+        has_other_size = numbers[RowField.RESERVATION] != store.encode_reservation(group.reservation)
+        created = numbers[RowField.CREATED_AT]
+        order = np.lexsort((-created, created != 0, has_other_size, alike < len(self._stored)))
+        for at in sorted(alike[order[:count]].tolist(), reverse=True):
+            if at < len(self._stored):
+                del self._stored[at]
+            else:
+                del self._placed[at - len(self._stored)]
+
+    def _bisect(self, task: api.TaskId) -> int:
+        return bisect_left(self._stored, task, key=self.store.ids.__getitem__)
+
+
+class TaskRowTracker:
+    """Keeps the rows of the latest version that a view has read. Until then, it does nothing."""
+
+    def __init__(self) -> None:
+        #: The tasks that have changed since the last read; None if the next read needs all tasks.
+        self.touched: dict[api.TaskId, None] | None = None
+        #: The version up to which `touched` is complete.
+        self._version = -1
+        self._nodes: NodeRows | None = None
+        self._rows = TaskRows(RowStore())
+        self._max_rows = 0
+
+    def apply_commit(self, before: int, version: int, changed: Iterable[object]) -> None:
+        """Follow the store from one version to another. `changed` has its changed objects."""
+        assert self.touched is not None, "only a tracker that was read follows commits"
+        for each in changed:
+            if type(each) is api.Task:
+                self.touched[each.id] = None
+        if before != self._version or len(self.touched) > MOST_TOUCHED:
+            self.touched = None
+        self._version = version
+
+    def read(self, snapshot: Snapshot, nodes: NodeRows) -> TaskRows:
+        """Return the active tasks on these nodes, including those that newer ones replace."""
+        is_wasteful = len(self._rows.store.ids) > self._max_rows
+        is_followed = snapshot.version == self._version and nodes is self._nodes
+        tasks: Iterable[api.Task]
+        if self.touched is None or is_wasteful or not is_followed:
+            rows, tasks = TaskRows(RowStore()), snapshot.tasks()
+            self._max_rows = 2 * len(tasks) + MAX_SPARE_ROWS
+        else:
+            rows, tasks = self._rows.copy(), filter(None, map(snapshot.task, self.touched))
+            for name in self.touched:
+                rows.remove_task(name)
+        for task in tasks:
+            if occupies_node(task) and is_active(task) and task.node_id in nodes.index:
+                rows.add_task(task, nodes.index[task.node_id])
+        self._rows, self._nodes, self._version, self.touched = rows, nodes, snapshot.version, {}
+        return rows

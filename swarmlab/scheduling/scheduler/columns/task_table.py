@@ -1,0 +1,167 @@
+"""`TaskTable` on the branches of one view."""
+
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.plugin import Flags, Group, Ints, Reservation, TaskTable, declared_run_time, read_only
+from swarmlab.plugin.decisions import Texts
+from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME
+from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
+from swarmlab.scheduling.scheduler.columns.demand import is_active
+from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
+from swarmlab.scheduling.scheduler.columns.task_rows import RowField, TaskRows
+
+#: Most branches of one view whose rows are cached.
+MAX_BRANCHES = 16
+
+
+class BranchTaskTable(TaskTable):
+    """The columns of some rows, at the instant of a view."""
+
+    def __init__(self, base: BaseColumns, rows: TaskRows) -> None:
+        self._base, self._store, self._rows = base, rows.store, rows.to_indexes()
+
+    def _read(self, field: RowField) -> Ints:
+        return read_only(self._store.numbers[field].take(self._rows))
+
+    def _measure_since(self, field: RowField) -> Ints:
+        instants = self._read(field)
+        durations: Ints = self._base.now - instants
+        durations[instants == 0] = 0
+        return durations
+
+    @cached_property
+    def ids(self) -> Texts:
+        return read_only(np.array(self._store.ids, np.object_)[self._rows])
+
+    @cached_property
+    def node(self) -> Ints:
+        return self._read(RowField.NODE)
+
+    @cached_property
+    def service(self) -> Texts:
+        return read_only(np.array([*self._store.services], np.object_)[self._read(RowField.SERVICE)])
+
+    @cached_property
+    def is_guest(self) -> Flags:
+        codes = self._store.services
+        is_guest = np.ones(len(codes), np.bool_)
+        for service in self._base.node_bound & codes.keys():
+            is_guest[codes[service]] = False
+        return read_only(is_guest.take(self._read(RowField.SERVICE)))
+
+    @cached_property
+    def nano_cpus(self) -> Ints:
+        return self._read(RowField.NANO_CPUS)
+
+    @cached_property
+    def memory_bytes(self) -> Ints:
+        return self._read(RowField.MEMORY_BYTES)
+
+    @cached_property
+    def age(self) -> Ints:
+        return read_only(self._measure_since(RowField.CREATED_AT))
+
+    @cached_property
+    def run_time(self) -> Ints:
+        return read_only(np.maximum(self._measure_since(RowField.RUNNING_SINCE), 0))
+
+    @cached_property
+    def expected_end(self) -> Ints:
+        # A task has the labels that its service had at its creation. Those of a service that still exists are newer.
+        indexes, services = self.by_service
+        current = np.array([*map(self._find_declared, services)], np.int64)[indexes]
+        declared = np.where(current < 0, self._read(RowField.DECLARED_RUN_TIME), current)
+        whole = np.where(declared > 0, np.minimum(declared, UNKNOWN_RUN_TIME), UNKNOWN_RUN_TIME)
+        return read_only(self._base.now - self.run_time + whole)
+
+    def _find_declared(self, service: api.ServiceId) -> int:
+        """Return the run time that a service declares: 0 for none, and -1 if there is no such service."""
+        stored = self._base.view.service(service)
+        return -1 if stored is None else declared_run_time(stored.spec.annotations.labels) or 0
+
+    @cached_property
+    def by_service(self) -> tuple[Ints, tuple[api.ServiceId, ...]]:
+        return _to_distinct(self._read(RowField.SERVICE), [*self._store.services])
+
+    @cached_property
+    def by_reservation(self) -> tuple[Ints, tuple[Reservation, ...]]:
+        return _to_distinct(self._read(RowField.RESERVATION), self._store.reservations)
+
+
+def _to_distinct[T](codes: Ints, values: Sequence[T]) -> tuple[Ints, tuple[T, ...]]:
+    """Return an index for each code, and the values in use. The order of the codes depends on earlier versions.
+
+    So the values are in the order of their first use.
+    """
+    first = np.full(len(values), len(codes))
+    np.minimum.at(first, codes, np.arange(len(codes)))
+    used = codes[np.sort(first[first < len(codes)])]
+    indexes = np.zeros(len(values), np.int64)
+    indexes[used] = np.arange(len(used))
+    return read_only(indexes[codes]), tuple(map(values.__getitem__, used.tolist()))
+
+
+class TaskTables:
+    """Creates the tables of one view's branches. `rows`: the result of `TaskRowTracker.read`."""
+
+    def __init__(self, base: BaseColumns, rows: TaskRows) -> None:
+        self._base, self._root = base, rows
+        if base.replaced:
+            self._root = rows.copy()
+            for task in base.replaced:
+                self._root.remove_task(task)
+        self._root_table = BranchTaskTable(base, self._root)
+        #: {last change of a branch: its rows}, the least recently used first.
+        self._branches: dict[TaskChange, TaskRows] = {}
+
+    def after_moves(self, moved: Mapping[api.TaskId, api.NodeId]) -> TaskTable:
+        """Return the stored tasks, of which these are on other nodes."""
+        if not moved:
+            return self._root_table
+        rows, places = self._root.copy(), self._base.node_rows.index
+        for name, node in moved.items():
+            rows.remove_task(name)
+            self._add_stored(rows, name, places[node])
+        return BranchTaskTable(self._base, rows)
+
+    def after_change(self, last: TaskChange | None) -> TaskTable:
+        """Return the tasks of the branch with this last change."""
+        if last is None:
+            return self._root_table
+        changes: list[TaskChange] = []
+        known: TaskChange | None = last
+        while known is not None and known not in self._branches:
+            changes.append(known)
+            known = known.before
+        rows = self._root if known is None else self._remember(known, self._branches.pop(known))
+        rows = rows.copy()
+        for change in reversed(changes):
+            self._apply(rows, change)
+        return BranchTaskTable(self._base, self._remember(last, rows))
+
+    def _remember(self, last: TaskChange, rows: TaskRows) -> TaskRows:
+        self._branches[last] = rows
+        if len(self._branches) > MAX_BRANCHES:
+            del self._branches[next(iter(self._branches))]
+        return rows
+
+    def _apply(self, rows: TaskRows, change: TaskChange) -> None:
+        subject = change.subject
+        for node, count in zip(map(int, change.nodes), map(int, change.counts), strict=True):
+            if isinstance(subject, Group) and count > 0:
+                rows.add_placed(subject, node, count)
+            elif isinstance(subject, Group):
+                rows.remove_alike(subject, node, -count)
+            elif count > 0:
+                self._add_stored(rows, subject, node)
+            else:
+                rows.remove_task(subject)
+
+    def _add_stored(self, rows: TaskRows, name: api.TaskId, node: int) -> None:
+        task = self._base.view.task(name)
+        if task is not None and is_active(task) and name not in self._base.replaced:
+            rows.add_task(task, node)
