@@ -65,15 +65,20 @@ def test_a_step_ends_at_a_settled_picture(browser: Any, tmp_path: Path) -> None:
             forward.append(look())
         assert forward[-3:] == [{"w2": 18, "w3": 18}, {"w3": 36}, {"w3": 36}]
         page.click("#back")
+        assert look() == {"w3": 36}
+        page.click("#back")
         assert look() == {"w2": 18, "w3": 18}
         page.keyboard.press("PageDown")
         assert look() == {"w1": 12, "w2": 12, "w3": 12}
         page.click("#forward")
         assert look() == {"w2": 18, "w3": 18}
-        # The slider still shows tasks on their way, and a step then completes their event.
-        page.press("#seek", "ArrowLeft")
+        # The slider shows tasks on their way only while it is held.
+        cursor = page.locator("#now").bounding_box()
+        page.mouse.move(cursor["x"], cursor["y"] + 10)
+        page.mouse.down()
+        page.mouse.move(cursor["x"] + 20, cursor["y"] + 10)
         assert page.locator(".flies").count() > 0
-        page.keyboard.press("PageUp")
+        page.mouse.up()
         assert look() == {"w2": 18, "w3": 18}
         page.click("#history")
         page.locator("#details li button").first.click()

@@ -104,7 +104,7 @@ def test_metrics_follow_the_line_of_time(browser: Any, comparison: Scene, tmp_pa
         page.goto(f"file://{tmp_path}/page.html")
         assert page.locator(".key").all_inner_texts() == ["spread 60 %", "rebalance 20 %", "spread 0", "rebalance 2"]
         assert faults_at_each_width(page) == []
-        for key in ("End", "PageDown"):
+        for key in ("End", "PageDown", "PageDown"):
             page.press("#seek", key)
         assert page.locator(".key b").all_inner_texts() == ["60 %", "60 %", "0 at 1:00", "0 at 1:00"]
         page.press("#seek", "Home")

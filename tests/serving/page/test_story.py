@@ -122,11 +122,12 @@ def test_map_of_a_large_cluster(browser, tmp_path):
         time = page.locator("#seek")
         time.focus()
         seen = []
-        for key in ("Home", "End", "PageDown", "PageDown", "PageDown", "End"):
+        for key in ("Home", "End", *["PageDown"] * 4, "End"):
             time.press(key)
             seen.append([page.inner_text("h1"), *page.locator(".call:visible").all_inner_texts()])
     assert seen == [
         ["10,000 tasks running on 1,000 nodes."],
+        ["All nodes of rack-3 died and came back.", "rack-3: empty", "rack-3: 500 tasks"],
         ["All nodes of rack-3 died and came back.", "rack-3: empty", "rack-3: 500 tasks"],
         ["All nodes of rack-3 died and came back.", "rack-3: empty", "rack-3: empty"],
         ["All nodes of rack-3 are lost.", "rack-3: lost", "rack-3: lost"],

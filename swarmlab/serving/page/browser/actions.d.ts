@@ -6,9 +6,9 @@ import type { Selected } from "page/scene/scene_view.js";
 export interface PageActions {
   /** Pause at a position. */
   goTo(position: number): void;
-  /** Pause where the tasks have landed after the event at a position. */
+  /** Pause at the time of the event at a position. */
   goToEvent(position: number): void;
-  /** Pause after the next event, or after the previous one. */
+  /** Pause at the next state that lasted, or at the previous one. */
   step(direction: 1 | -1): void;
   togglePlay(): void;
   /** Search for a text; "" ends the search. */

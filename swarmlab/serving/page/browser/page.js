@@ -135,12 +135,12 @@ export class Page {
    * @param {Scene} scene
    * @param {SceneGrowth} growth
    */
-  onNews(scene, { firstPosition, hasNewNodes, hasChangedNodes }) {
+  onNews(scene, growth) {
     if (scene !== this.view.scene) return;
-    this.#playback.followNews(firstPosition);
-    if (hasNewNodes) {
+    this.#playback.followNews(growth);
+    if (growth.hasNewNodes) {
       this.#build();
-    } else if (scene.isMap && !hasChangedNodes) {
+    } else if (scene.isMap && !growth.hasChangedNodes) {
       this.#timeLine.rebuildLanes();
       this.#draw();
     } else {

@@ -77,6 +77,7 @@ export class ForecastClient {
     /** @type {Question | null} */
     const question = node === null ? null : { change: "loss", name: node };
     const pointer = question && hasForecast(this.#view, census, question) ? { question, hasRested: false } : null;
+    if (pointer?.question.name === this.#pointer?.question.name) return;
     this.#pointer = pointer;
     this.#onChange();
     if (!pointer) return;

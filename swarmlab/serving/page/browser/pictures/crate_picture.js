@@ -33,7 +33,13 @@ import { DROP_SECONDS } from "page/scene/time_scale.js";
  * @property {(stop: Stop) => number} progressOf
  * @property {(stop: Stop) => boolean} isRecentMove
  */
-/** @typedef {{spot: Spot, text: string, service?: string}} Ghost An outline; with a service, of a new task. */
+/**
+ * @typedef {object} Ghost The outline of a square.
+ * @property {Spot} spot
+ * @property {string} text
+ * @property {string} [service] That of a task that a forecast adds.
+ * @property {string} [leaving] The slot that a forecast moves away from here.
+ */
 
 /** The width of a tag beside the name of a node, as in page.css. */
 const TAG_WIDTH = 76;
@@ -74,6 +80,11 @@ export class CratePicture {
     this.#crates = view.scene.nodes.map((node) => this.#createCrate(node));
     stage.append(...this.#crates.map((crate) => crate.button), this.#ghosts.element, this.#paths.element, this.#note);
     stage.onkeydown = (event) => this.#onKey(event);
+    stage.onpointerover = ({ target }) => {
+      const element = target instanceof Element ? target.closest("[data-points-at]") : null;
+      actions.pointAt(census, element?.getAttribute("data-points-at") || null);
+    };
+    stage.onpointerleave = () => actions.pointAt(census, null);
   }
 
   layOut() {
@@ -144,11 +155,10 @@ export class CratePicture {
     const { button } = crate;
     const census = this.#census;
     button.onclick = () => this.#actions.open({ census, kind: "node", name: node.id }, button);
-    button.onpointerenter = () => this.#actions.pointAt(census, node.id);
+    button.dataset.pointsAt = node.id;
     button.onfocus = () => {
       if (button.matches(":focus-visible")) this.#actions.pointAt(census, node.id);
     };
-    button.onpointerleave = () => this.#actions.pointAt(census, null);
     button.onblur = () => this.#actions.pointAt(census, null);
     return crate;
   }
@@ -231,6 +241,7 @@ export class CratePicture {
       button.title = label;
       button.ariaLabel = label;
       button.dataset.kind = kind;
+      button.dataset.pointsAt = stop.node ?? "";
     }
   }
 
@@ -245,7 +256,11 @@ export class CratePicture {
     const leaving = tasks.filter(({ slot }) => preview?.spots.has(slot));
     const lost = layout.grid.side < LABELLED_SIDE ? [] : this.#lostSpots(piles);
     return [
-      ...leaving.map(({ slot }) => ({ spot: this.#lastStops(slot).current, text: labels.ofGhost(slot) })),
+      ...leaving.map(({ slot }) => ({
+        spot: this.#lastStops(slot).current,
+        text: labels.ofGhost(slot),
+        leaving: slot,
+      })),
       ...lost.map((spot) => ({ spot, text: `had\n${labels.ofGhost(spot.slot)}` })),
       ...(preview?.added ?? []).map((spot) => ({ spot, text: "+1", service: spot.service })),
     ];
@@ -271,14 +286,31 @@ export class CratePicture {
    * @param {Ghost[]} ghosts
    */
   #drawGhosts({ layout, piles }, ghosts) {
-    const looks = ghosts.map(({ spot, text, service = "" }) => ({
+    const looks = ghosts.map(({ spot, text, service = "", leaving }) => ({
       className: service ? "ghost new" : "ghost",
       style: `transform:${toTranslation(layout.cornerOf(spot, piles))};${this.#view.scene.styleOf(service)}`,
       text: service || layout.grid.side >= LABELLED_SIDE ? text : "",
+      leaving,
     }));
     this.#ghosts.update(looks, () =>
-      looks.map(({ text, ...properties }) => createElement("div", properties, text && createElement("span", {}, text))),
+      looks.map(({ text, leaving, ...properties }) => {
+        const ghost = createElement("div", properties, text && createElement("span", {}, text));
+        if (leaving) this.#standInFor(leaving, ghost);
+        return ghost;
+      }),
     );
+  }
+
+  /**
+   * Let an outline react to the pointer like its task, which a forecast has moved away from under the pointer.
+   * @param {string} slot
+   * @param {HTMLElement} ghost
+   */
+  #standInFor(slot, ghost) {
+    const { button } = required(this.#squares.get(slot));
+    ghost.title = button.title;
+    ghost.dataset.pointsAt = button.dataset.pointsAt;
+    ghost.onclick = () => button.click();
   }
 
   /**

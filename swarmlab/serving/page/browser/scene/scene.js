@@ -5,7 +5,8 @@ import { getOrCreate, required } from "page/basics/lookup.js";
 import { compareNaturally } from "page/basics/text.js";
 import { Arm, BEFORE_START } from "page/scene/arm.js";
 import { describeNodeEvent } from "page/scene/events.js";
-import { DROP_SECONDS, stagger, TimeScale } from "page/scene/time_scale.js";
+import { StepFinder } from "page/scene/steps.js";
+import { DROP_SECONDS, FLIGHT_SECONDS, stagger, TimeScale } from "page/scene/time_scale.js";
 import { unpackPanels } from "page/scene/unpack.js";
 
 /** @import { NodeEvent, NodeFact, SceneEvent } from "page/scene/arm.js" */
@@ -16,6 +17,7 @@ import { unpackPanels } from "page/scene/unpack.js";
 /**
  * @typedef {object} SceneGrowth What news have added to a scene.
  * @property {number} firstPosition That of their earliest change; infinite if there is none.
+ * @property {number} momentPosition That of their first moment; infinite if they add none.
  * @property {boolean} hasNewNodes
  * @property {boolean} hasChangedNodes
  */
@@ -76,6 +78,7 @@ export class Scene {
     this.waiting = packed.waiting;
     this.networks = packed.networks;
     this.time = new TimeScale(packed.start, packed.end, isLive);
+    this.steps = new StepFinder(isLive);
     this.arms = panels.map((panel) => {
       const arm = new Arm(panel, !this.isMap, isLive);
       for (const place of panel.start) arm.addStop(place, BEFORE_START);
@@ -185,23 +188,28 @@ export class Scene {
    */
   addNews({ panels = [], waiting = this.waiting, networks = this.networks }) {
     const nodeCount = this.nodes.length;
+    const momentCount = this.time.moments.length;
     this.waiting = waiting;
     this.networks = networks;
-    this.time.addMoments(panels.flatMap((panel, armIndex) => this.#findTurns(panel, armIndex)));
+    const turns = panels.flatMap((panel, armIndex) => this.#findTurns(panel, armIndex));
+    const slotChanges = panels.map((panel) => panel.changes ?? []);
+    this.time.addMoments(turns);
+    this.steps.add(turns, slotChanges);
     let firstPosition = Infinity;
     let lastPosition = this.length;
     for (const [armIndex, panel] of panels.entries()) {
-      for (const { at, position } of this.#addFacts(panel, armIndex)) {
+      for (const { at, position, duration = DROP_SECONDS } of this.#addFacts(panel, armIndex)) {
         if (position < 0) continue;
         firstPosition = Math.min(firstPosition, position);
-        lastPosition = Math.max(lastPosition, position + DROP_SECONDS);
+        lastPosition = Math.max(lastPosition, position + duration);
         if (this.isLive) this.time.extendTo(at);
       }
     }
     this.length = this.isLive ? Math.max(this.time.restPosition, lastPosition) : this.time.end.position;
     this.revision++;
     const hasChangedNodes = panels.some((panel) => panel.nodes?.length);
-    return { firstPosition, hasNewNodes: this.nodes.length > nodeCount, hasChangedNodes };
+    const momentPosition = this.time.moments[momentCount]?.position ?? Infinity;
+    return { firstPosition, momentPosition, hasNewNodes: this.nodes.length > nodeCount, hasChangedNodes };
   }
 
   /** @param {NodeFact} fact */
@@ -255,6 +263,7 @@ export class Scene {
    * Add the facts of a panel to its arm, and yield both times of each.
    * @param {messages.StrategyPanel} panel
    * @param {number} armIndex
+   * @returns {Generator<{at: number, position: number, duration?: number}>} `duration` is that of a task's motion.
    */
   *#addFacts({ nodes = [], services = [], controls = [], changes = [], troubles = [] }, armIndex) {
     const arm = required(this.arms[armIndex]);
@@ -283,14 +292,18 @@ export class Scene {
     }
     for (const change of [...changes, ...troubles].sort((a, b) => a.at - b.at)) {
       const position = this.time.toPosition(change.at);
-      if ("slot" in change) this.#addSlotChange(armIndex, change, position);
-      else arm.addTrouble(change, position);
-      yield { at: change.at, position };
+      if ("slot" in change) {
+        yield { at: change.at, position, duration: this.#addSlotChange(armIndex, change, position) };
+      } else {
+        arm.addTrouble(change, position);
+        yield { at: change.at, position };
+      }
     }
   }
 
   /**
-   * Add a change to its arm. The squares of one moment set out one after the other.
+   * Add a change to its arm, and return the seconds of playback until all squares are at rest after it.
+   * The squares of one moment set out one after the other.
    * @param {number} armIndex
    * @param {messages.SlotChange} change
    * @param {number} position
@@ -303,13 +316,16 @@ export class Scene {
     if (to && restarts && !this.isLive) getOrCreate(arm.arrivals, moment, () => []).push({ slot, position, restarts });
     if (stays) {
       arm.addCondition(change, position);
-    } else if (!to || restarts) {
-      arm.addStop(change, position);
-    } else {
-      const rank = moment.departures.get(armIndex) ?? 0;
-      moment.departures.set(armIndex, rank + 1);
-      const stop = arm.addStop(change, position, Math.max(0, moment.position + stagger(rank) - position));
-      getOrCreate(arm.arrivals, moment, () => []).push(stop);
+      return DROP_SECONDS;
     }
+    if (!to || restarts) {
+      arm.addStop(change, position);
+      return FLIGHT_SECONDS;
+    }
+    const rank = moment.departures.get(armIndex) ?? 0;
+    moment.departures.set(armIndex, rank + 1);
+    const stop = arm.addStop(change, position, Math.max(0, moment.position + stagger(rank) - position));
+    getOrCreate(arm.arrivals, moment, () => []).push(stop);
+    return stop.delay + FLIGHT_SECONDS;
   }
 }

@@ -120,8 +120,16 @@ export class TimeScale {
     return before.position + pace + share * (after.position - before.position - pace);
   }
 
-  /** @param {number} position */
+  /**
+   * The result is rounded to microseconds, so that the position of second 25 does not give 24.999….
+   * @param {number} position
+   */
   toSecond(position) {
+    return Math.round(this.#toExactSecond(position) * 1e6) / 1e6;
+  }
+
+  /** @param {number} position */
+  #toExactSecond(position) {
     const { before, after } = this.#neighbours((moment) => moment.position <= position + POSITION_TOLERANCE);
     const elapsed = Math.max(0, position - before.position);
     if (this.#isLive) return Math.min(before.at + expand(elapsed), after.at);

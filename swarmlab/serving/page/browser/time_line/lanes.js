@@ -11,9 +11,8 @@ import { isDown } from "page/scene/scene_view.js";
 /** @import { Scene } from "page/scene/scene.js" */
 /** @import { TimeAxis } from "page/time_line/axis.js" */
 
-/** Only the latest events and outages are drawn. */
-const MOST_EVENTS = 60;
-const MOST_OUTAGES = 50;
+/** Events that are fewer pixels apart share a tick, and outages share a band. */
+const MIN_TICK_DISTANCE = 4;
 /** Arrivals that are fewer pixels apart share a mark. */
 const LEAST_MARK_DISTANCE = 24;
 /** Up to this many tasks of a mark get a square each, of this width with its gap. */
@@ -38,27 +37,41 @@ const createItem = (className, x, ...children) =>
 const shortenMark = (mark, names) => mark.replace(/\S+/g, (word) => shortenAmong(word, names, NAME_LENGTH));
 
 /**
+ * Return the last item in each stretch of the axis, so that the work does not grow with the history.
+ * @template {{position: number}} Item
+ * @param {Item[]} items
+ * @param {TimeAxis} axis
+ * @param {number} pixels The width of a stretch.
+ */
+const thinOut = (items, axis, pixels) => [
+  ...new Map(items.map((item) => [Math.floor(axis.toX(item.position) / pixels), item])).values(),
+];
+
+/**
  * Return the lanes above the charts, the lane of the clock, and the labels of the clock with their middles.
  * @param {Scene} scene
  * @param {TimeAxis} axis
  */
 export function createLanes(scene, axis) {
-  const events = scene.markedEvents().slice(-MOST_EVENTS);
+  const events = scene.markedEvents();
   const names = [...scene.nodes.map((node) => node.name), ...scene.services.keys()];
   const labels = axis.thinLabels(
-    events.map((event) => {
+    thinOut(events, axis, LEAST_MARK_DISTANCE).map((event) => {
       const text = shortenMark(event.mark, names);
       return { x: axis.toX(event.position), width: axis.textWidth(text) + 6, text, event };
     }),
   );
   const eventLane = createLane("lane top", "", [
-    ...events.map((event) => createElement("i", { style: `left:${axis.toX(event.position)}px` })),
+    ...thinOut(events, axis, MIN_TICK_DISTANCE).map((event) =>
+      createElement("i", { style: `left:${axis.toX(event.position)}px` }),
+    ),
     ...labels.map(({ x, text }) => createItem("mark", x, text)),
   ]);
   const lastReturn = scene.isLive ? undefined : events.findLast((event) => event.state === "back")?.position;
   const armLanes = scene.arms.map((arm) => createArmLane(scene, axis, arm, lastReturn));
   const { first, moments } = scene.time;
-  const times = labels.length > 1 ? [first, ...labels.map((label) => label.event)] : moments.slice(-MOST_EVENTS);
+  const times =
+    labels.length > 1 ? [first, ...labels.map((label) => label.event)] : thinOut(moments, axis, LEAST_MARK_DISTANCE);
   const clocks = times.map(({ position, at }) => {
     const text = scene.toClock(at);
     const width = axis.textWidth(text);
@@ -80,7 +93,7 @@ export function createLanes(scene, axis) {
  */
 function createArmLane(scene, axis, arm, lastReturn) {
   const name = [...new Set(arm.controls.map((control) => control.strategy))].join(", ");
-  const outages = findOutages(scene, arm).map(({ from, to }) =>
+  const outages = findOutages(scene, axis, arm).map(({ from, to }) =>
     createElement("span", { className: "outage", style: `left:${axis.toX(from)}px;width:${axis.toX(to - from)}px` }),
   );
   if (lastReturn === undefined || [...arm.arrivals.values()].flat().some((stop) => stop.position >= lastReturn)) {
@@ -95,23 +108,27 @@ function createArmLane(scene, axis, arm, lastReturn) {
 /**
  * Return the positions between which at least one node was down.
  * @param {Scene} scene
+ * @param {TimeAxis} axis
  * @param {Arm} arm
  */
-function findOutages(scene, arm) {
+function findOutages(scene, axis, arm) {
   /** @type {Set<string>} */
   const down = new Set();
   /** @type {{from: number, to: number}[]} */
   const outages = [];
   for (const { position, facts, state } of arm.nodeEvents) {
-    const ongoing = down.size ? outages.at(-1) : undefined;
+    const last = outages.at(-1);
+    const wasDown = down.size > 0;
     for (const { id: node } of facts) {
       if (isDown(state)) down.add(node);
       else down.delete(node);
     }
-    if (!ongoing && down.size) outages.push({ from: position, to: scene.length });
-    if (ongoing && !down.size) ongoing.to = position;
+    if (wasDown === down.size > 0) continue;
+    if (last && wasDown) last.to = position;
+    else if (last && axis.toX(position - last.to) < MIN_TICK_DISTANCE) last.to = scene.length;
+    else outages.push({ from: position, to: scene.length });
   }
-  return outages.slice(-MOST_OUTAGES);
+  return outages;
 }
 
 /**

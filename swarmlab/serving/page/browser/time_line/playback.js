@@ -4,6 +4,7 @@ import { prefersReducedMotion } from "page/basics/elements.js";
 import { clamp } from "page/basics/numbers.js";
 import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
 
+/** @import { SceneGrowth } from "page/scene/scene.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
 /** A view that follows a live cluster is at most this many seconds of playback behind. */
@@ -46,30 +47,51 @@ export class Playback {
     this.#setPlaying(!isStill);
   }
 
-  /** @param {number} position */
-  goTo(position, isSettled = false) {
-    const view = this.#view;
-    this.#setPlaying(false);
-    view.isSettled = isSettled;
-    view.position = clamp(position, 0, view.scene.length);
-    view.isFollowing = view.scene.isLive && view.position >= view.scene.length - POSITION_STEP;
+  /**
+   * Pause at a position, with each task in its place.
+   * @param {number} position
+   */
+  goTo(position) {
+    this.#pauseAt(position);
     this.#onMove();
   }
 
-  /** @param {number} position That of an event. */
-  goToEvent(position) {
-    this.goTo(Math.max(position, this.#endOfMoment(this.#momentIndexAt(position))), true);
+  /**
+   * Follow the slider. Tasks are shown on their way until `settle` is called.
+   * @param {number} position
+   */
+  dragTo(position) {
+    this.#pauseAt(position);
+    this.#view.isSettled = false;
+    this.#onMove();
+  }
+
+  /** Draw each task that has set out in its place. */
+  settle() {
+    this.#view.isSettled = true;
+    this.#onMove();
   }
 
   /**
-   * Pause at the end of the next moment or of the previous one. A moment that is under way is the next one.
+   * Pause after the last change at which the clock still shows the time of an event.
+   * @param {number} position That of the event.
+   */
+  goToEvent(position) {
+    const { time, steps, began } = this.#view.scene;
+    const nextTick = Math.floor(began + time.toSecond(position)) + 1 - began;
+    this.goTo(Math.max(position, time.toPosition(steps.findLastBefore(nextTick))));
+  }
+
+  /**
+   * Pause at the next or previous state that lasted, or else at that end of the scene.
    * @param {1 | -1} direction
    */
   step(direction) {
-    const { position } = this.#view;
-    const index = this.#momentIndexAt(position);
-    const isUnderWay = position < this.#endOfMoment(index) - POSITION_STEP;
-    this.goTo(this.#endOfMoment(direction > 0 && isUnderWay ? index : index + direction), true);
+    const { position, scene } = this.#view;
+    const positions = scene.steps.list().map((at) => scene.time.toPosition(at));
+    const next = positions.find((each) => each > position + POSITION_TOLERANCE) ?? scene.length;
+    const previous = positions.findLast((each) => each < position - POSITION_TOLERANCE) ?? 0;
+    this.goTo(direction > 0 ? next : previous);
   }
 
   toggle() {
@@ -81,40 +103,27 @@ export class Playback {
 
   /**
    * Play the news of a live scene, if the view follows it.
-   * @param {number} firstPosition That of their earliest change.
+   * @param {SceneGrowth} growth
    */
-  followNews(firstPosition) {
+  followNews({ firstPosition, momentPosition }) {
     const view = this.#view;
     const { length } = view.scene;
     if (!view.isFollowing) return;
-    const earliest = this.#isPlaying ? 0 : Math.min(firstPosition, length);
+    if (!this.#isPlaying) {
+      // The flights of the last moment may have ended after the position at which the new one begins.
+      view.position = Math.min(momentPosition, clamp(firstPosition, view.position, length));
+    }
     const isStill = prefersReducedMotion() || document.hidden;
-    view.position = isStill ? length : Math.max(view.position, length - MOST_LAG_SECONDS, earliest);
-    if (!this.#isPlaying && view.position < length) this.#setPlaying(true);
+    view.position = isStill ? length : clamp(view.position, length - MOST_LAG_SECONDS, length);
+    if (!this.#isPlaying) this.#setPlaying(view.position < length);
   }
 
   /** @param {number} position */
-  #momentIndexAt(position) {
-    return this.#view.scene.time.moments.findLastIndex((moment) => moment.position <= position + POSITION_TOLERANCE);
-  }
-
-  /**
-   * Return the position at which the last change of a moment is complete, but one before the next moment begins.
-   * Before the first moment it is the start of the scene, and after the last one its end.
-   * @param {number} index
-   */
-  #endOfMoment(index) {
-    const { time, arms, length } = this.#view.scene;
-    const moment = time.moments[index];
-    if (!moment) return index < 0 ? 0 : length;
-    const next = time.moments[index + 1]?.position ?? Infinity;
-    const ends = arms.map(({ changes }) => {
-      const last = changes.findLast((change) => change.position < next - POSITION_TOLERANCE);
-      return last ? last.position + (last.stop?.duration ?? 0) : 0;
-    });
-    // A moment has the events of one second. The first one is the start of the scene, and no event.
-    const least = index ? time.toPosition(moment.at + 1) : 0;
-    return Math.min(Math.max(least, ...ends), next - 2 * POSITION_TOLERANCE);
+  #pauseAt(position) {
+    const view = this.#view;
+    view.position = clamp(position, 0, view.scene.length);
+    view.isFollowing = view.scene.isLive && view.position >= view.scene.length - POSITION_STEP;
+    this.#setPlaying(false);
   }
 
   /** @param {boolean} isPlaying */
@@ -122,8 +131,8 @@ export class Playback {
     const view = this.#view;
     this.#isPlaying = isPlaying;
     cancelAnimationFrame(this.#frameRequest);
+    view.isSettled = !isPlaying;
     if (!isPlaying) return;
-    view.isSettled = false;
     if (view.position >= view.scene.length && !view.scene.isLive) view.position = 0;
     this.#lastFrameTime = performance.now();
     this.#frameRequest = requestAnimationFrame((time) => this.#onFrame(time));
@@ -139,7 +148,7 @@ export class Playback {
     if (view.position < view.scene.length) {
       this.#frameRequest = requestAnimationFrame((next) => this.#onFrame(next));
     } else {
-      this.#isPlaying = false;
+      this.#setPlaying(false);
       view.isFollowing = view.scene.isLive;
     }
     this.#onMove();

@@ -35,7 +35,10 @@ export class TimeLine {
   constructor(view, playback) {
     this.#view = view;
     this.#playback = playback;
-    this.#slider.oninput = () => playback.goTo(Number(this.#slider.value));
+    this.#slider.oninput = () => playback.dragTo(Number(this.#slider.value));
+    this.#slider.onchange = () => playback.settle();
+    // A drag that ends where it began is no change.
+    this.#slider.onpointerup = () => playback.settle();
     this.#slider.onkeydown = (event) => this.#onKey(event);
     this.#playButton.onclick = () => playback.toggle();
     this.#backButton.onclick = () => playback.step(-1);
