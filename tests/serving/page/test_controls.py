@@ -76,7 +76,7 @@ def test_a_step_ends_at_a_settled_picture(browser: Any, tmp_path: Path) -> None:
         cursor = page.locator("#now").bounding_box()
         page.mouse.move(cursor["x"], cursor["y"] + 10)
         page.mouse.down()
-        page.mouse.move(cursor["x"] + 20, cursor["y"] + 10)
+        page.mouse.move(cursor["x"] - 20, cursor["y"] + 10)
         assert page.locator(".flies").count() > 0
         page.mouse.up()
         assert look() == {"w2": 18, "w3": 18}

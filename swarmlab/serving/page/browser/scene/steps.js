@@ -1,12 +1,14 @@
-// The seconds at which a step through the history stops: those at which a state began that lasted.
+// The seconds at which a step through the history stops: one for each state that lasted.
 // Both directions use the same list, so they visit the same states.
 
 import { bisect } from "page/basics/lookup.js";
 
 /** @import { SlotChange } from "page/scene/messages.js" */
 
-/** A state has lasted if nothing changed for longer than this. */
+/** A state has lasted if nothing changed for longer than this. Its step is that far into it, after the flights. */
 const MIN_STATE_SECONDS = 1;
+/** The times of a scene are whole milliseconds. */
+const ROUNDING_SECONDS = 0.0005;
 /** In a cluster that changes all the time, a step ends after this long. */
 const MAX_STEP_SECONDS = 30;
 /** A task that restarts twice within this time is in a crash loop, until it has not restarted for as long. */
@@ -44,8 +46,9 @@ export class StepFinder {
     for (const [index, at] of this.#seconds.entries()) {
       const next = this.#seconds[index + 1] ?? Infinity;
       begun ??= at;
-      if (next - at <= MIN_STATE_SECONDS && next - begun <= MAX_STEP_SECONDS) continue;
-      steps.push(at);
+      const hasLasted = next - at > MIN_STATE_SECONDS + ROUNDING_SECONDS;
+      if (!hasLasted && next - begun <= MAX_STEP_SECONDS) continue;
+      steps.push(hasLasted ? at + MIN_STATE_SECONDS : at);
       begun = undefined;
     }
     return this.#isLive ? steps.slice(0, -1) : steps;
