@@ -34,8 +34,9 @@ def page_source(
     """Return the source of the page. `watch` replaces the subscription to `core`; `outage` is as in `PageSource`."""
 
     def strategy() -> tuple[str, str]:
-        name = core.plugin_admin.cluster_strategy_name(core.view)
-        rule = strategy_rule(name, core.plugin_admin.proposer_names)
+        admin = core.plugin_admin
+        name = admin.name_arm(core.view)
+        rule = strategy_rule(admin.cluster_strategy_name(core.view), admin.proposer_names)
         return name, f"{rule} That holds for the pods that opt in." if is_kubernetes(core.view.cluster()) else rule
 
     async def details(kind: str, name: str, logs: bool) -> Sequence[Detail]:

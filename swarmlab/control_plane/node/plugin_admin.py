@@ -11,6 +11,7 @@ from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.manager.policy import read_policy
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of
+from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
 from swarmlab.plugin.hosting.discovery.registry import upgrade_choice
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.scheduling.scheduler import Scheduler
@@ -100,6 +101,10 @@ class PluginAdmin:
     def cluster_strategy_name(self, view: Snapshot) -> str:
         """Return the name of the cluster's strategy, by this manager's state. It need not lead."""
         return read_strategy_name(view) or self._host.registry.initial.name
+
+    def name_arm(self, view: Snapshot) -> str:
+        """Return `cluster_strategy_name` with the plugins in use, as `ab` names an arm."""
+        return name_running_arm(self._host.registry, self.cluster_strategy_name(view))
 
     @property
     def proposer_names(self) -> tuple[str, ...]:

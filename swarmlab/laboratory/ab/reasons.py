@@ -109,7 +109,7 @@ def _describe_placements(placements: Sequence[RecordedPlacement]) -> str:
     first = placements[0]
     if not first.hostname:
         return f"starts {first.owner}"
-    tasks = f"{f'{len(placements):,} tasks' if placements[1:] else 'a task'} of {first.owner}"
+    tasks = f"{f'{len(placements):,} tasks' if placements[1:] else 'a task'} of {_name_service(first.owner)}"
     targets = _list_nodes(one.hostname for one in placements)
     if first.source:
         return f"moves {tasks} from {_list_nodes(one.source for one in placements)} to {targets}"
@@ -160,7 +160,12 @@ def _describe_owner(owner: str) -> str:
     if size := re.fullmatch(r"([\d.]+)cpu-([\d.]+\w*B)", owner):
         cpus, memory = size.groups()
         return f"size {cpus} CPU" if memory == "0B" else f"size {cpus} CPU/{memory}"
-    return owner
+    return _name_service(owner)
+
+
+def _name_service(name: str) -> str:
+    """Return a name for a sentence. That of a generated service, such as `task-09`, would read as a task's."""
+    return f"service {name}" if re.fullmatch(r"task-\d+", name) else name
 
 
 def describe_overload(
@@ -175,7 +180,8 @@ def describe_overload(
     if not found:
         return ""
     share, hostname, resource, users = max(found, key=lambda one: one.share)
-    return f"Under {names[side]}, {hostname} needs {100 * share:.0f} % of its {resource}, led by {join_texts(users)}."
+    largest = join_texts([_name_service(user) for user in users])
+    return f"Under {names[side]}, {hostname} needs {100 * share:.0f} % of its {resource}, led by {largest}."
 
 
 def _without_counts(wait: WaitCause) -> api.PendingCause | str:

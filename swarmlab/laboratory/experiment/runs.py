@@ -25,6 +25,7 @@ from swarmlab.laboratory.experiment.period_tables import (
     unpack_csv,
 )
 from swarmlab.laboratory.traces.notes import ABOUT_INPUT, ABOUT_PLACEMENT, ABOUT_PLUGINS, Note, select_texts
+from swarmlab.plugin.hosting.discovery.arm_names import format_arm_name
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 
@@ -201,6 +202,14 @@ class RunNode(NamedTuple):
     name: str
 
 
+class MachineOutage(NamedTuple):
+    """A time in which a machine had failed. The managers notice a failure later, and a short one not at all."""
+
+    node: str
+    start_seconds: float
+    end_seconds: float
+
+
 class RunScene(api.Value, frozen=True, kw_only=True):
     """What a page needs to play a run."""
 
@@ -356,6 +365,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     nodes: tuple[RunNode, ...] = ()
     #: (seconds since 1970, placement) for the dashboards, if the run requests them.
     samples: tuple[tuple[float, ArmSample], ...] = ()
+    #: Recorded with `samples`, between which a short one fits.
+    outages: tuple[MachineOutage, ...] = ()
     #: If the run requests it, and has no jobs. Those have a Gantt chart of their `periods`.
     scene: RunScene | None = None
     #: If the run requests them.
@@ -374,6 +385,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     has_outages: bool | None = None
     #: Completed share of the run; below 1 after an interruption.
     done: float = 1.0
+    #: Whether no task runs or waits at the end of the series; False in results from before 0.14.0.
+    ends_empty: bool = False
     #: The rows of `jobs.csv` in order of arrival; empty if the workload has no jobs.
     jobs: tuple[JobResult, ...] = ()
     #: Names of those that fit on no machine, and so never enter the queue.
@@ -595,6 +608,22 @@ def name_arms(
     )
 
 
+def name_runs(runs: Sequence[Run]) -> list[str]:
+    """Return the names that these runs would have as candidates against the first one's strategy without plugins."""
+    arms = [
+        Arm(
+            strategy=run.strategy,
+            rebalance=run.rebalance,
+            parameters=run.parameters,
+            plugins=run.plugins,
+            queue=run.queue,
+        )
+        for run in runs
+    ]
+    bare = Arm(strategy=runs[0].strategy, parameters=runs[0].parameters)
+    return [arm.label for arm in name_arms([*arms, bare])[:-1]]
+
+
 def _list_names(
     arms: Sequence[Arm], shorten: Callable[[str], str], named_plugins: Collection[str], *, by_version: bool = False
 ) -> list[str]:
@@ -603,17 +632,17 @@ def _list_names(
     }
     names: list[str] = []
     for arm in arms:
-        own = [f"{key}={hide_logins(value)}" for key, value in arm.parameters.items() if key not in common]
-        words = [shorten(arm.strategy)]
-        if any(other.cluster != arm.cluster for other in arms) and arm.cluster:
-            own.append(f"on {arm.cluster if arm.cluster[0].isdecimal() else Path(arm.cluster).name}")
+        own = {key: value for key, value in arm.parameters.items() if key not in common}
+        words, additions = [shorten(arm.strategy)], []
         if arm.queue and (is_about_site(arms) or any(other.queue != arm.queue for other in arms)):
             words = [*(words if any(other.strategy != arm.strategy for other in arms) else ()), shorten(arm.queue)]
         if arm.rebalance and any(other.rebalance != arm.rebalance for other in arms):
-            words.append(f"+ {shorten(arm.rebalance)}")
+            additions.append(shorten(arm.rebalance))
         plugins = [shorten(one) for one in arm.plugins if by_version or any(one not in other.plugins for other in arms)]
-        words += [f"+ {one}" for one in plugins if one in named_plugins]
-        name = " ".join([" ".join(words) + (f"@{arm.ref}" if arm.ref else ""), *own])
+        additions += [one for one in plugins if one in named_plugins]
+        name = format_arm_name(words, additions, own, arm.ref)
+        if any(other.cluster != arm.cluster for other in arms) and arm.cluster:
+            name += f" on {arm.cluster if arm.cluster[0].isdecimal() else Path(arm.cluster).name}"
         number = 2
         unique = name
         while unique in names:

@@ -57,10 +57,9 @@ def simulate_scenario(
     def follow(cluster: SimCluster) -> None:
         metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
+        cluster.on_power = metrics.on_power
         if run.period_tables:
-            periods = PeriodMeter(cluster, TaskPeriods(cluster, spool), spool)
-            cluster.on_power = periods.on_power
-            metrics.add(periods)
+            metrics.add(PeriodMeter(cluster, TaskPeriods(cluster, spool), spool))
         usage = ScenarioMeter(scenario, cluster, run.warmup) if scenario.has_usage else None
         if watch:
             watch(cluster, end)

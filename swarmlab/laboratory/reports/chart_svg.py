@@ -1,5 +1,6 @@
 """Draws charts as SVG elements without external references, for a page that sets `--ink` and `--faint`."""
 
+import math
 import struct
 import zlib
 from base64 import b64encode
@@ -15,6 +16,8 @@ from swarmlab.laboratory.reports.chart import FAINT, INK, Chart, ChartAxis, Char
 _INCH, _LETTER, _LINE = 100, 6.6, 16
 #: A chart beside others shrinks to this share of its width before it gets a row of its own.
 _LEAST_SCALE = 0.75
+#: Rows of pixels in a heat map. PDF viewers smooth an image, which blurs a node that has a single row.
+_MIN_IMAGE_ROWS = 400
 _DASHES = {"-": "none", "--": "7 3", "-.": "8 3 2 3", ":": "2 3"}
 #: {style: outline around a point}
 _POINTS = {"o": "m-3 0a3 3 0 1 0 6 0a3 3 0 1 0-6 0", "<": "m-4 0l8-4v8z", ">": "m4 0l-8-4v8z"}
@@ -76,7 +79,8 @@ def _chart(chart: Chart, left: float, width: float, height: float) -> Iterator[s
     if chart.image is not None:
         yield f'<image x="{left:g}" y="{top}" width="{right - left:g}" height="{bottom - top:g}" '
         yield 'preserveAspectRatio="none" style="image-rendering:pixelated" '
-        yield f'href="data:image/png;base64,{b64encode(_to_png(chart.image)).decode()}"/>'
+        image = chart.image.repeat(math.ceil(_MIN_IMAGE_ROWS / len(chart.image)), axis=0)
+        yield f'href="data:image/png;base64,{b64encode(_to_png(image)).decode()}"/>'
     for mark in chart.marks:
         yield _mark(mark._replace(x=_scale(chart.x, mark.x, left, right), y=_scale(chart.y, mark.y, bottom, top)))
 
@@ -128,7 +132,10 @@ def _text(x: float, y: float, text: str, anchor: str = "middle", angle: int = 0)
 def _to_png(image: NDArray[np.uint8]) -> bytes:
     height, width, _ = image.shape
     head = struct.pack(">II5B", width, height, 8, 2, 0, 0, 0)  # 8 bits for each of red, green and blue
-    chunks = b"IHDR" + head, b"IDAT" + zlib.compress(b"".join(b"\0" + row.tobytes() for row in image)), b"IEND"
+    # PNG's filter 2 stores the difference from the row above, so a repeated row takes little room.
+    differences = np.diff(image, axis=0, prepend=np.zeros_like(image[:1]))
+    data = zlib.compress(b"".join(b"\2" + row.tobytes() for row in differences))
+    chunks = b"IHDR" + head, b"IDAT" + data, b"IEND"
     return b"\x89PNG\r\n\x1a\n" + b"".join(
         (len(one) - 4).to_bytes(4) + one + zlib.crc32(one).to_bytes(4) for one in chunks
     )

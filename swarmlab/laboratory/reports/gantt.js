@@ -247,14 +247,22 @@ class GanttChart {
     const canvas = appendElement(root, "canvas", { role: "img", ariaLabel: `jobs of ${arm.name} over time` });
     this.#canvas = canvas;
     canvas.style.height = `${CHART_HEIGHT}px`;
+    /** @param {PointerEvent} event */
+    const point = (event) => {
+      view.pointedJob = this.#boxAt(event)?.job.name;
+      if (view.drag) view.drag.to = this.#toTime(event.offsetX);
+      onPoint();
+    };
     canvas.onpointerdown = (event) => {
       const at = this.#toTime(event.offsetX);
       view.drag = { from: at, to: at };
       canvas.setPointerCapture(event.pointerId);
+      point(event); // A finger does not hover.
     };
-    canvas.onpointermove = (event) => {
-      view.pointedJob = this.#boxAt(event)?.job.name;
-      if (view.drag) view.drag.to = this.#toTime(event.offsetX);
+    canvas.onpointermove = point;
+    // The browser has taken the finger's move for scrolling.
+    canvas.onpointercancel = () => {
+      view.drag = null;
       onPoint();
     };
     canvas.onpointerup = () => {

@@ -77,7 +77,10 @@ def gantt_html(runs: Mapping[str, RunResult]) -> str:
     data = {"resource": word, "arms": [_arm_data(name, run, resource) for name, run in runs.items()]}
     # JSON in a script element ends at the first "</", whatever it belongs to.
     text = json.dumps(data, separators=(",", ":")).replace("<", "\\u003c")
-    notes = [f"Each box is a job, as high as its {word}; its place is not that of a node. Drag to zoom in."]
+    notes = [
+        f"Each box is a job, as high as its {word}; its place is not that of a node.",
+        "Point at a box or tap it for details, and drag to zoom in.",
+    ]
     for name, run in runs.items():
         if len(run.periods) > MOST_PERIODS:
             notes.append(f"{name} shows the first {MOST_PERIODS:,} of {len(run.periods):,} starts.")

@@ -1,11 +1,12 @@
 """HTML report: the verdict, a playable picture or Gantt chart, tables and plots; one file that loads nothing else."""
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Sized
 from html import escape
-from itertools import islice
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
+from swarmlab.api.quantities import count_of
 from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import MetricChange
 from swarmlab.laboratory.ab.summary import join_texts
@@ -16,7 +17,7 @@ from swarmlab.laboratory.reports import run_charts
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
 from swarmlab.laboratory.reports.chart import ChartGrid
 from swarmlab.laboratory.reports.chart_svg import to_html
-from swarmlab.laboratory.reports.gantt import gantt_html
+from swarmlab.laboratory.reports.gantt import MOST_PERIODS, gantt_html
 from swarmlab.laboratory.reports.mean_charts import bar_chart, choose_chart_metrics, describe_means, measure_bars
 from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.placement_charts import ShownLoad, distinguishes_nodes, placement_charts
@@ -35,16 +36,19 @@ from swarmlab.laboratory.reports.report_text import (
     list_winner_commands,
     name_baselines,
     reader_notes,
+    to_overall_verdict,
+    to_shown_verdict,
 )
-from swarmlab.laboratory.reports.sweep_charts import sweep_curves
+from swarmlab.laboratory.reports.sweep_charts import MAX_GUARDRAILS, MAX_OBJECTIVES, sweep_curves
 
 if TYPE_CHECKING:
     from swarmlab.serving.page import Scene
 
-#: Number of arms with a Gantt chart.
-_MOST_CHARTS = 4
-#: Number of metrics with a bar chart.
-_MOST_BARS = 4
+#: Boxes of all Gantt charts together. They take about 20 MB.
+MAX_GANTT_PERIODS = 4 * MOST_PERIODS
+#: Metrics with bars, and with lines over time, right below the verdict. The others are in the details.
+MAX_LEADING_CHARTS = 4
+_NO_PLAYBACK = "There is no playback with several workloads. To get one, repeat the command with a single --workload."
 #: Number of arms whose placements stand side by side.
 _MOST_COLUMNS = 4
 _FIGURES = "<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
@@ -64,7 +68,7 @@ code { font: 13px/1.5 ui-monospace, monospace; overflow-wrap: anywhere; }
 pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-space: pre-wrap; }
 .scene { display: block; width: min(100vw - 3rem, 88rem); height: min(60rem, 100svh - 1rem);
   margin: 1rem 0 .5rem calc(50% - min(50vw - 1.5rem, 44rem)); border: 1px solid var(--faint); border-radius: .5rem; }
-.plot { background: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
+.plot { --ground: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
 .plot svg { display: block; width: 100%; min-width: 36rem; height: auto; }
 .cells { display: grid; grid-template-columns: repeat(var(--columns), 1fr); }
 .plot .cells svg { min-width: 0; }
@@ -75,7 +79,13 @@ pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-spac
 .gantt .bar span span { margin-left: .6rem; padding-left: .25rem; border-left: .9rem solid; white-space: nowrap; }
 .gantt .title { margin: .75rem 0 .25rem; white-space: nowrap; overflow: hidden; text-overflow: ellipsis; }
 .gantt output { margin-left: 1rem; }
-.table { overflow-x: auto; margin: 0 0 1.25rem; }
+.table { --ground: var(--paper); overflow-x: auto; margin: 0 0 1.25rem; }
+/* A shadow marks each edge with more beyond it. A cover scrolls with the content, and hides it at the end. */
+@media screen { .table, .plot { background:
+  linear-gradient(var(--ground) 0 0) left / 16px 100% no-repeat local,
+  linear-gradient(var(--ground) 0 0) right / 16px 100% no-repeat local,
+  linear-gradient(to right, var(--same), transparent) left / 12px 100% no-repeat,
+  linear-gradient(to left, var(--same), transparent) right / 12px 100% no-repeat, var(--ground); } }
 table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
 th, td { text-align: left; padding: .3rem .75rem .3rem 0; border-bottom: 1px solid var(--faint); white-space: nowrap; }
 th { font-weight: 600; } td { vertical-align: top; }
@@ -90,6 +100,7 @@ th { font-weight: 600; } td { vertical-align: top; }
 .definition span { display: block; position: sticky; left: 0; width: min(100%, 100vw - 3rem); }
 summary { cursor: pointer; margin: .75rem 0; overflow-wrap: anywhere; }
 @media screen and (max-width: 46rem) {
+  .gantt output { display: block; margin: 0; min-height: 3em; font-size: 13px; white-space: normal; }
   .cells { grid-template-columns: repeat(auto-fit, minmax(min(100%, var(--least)), 1fr)); } }
 @media print { body { padding: 0; font-size: 12px; } h1 { font-size: 1.1rem; } h2, h3, .note { break-after: avoid; }
   .scene { width: 100%; height: 50rem; margin: .5rem 0; } .scene, .plot, table { break-inside: avoid; } }
@@ -104,7 +115,7 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
         outcomes: {arm: {seed: result}}
         scene: What the picture plays, or why there is none.
     """
-    verdict = describe_verdict(report.verdict, *report.comparisons)
+    verdict = describe_verdict(report)
     title = f"{_title(report)}: {verdict}"
     curves = _sweep_curves([report], [""]) if len(report.comparisons) > 1 else []
     head = [*_overview(_title(report), verdict, to_overview(report)), *_commands(list_next_tests(report))]
@@ -114,18 +125,20 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
 def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]) -> str:
     """Return the page of several workloads: their table and curves, then each report without its playable picture."""
     title = f"{_title(sweep.reports[0])} on {len(sweep.reports)} workloads"
+    verdict = to_overall_verdict(sweep.verdict, *sweep.reports)
     body = [
-        *_overview(title, sweep.verdict, to_sweep_overview(sweep)),
+        *_overview(title, verdict, to_sweep_overview(sweep)),
         *_commands(dict.fromkeys(block for report in sweep.reports for block in list_next_tests(report))),
         *_sweep_curves(sweep.reports, sweep.workloads),
         "<h2>Each workload</h2>",
         "<p class=note>The worst verdict counts. Each workload is an A/B test with its own confidence level.</p>",
+        f"<p class=note>{_NO_PLAYBACK}</p>" if not all(map(_has_jobs, outcomes)) else "",
         *(f"<p>{escape(line)}</p>" for line in aim_lines(sweep.reports, sweep.workloads)),
     ]
     for name, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
-        summary = f"<summary>{escape(name)}: {_verdict_html(report.verdict)}</summary>"
+        summary = f"<summary>{escape(name)}: {_verdict_html(describe_verdict(report))}</summary>"
         body += [f"<details>{summary}", *_body(without_aims(report), runs, ""), *_winners(report), "</details>"]
-    return to_document(f"{title}: {sweep.verdict}", body)
+    return to_document(f"{title}: {verdict}", body)
 
 
 def _overview(title: str, verdict: str, overview: ReportOverview) -> list[str]:
@@ -145,6 +158,9 @@ def _overview(title: str, verdict: str, overview: ReportOverview) -> list[str]:
         f"<p class=note>{_SIDE_LOSS}: this metric is no part of the candidate's verdict.</p>" if has_side_loss else "",
         f"<p class=note>{escape(overview.caption)}</p>",
         f"<ul>{''.join(f'<li>{escape(note)}' for note in overview.notes)}</ul>" if overview.notes else "",
+        f"<p class=note>The details have {count_of(overview.more_notes, 'more note')}.</p>"
+        if overview.more_notes
+        else "",
     ]
 
 
@@ -169,11 +185,36 @@ def _sweep_curves(reports: Sequence[TrialReport], workloads: Sequence[str]) -> l
     parts = []
     note = (
         "<p class=note>Points are means over the seeds. Bars are the simultaneous intervals of their distance from "
-        "the baseline. A point on a dotted vertical line has no interval.</p>"
+        "the baseline. A point on a dotted vertical line has no interval. "
+        f"At most {MAX_OBJECTIVES} objectives and {MAX_GUARDRAILS} guardrails have a chart; the details have all.</p>"
     )
     for place, (title, grid) in enumerate(one for one in sweep_curves(reports, workloads) if one.grid.charts):
         parts += [f"<h2>{escape(title)}</h2>", "" if place else note, _plot(grid)]
     return parts
+
+
+def _has_jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> bool:
+    return any(run.jobs for runs in outcomes.values() for run in runs.values())
+
+
+def _gantt_section(outcomes: Mapping[str, Mapping[int, RunResult]], seed: int) -> list[str]:
+    """Return the Gantt charts of as many arms as a page can hold, and the names of the others."""
+    started = {arm: runs[seed] for arm, runs in outcomes.items() if seed in runs and runs[seed].periods}
+    sums = accumulate(min(len(run.periods), MOST_PERIODS) for run in started.values())
+    charted = {arm: started[arm] for arm, boxes in zip(started, sums, strict=True) if boxes <= MAX_GANTT_PERIODS}
+    notes = []
+    if idle := [arm for arm in outcomes if arm not in started]:
+        notes.append(f"There is no chart of {join_texts(idle)}: the run has failed, or has started no job.")
+    if others := [arm for arm in started if arm not in charted]:
+        notes.append(
+            f"There is no chart of {join_texts(others)}: a page holds {MAX_GANTT_PERIODS:,} job starts. To get one, "
+            f"add --output DIR, and run 'swarmlab sim show DIR/ARM/seed-{seed} --html FILE'."
+        )
+    return [
+        f"<h2>Jobs at seed {seed}</h2>",
+        *(f"<p class=note>{escape(note)}</p>" for note in notes),
+        gantt_html(charted) if charted else "",
+    ]
 
 
 def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
@@ -184,10 +225,7 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
     )
     if not seeds:
         return []
-    charted = dict(
-        islice(((arm, runs[seeds[0]]) for arm, runs in arms.items() if runs[seeds[0]].periods), _MOST_CHARTS)
-    )
-    parts = [f"<h2>Jobs at seed {seeds[0]}</h2>", gantt_html(charted)] if charted else []
+    parts = _gantt_section(outcomes, seeds[0])
     waits = run_charts.wait_chart(
         {arm: [runs[seed] for seed in seeds if arm in arms] for arm, runs in outcomes.items()}
     )
@@ -227,7 +265,10 @@ def _body(
 def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tuple[list[str], list[str]]:
     """Return the plots over time: those that belong right below the verdict, and the others."""
     seeds = [{one.run.seed for one in found} for found in runs.values() if found]
-    seed = min(set.intersection(*seeds) or seeds[0])
+    common = set.intersection(*seeds)
+    seed = min(common or seeds[0])
+    if common:  # Otherwise a seed at which one arm has failed would count only in the means of the others.
+        runs = {arm: [one for one in found if one.run.seed in common] for arm, found in runs.items()}
     firsts = {arm: one for arm, found in runs.items() for one in found if one.run.seed == seed}
     example = next(iter(firsts.values()))
     # A metric that is 0 in all runs would have an empty chart.
@@ -238,21 +279,39 @@ def _curves(report: TrialReport, runs: Mapping[str, Sequence[RunResult]]) -> tup
     varying = [
         one for one in deciding if any(len(set(run.series.get(one.series[0], ()))) > 1 for run in firsts.values())
     ]
-    bars = ChartGrid([bar_chart(report, name) for name in metrics[:_MOST_BARS]], 0.7 + measure_bars(report))
-    lines = "Lines are means over the seeds, bands show minimum and maximum."
+    leading, further = varying[:MAX_LEADING_CHARTS], varying[MAX_LEADING_CHARTS:]
+    bars = [bar_chart(report, name) for name in metrics]
+    height, means = 0.7 + measure_bars(report), describe_means(report)
+    lines = (
+        "Lines are means over the seeds, bands show minimum and maximum. A run that has ended keeps its final state."
+    )
     placement, *other_placements = _placements(firsts, seed)
     top = [
         placement,
-        _plot_section("Mean of each arm", describe_means(report), bars, 2),
-        _plot_section("What decided", lines, run_charts.over_time_charts(runs, varying), 2),
+        _plot_section(
+            "Mean of each arm", means + _mention_others(bars), ChartGrid(bars[:MAX_LEADING_CHARTS], height), 2
+        ),
+        _plot_section("What decided", lines + _mention_others(varying), run_charts.over_time_charts(runs, leading), 2),
     ]
-    usual = run_charts.over_time_charts(runs, run_charts.usual_panels(example, deciding))
-    return top, [*other_placements, _plot_section("Over time", lines, usual, 1)]
+    usual = run_charts.over_time_charts(runs, [*further, *run_charts.usual_panels(example, deciding)])
+    return top, [
+        _plot_section("Means of further metrics", means, ChartGrid(bars[MAX_LEADING_CHARTS:], height), 2),
+        *other_placements,
+        _plot_section("Over time", lines, usual, 1),
+    ]
+
+
+def _mention_others(charts: Sized) -> str:
+    """Return a sentence about those beyond `MAX_LEADING_CHARTS`, if there are any."""
+    others = len(charts) - MAX_LEADING_CHARTS
+    return f" The details have {count_of(others, 'more chart')}." if others > 0 else ""
 
 
 def _placements(runs: Mapping[str, RunResult], seed: int) -> list[str]:
     """Return the sections with heat maps of the nodes. The first is the most telling one that has all arms."""
     note = f"At seed {seed}. After a run ends, its final state is shown."
+    if any(run.outages for run in runs.values()):
+        note += " A short failure is drawn wider than it was."
     of_loads = f"CPU or memory, whichever is fuller. {note}"
     texts: dict[ShownLoad, tuple[str, str]] = {
         "usage": ("Utilization of each node", of_loads),
@@ -303,7 +362,8 @@ def _picture(scene: Scene | str) -> str:
 def _section(report: TrialReport, comparison: Comparison, outcomes: Mapping[str, Mapping[int, RunResult]]) -> str:
     parts = []
     if report.plan.pair_count > 1:
-        parts.append(f"<h2>{escape(comparison_heading(comparison))}: {_verdict_html(comparison.verdict)}</h2>")
+        verdict = to_shown_verdict(report, comparison)
+        parts.append(f"<h2>{escape(comparison_heading(comparison))}: {_verdict_html(verdict)}</h2>")
     if comparison.judged:
         parts.append(_table(comparison.judged))
     if comparison.others:

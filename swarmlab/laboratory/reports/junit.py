@@ -16,6 +16,7 @@ from swarmlab.laboratory.reports.report_text import (
     format_interval,
     format_number,
     format_values,
+    to_shown_verdict,
 )
 
 #: Characters that XML 1.0 forbids.
@@ -41,7 +42,7 @@ def junit_report(*reports: TrialReport, workloads: Sequence[str] = ()) -> str:
         if aims and len(root) == 1:
             SubElement(properties, "property", name="aim", value=_clean(aims))
         SubElement(properties, "property", name="conditions", value=_clean(describe_conditions(report)))
-        SubElement(properties, "property", name="verdict", value=comparison.verdict)
+        SubElement(properties, "property", name="verdict", value=to_shown_verdict(report, comparison))
         for wait in comparison.waits:
             SubElement(properties, "property", name=_clean(to_metric_name(wait.metric)), value=_describe(wait))
         _cases(suite, comparison)

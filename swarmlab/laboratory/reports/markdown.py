@@ -11,6 +11,7 @@ from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
 from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
+    FAILED,
     WAITS_TITLE,
     CommandBlock,
     comparison_heading,
@@ -26,6 +27,8 @@ from swarmlab.laboratory.reports.report_text import (
     list_winner_commands,
     name_baselines,
     reader_notes,
+    to_overall_verdict,
+    to_shown_verdict,
 )
 
 #: First line of each comment. The next run finds the comment by it and replaces it.
@@ -37,22 +40,27 @@ LIMIT = 65_536 - 256
 FAILURES = 10
 #: Most characters of a sentence.
 _LONGEST = 1000
-SIGNS = {BETTER: "✅", SAME: "✅", WORSE: "❌", INCONCLUSIVE: "❔", "passed": "✅", "failed": "❌"}
+SIGNS = {BETTER: "✅", SAME: "✅", WORSE: "❌", INCONCLUSIVE: "❔", "passed": "✅", FAILED: "❌"}
+_CUT = "\nThis comment has no room for all of the report; --html writes the rest.\n"
 
 
 def markdown_of(report: TrialReport, limit: int = LIMIT) -> str:
     """Return the report. Details are left out if it would exceed `limit` bytes."""
-    title = f"### {_sign(report.verdict, *report.comparisons)} {_headline(report)}"
+    title = f"### {_sign(to_overall_verdict(report.verdict, report), *report.comparisons)} {_headline(report)}"
     commands = _commands([*list_next_tests(report), *list_winner_commands(report)])
     return _join([title, *_overview(to_overview(report)), *commands], {"Details": _details(report)}, limit)
 
 
 def markdown_of_sweep(sweep: SweepReport) -> str:
     """Return the overview of several workloads as one comment, with the details of each."""
-    sign = _sign(sweep.verdict, *(one for report in sweep.reports for one in report.comparisons))
-    title = f"## {sign} {len(sweep.reports)} workloads: {sweep.verdict}"
+    verdict = to_overall_verdict(sweep.verdict, *sweep.reports)
+    sign = _sign(verdict, *(one for report in sweep.reports for one in report.comparisons))
+    title = f"## {sign} {len(sweep.reports)} workloads: {verdict}"
     details = {
-        f"{name}: {report.verdict}": [*_details(without_aims(report)), *_commands(list_winner_commands(report))]
+        f"{name}: {to_overall_verdict(report.verdict, report)}": [
+            *_details(without_aims(report)),
+            *_commands(list_winner_commands(report)),
+        ]
         for name, report in zip(sweep.workloads, sweep.reports, strict=True)
     }
     details["Objectives"] = _paragraphs(aim_lines(sweep.reports, sweep.workloads))
@@ -63,23 +71,33 @@ def markdown_of_sweep(sweep: SweepReport) -> str:
 def _join(head: Sequence[str], details: Mapping[str, Sequence[str]], limit: int) -> str:
     """Return the comment with as many of the collapsed sections as fit."""
     text = "\n".join([MARKER, *head]).encode(errors="backslashreplace")
-    if len(text) > limit:
-        return text[: limit - 5].decode(errors="ignore") + " ...\n"
+    room = limit - len(_CUT)
+    if len(text) > room:
+        return f"{text[: room - 5].decode(errors='ignore')} ...\n{_CUT}"
+    ending = ""
     for title, lines in details.items():
         summary = f"<details><summary>{escape(title).replace('@', '&#64;&#8203;')}</summary>"
         section = "\n".join(["", summary, "", *lines, "</details>", ""]).encode(errors="backslashreplace")
-        if lines and len(text) + len(section) <= limit:
+        if not lines:
+            continue
+        if len(text) + len(section) <= room:
             text += section
-    return text.decode()
+        else:
+            ending = _CUT
+    return text.decode() + ending
+
+
+def _shorten(text: str, most: int = _LONGEST) -> str:
+    return text if len(text) <= most else f"{text[:most]} ..."
 
 
 def _paragraphs(texts: Iterable[str]) -> list[str]:
-    return [line for text in texts for line in (_escaped(text[:_LONGEST]), "")]
+    return [line for text in texts for line in (_escaped(_shorten(text)), "")]
 
 
 def _overview(overview: ReportOverview) -> list[str]:
     """The notes stand above the table, since they may name the bug that explains it."""
-    lines = ["", *_paragraphs(overview.headline), *(f"* {_escaped(note[:_LONGEST])}" for note in overview.notes), ""]
+    lines = ["", *_paragraphs(overview.headline), *(f"* {_escaped(_shorten(note))}" for note in overview.notes), ""]
     if overview.rows:
         table = [["metric", *map(_escaped, overview.arms)], ["---"] * (len(overview.arms) + 1)]
         table += [[_escaped(row.title), *map(_cell, row.cells)] for row in overview.rows]
@@ -97,8 +115,9 @@ def _details(report: TrialReport) -> list[str]:
     lines += [_code(describe_conditions(report)), ""]
     for comparison in report.all_comparisons:
         if report.plan.pair_count > 1:
-            sign = _sign(comparison.verdict, comparison)
-            lines += [f"#### {sign} {_escaped(comparison_heading(comparison))}: {comparison.verdict}", ""]
+            verdict = to_shown_verdict(report, comparison)
+            sign = _sign(verdict, comparison)
+            lines += [f"#### {sign} {_escaped(comparison_heading(comparison))}: {verdict}", ""]
         lines += [*_table(comparison.judged), *_waits(report, comparison)]
         lines += ["Not judged:", "", *_table(comparison.others)] if comparison.others else []
     return [*lines, *_failures(report), *_paragraphs(reader_notes(report)), *_arms(report)]
@@ -122,7 +141,7 @@ def _sign(verdict: str, *comparisons: Comparison) -> str:
 def _headline(report: TrialReport) -> str:
     if len(report.comparisons) == 1:
         [comparison] = report.comparisons
-        verdict = describe_verdict(comparison.verdict, comparison)
+        verdict = describe_verdict(report)
         return f"{_escaped(comparison.candidate)} against {_escaped(name_baselines(report))}: {verdict}"
     return f"{len(report.comparisons)} candidates against {_escaped(name_baselines(report))}"
 
@@ -147,14 +166,14 @@ def _waits(report: TrialReport, comparison: Comparison) -> list[str]:
     head = ["| of | log | baseline | candidate | change | verdict |", "| --- | ---: | ---: | ---: | ---: | --- |"]
     hidden = len(comparison.waits) - len(rows)
     lines = [f"{WAITS_TITLE.capitalize()}:", "", *head, *rows, ""] if rows else []
-    return [*lines, f"{hidden} more mean waits are not shown.", ""] if hidden else lines
+    return [*lines, f"{hidden} more mean waits are not shown; --html has all.", ""] if hidden else lines
 
 
 def _failures(report: TrialReport) -> list[str]:
     if not report.failures:
         return []
     shown = [
-        f"* {_escaped(failure.arm)} at seed {failure.seed}: {_code(failure.error[:500])}"
+        f"* {_escaped(failure.arm)} at seed {failure.seed}: {_code(_shorten(failure.error, 500))}"
         for failure in report.failures[:FAILURES]
     ]
     more = [f"* and {len(report.failures) - FAILURES} more"] if len(report.failures) > FAILURES else []

@@ -21,14 +21,17 @@ from swarmlab.laboratory.experiment.meters.measures import AVAILABILITY, metric_
 from swarmlab.laboratory.reports.aim_text import baseline_lines
 from swarmlab.laboratory.reports.metric_definitions import define_metric
 from swarmlab.laboratory.reports.report_text import (
+    FAILED,
     format_change,
     format_difference,
     format_gate_figure,
     format_number,
     format_recorded,
+    has_results,
     largest_groups,
     list_failures,
     reader_notes,
+    to_shown_verdict,
 )
 from swarmlab.laboratory.traces.notes import (
     ABOUT_PLUGINS,
@@ -95,6 +98,7 @@ def to_overview(report: TrialReport) -> ReportOverview:
     caption = f"{_describe_sample(report)}: {plan.setting.workload}{f' on {cluster}' if cluster else ''}"
     caption += plan.describe_platform()
     caption += f"; candidates: {common}" if common else ""
+    caption += _describe_hidden_waits(report)
     rows = list(_list_rows(report))
     is_long = len(report.comparisons) > 1 and len(rows) >= _LONG_TABLE
     return _create(report, _write_headline(report), rows, caption, notes, MOST_NOTES - 1 if is_long else MOST_NOTES)
@@ -130,7 +134,8 @@ def to_sweep_overview(sweep: SweepReport) -> ReportOverview:
         sweep.reports[0],
         [f"On {name}: {' '.join(_write_headline(report))}" for name, report in pairs],
         [row._replace(title=f"{row.title}, {name}") for name, row in rows],
-        "; ".join(dict.fromkeys(_describe_sample(one) + one.plan.describe_platform() for one in sweep.reports)),
+        "; ".join(dict.fromkeys(_describe_sample(one) + one.plan.describe_platform() for one in sweep.reports))
+        + _describe_hidden_waits(*sweep.reports),
         list(dict.fromkeys(note for _, note in ranked)),
     )
 
@@ -152,11 +157,19 @@ def _create(
 def _describe_sample(report: TrialReport) -> str:
     plan = report.plan
     text = count_of(report.seeds, "window" if plan.window else "seed")
-    if not plan.has_intervals:
+    if not (plan.has_intervals and has_results(report)):
         return text
     is_rough = needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / plan.pair_count)
     level = f"{'approximate ' if is_rough else ''}{100 * plan.rules.confidence:g} %"
     return f"{text}, {level} simultaneous confidence intervals"
+
+
+def _describe_hidden_waits(*reports: TrialReport) -> str:
+    """Return the end of a caption whose table lacks some accounts or users; otherwise nothing."""
+    comparisons = [one for report in reports for one in report.comparisons]
+    if all(len(largest_groups(one, _MOST_GROUPS)) == len(one.waits) for one in comparisons):
+        return ""
+    return f"; only the {_MOST_GROUPS} largest accounts and users have a row, the others are in the details"
 
 
 def _write_headline(report: TrialReport) -> list[str]:
@@ -178,9 +191,10 @@ def _write_headline(report: TrialReport) -> list[str]:
         lines.append(f"Better than {baseline} in other metrics: {join_texts(others)}.")
     if losers := [one.candidate for one in comparisons if one.aim is not None and one.verdict == WORSE]:
         lines.append(f"Worse than {report.plan.arms[0].name}: {join_texts(losers)}.")
-    gated = (SAME, "Passed the thresholds"), (WORSE, "Failed"), (INCONCLUSIVE, "Inconclusive")
+    gated = (SAME, "Passed the thresholds"), (WORSE, "Failed"), (INCONCLUSIVE, "Inconclusive"), (FAILED, "Failed runs")
     for verdict, words in gated:
-        if names := [one.candidate for one in comparisons if one.aim is None and one.verdict == verdict]:
+        names = [one.candidate for one in comparisons if one.aim is None and to_shown_verdict(report, one) == verdict]
+        if names:
             lines.append(f"{words}: {join_texts(names)}.")
     return lines + _suggest_seeds(report)
 

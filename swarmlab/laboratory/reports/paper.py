@@ -31,7 +31,13 @@ from swarmlab.laboratory.reports.mean_charts import (
     measure_bars,
 )
 from swarmlab.laboratory.reports.overview import choose_table_metrics
-from swarmlab.laboratory.reports.report_text import describe_method, describe_reuse, format_difference, format_number
+from swarmlab.laboratory.reports.report_text import (
+    describe_method,
+    describe_reuse,
+    format_difference,
+    format_number,
+    to_shown_verdict,
+)
 from swarmlab.laboratory.reports.sweep_charts import list_slices
 from swarmlab.laboratory.traces.files.csv_cells import write_csv_rows
 
@@ -176,7 +182,7 @@ def _list_rows(
     reports = [report.without_misleading_intervals() for report in named.reports]
     for workload, report, runs in zip(named.workloads, reports, outcomes, strict=True):
         columns = {metric: compute_means(report, metric) for metric in metrics}
-        verdicts = {one.candidate: one.verdict for one in report.comparisons}
+        verdicts = {one.candidate: to_shown_verdict(report, one) for one in report.comparisons}
         effects = [(one, effect) for one in report.all_comparisons for effect in one.effects]
         bounded = {(getattr(one, side), effect.metric) for one, effect in effects for side in effect.lower_bounds}
         for arm, title in report.plan.titles.items():

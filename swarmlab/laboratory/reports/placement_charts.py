@@ -1,7 +1,7 @@
 """Heat maps of the nodes over time. All arms share one colour scale and one time axis."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import dropwhile
 from typing import Literal, NamedTuple
 
@@ -24,6 +24,8 @@ _BLUES = np.array([(236, 242, 250), (107, 174, 214), (8, 60, 130)])
 _UNAVAILABLE, _NO_SAMPLE = -1.0, -2.0
 #: Maximum number of named nodes, and the number of columns: more than a run has samples.
 _NAMED_NODES, _COLUMNS = 12, 600
+#: Least share of the time axis for an outage: two pixels in the narrowest chart.
+_MIN_OUTAGE_SHARE = 0.012
 #: Least difference between shares that tells nodes apart, as on the dashboards.
 VISIBLE_SHARE = 0.2
 #: With fewer samples, a run that ends empty is drawn from the finer task counts of its result.
@@ -70,13 +72,20 @@ def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGri
     end = histories[longest].end
     unit, word = time_scale(arms[longest])
     time = number_axis(0, end / unit, f"virtual time in {word}")
-    full, legend = _create_scale(load, np.concatenate([one.cells.ravel() for one in histories.values()]))
+    values = [one.cells.ravel() for one in histories.values()]
+    if any(arms[arm].outages for arm in histories):
+        values.append(np.array([_UNAVAILABLE]))
+    full, legend = _create_scale(load, np.concatenate(values))
+    times = np.linspace(0, end, _COLUMNS)
     charts = []
     for arm, history in histories.items():
         rows = sorted(enumerate(history.names), key=lambda row: natural_sort_key(row[1]))
         named = range(0, len(rows), math.ceil(len(rows) / _NAMED_NODES))
         nodes = ChartAxis(len(rows) - 0.5, -0.5, {row: shorten_label(rows[row][1], 16) for row in named})
-        cells = history.read_columns(np.linspace(0, end, _COLUMNS))[[place for place, _ in rows]]
+        cells = history.read_columns(times)
+        for place, start, stop in _place_outages(arms[arm], history.names, end):
+            cells[place, (start <= times) & (times <= stop)] = _UNAVAILABLE
+        cells = cells[[place for place, _ in rows]]
         image = _to_blues(cells / full)
         for where, colour, _ in _list_special_cells(cells, full):
             image[where] = tuple(bytes.fromhex(colour[1:]))
@@ -85,6 +94,15 @@ def placement_charts(arms: Mapping[str, RunResult], load: ShownLoad) -> ChartGri
         charts.append(Chart(title, time, nodes, legend, image))
     height = 1.0 + 0.02 * max(len(history.names) for history in histories.values())
     return ChartGrid(charts, min(max(height, 2.4), 4.5), min(len(charts), 2))
+
+
+def _place_outages(run: RunResult, names: Sequence[str], end: float) -> Iterator[tuple[int, float, float]]:
+    """Yield the row, the first and the last second of each outage of these nodes. A short one is widened."""
+    rows = {name: row for row, name in enumerate(names)}
+    shortest = _MIN_OUTAGE_SHARE * end
+    for node, start, stop in run.outages:
+        if node in rows:
+            yield rows[node], min(start, end - shortest), max(stop, start + shortest)
 
 
 def _read_history(run: RunResult, load: ShownLoad) -> _NodeHistory | None:

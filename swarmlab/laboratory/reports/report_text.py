@@ -14,7 +14,7 @@ from swarmlab.laboratory.ab.gates import GateFigure
 from swarmlab.laboratory.ab.intervals import needs_normality
 from swarmlab.laboratory.ab.metric_changes import INCONCLUSIVE, SAME, WORSE, MetricChange
 from swarmlab.laboratory.ab.summary import join_texts, mark_bound
-from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, TrialReport
+from swarmlab.laboratory.ab.trial_report import MORE_INSTANCES, FailedSeed, TrialReport
 from swarmlab.laboratory.ab.untested import lacks_occasion_to_move
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
 from swarmlab.laboratory.traces.notes import Note, NoteRank
@@ -34,6 +34,8 @@ MOST_GROUPS = 20
 _HUGE_CHANGE = 10.0
 _CLUSTERS = {DOCKER_SWARM: "a Docker Swarm", KUBERNETES: "Kubernetes", OWN_CLUSTER: "the built-in orchestrator"}
 WAITS_TITLE = "mean waits in seconds"
+#: It stands in place of a verdict, as the exit code of a failed run does.
+FAILED = "failed"
 
 
 class CommandBlock(NamedTuple):
@@ -144,9 +146,30 @@ def largest_groups(comparison: Comparison, most: int = MOST_GROUPS) -> list[Metr
     return [wait for _, waits in kinds for wait in islice(waits, most)]
 
 
-def describe_verdict(verdict: str, *comparisons: Comparison) -> str:
-    """Return a verdict for a heading: "passed" in place of "same" if thresholds decided it."""
-    return "passed" if verdict == SAME and any(one.gates for one in comparisons) else verdict
+def find_failures(report: TrialReport, comparison: Comparison) -> list[FailedSeed]:
+    """Return the failed runs of the baselines and of one candidate."""
+    return [one for one in report.failures if one.arm == comparison.candidate or report.plan.is_baseline(one.arm)]
+
+
+def to_shown_verdict(report: TrialReport, comparison: Comparison) -> str:
+    """Return the verdict on a candidate for readers. After a failed run it is `FAILED`, unless it is worse anyway."""
+    return FAILED if comparison.verdict != WORSE and find_failures(report, comparison) else comparison.verdict
+
+
+def to_overall_verdict(verdict: str, *reports: TrialReport) -> str:
+    """Return the worst verdict of these reports for readers, as `to_shown_verdict` does."""
+    return FAILED if verdict != WORSE and any(report.failures for report in reports) else verdict
+
+
+def describe_verdict(report: TrialReport) -> str:
+    """Return the verdict for a heading: "passed" in place of "same" if thresholds decided it."""
+    verdict = to_overall_verdict(report.verdict, report)
+    return "passed" if verdict == SAME and any(one.gates for one in report.comparisons) else verdict
+
+
+def has_results(report: TrialReport) -> bool:
+    """Return whether a candidate and its baseline have a common seed. Otherwise there are no intervals."""
+    return any(comparison.seeds for comparison in report.all_comparisons)
 
 
 def comparison_heading(comparison: Comparison) -> str:
@@ -242,7 +265,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     shown = notes[: _SITE_NOTES if is_about_site(plan.arms) else NOTES]
     found += [note.to_sentence() for note in shown]
     if hidden := len(notes) - len(shown):
-        found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} not shown.")
+        found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} not shown; --json has all.")
     return found
 
 
@@ -334,6 +357,8 @@ def to_plain_lines(blocks: Iterable[CommandBlock]) -> list[str]:
 def describe_method(report: TrialReport) -> str:
     """Return a sentence for a paper that names the plain intervals, and the test behind the verdicts."""
     plan = report.plan
+    if not has_results(report):
+        return "No seed has results of both arms."
     if not plan.has_intervals or report.seeds < 2:
         return "Changes are measured on one instance, without confidence intervals."
     if needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / plan.pair_count):
@@ -381,7 +406,7 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
     """Return what the intervals are about, or why there are none."""
     plan = report.plan
     sure = f"{100 * plan.rules.confidence:g} %"
-    if is_short and plan.has_intervals:
+    if (is_short and plan.has_intervals) or not has_results(report):
         return []
     if not plan.has_intervals:
         return [

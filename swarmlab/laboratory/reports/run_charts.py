@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import batched
 from typing import NamedTuple
 
 import numpy as np
@@ -11,6 +12,7 @@ from swarmlab.laboratory.ab.comparison import Comparison
 from swarmlab.laboratory.ab.metric_changes import BETTER, INCONCLUSIVE, WORSE, MetricChange
 from swarmlab.laboratory.experiment.meters.measures import metric_info
 from swarmlab.laboratory.experiment.meters.recorded_waits import measured_jobs, recorded_waits
+from swarmlab.laboratory.experiment.meters.run_metrics import DEFAULTS
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.chart import (
     FAINT,
@@ -24,20 +26,24 @@ from swarmlab.laboratory.reports.chart import (
     category_axis,
     number_axis,
 )
+from swarmlab.plugin import Floats
 
 VERDICTS = {BETTER: "#2a9d57", WORSE: "#d64545", INCONCLUSIVE: "#c98a0c"}
-#: Maximum number of metrics with a chart of their own, and of steps of a distribution.
-_METRICS, _STEPS = 12, 1000
+#: Points of a line over time, and most steps of a distribution.
+_INSTANTS, _STEPS = 200, 1000
 #: {seconds: label on an axis of waits}
 _WAITS = {0: "0", 10: "10 s", 60: "1 min", 600: "10 min", 3600: "1 h", 86_400: "1 d", 864_000: "10 d"}
-#: Series that sum up the run so far, and so keep their value after its end.
-_CUMULATIVE = ("moves", "regret")
+#: {kind of a series: its value in an empty cluster}. The others, such as sums so far, keep their last value.
+_WITHOUT_TASKS = {
+    **dict.fromkeys(("waiting", "tasks", "nodes", "allocation", "imbalance"), 0.0),
+    **dict.fromkeys(("overloaded", "unserved", "broken"), 0.0),
+    **DEFAULTS,
+    "packing": math.nan,
+}
 #: {kind of a metric without a series: the series that shows its cause}
 _CAUSES = dict.fromkeys(("pending", "unplaced", "unfinished", "wait", "queued", "completion", "slowdown"), "waiting")
 #: {series that counts something: its unit}
 _COUNTS = {"waiting": "tasks", "moves": "tasks", "tasks": "tasks", "nodes_used": "nodes"}
-#: Maximum number of charts below the verdict.
-_DECIDING = 4
 
 
 class Panel(api.Value, frozen=True, kw_only=True):
@@ -67,7 +73,7 @@ def deciding_panels(metrics: Sequence[str], run: RunResult) -> list[Panel]:
     """Return a panel for each of the series that show these metrics, as far as the run has them."""
     names = dict.fromkeys(one if one in run.series else _CAUSES.get(run.describe(one).kind, one) for one in metrics)
     infos = {name: run.describe(name) for name in names if name in run.series}
-    return [Panel(title=one.text, series=(name,), share=one.factor == 100) for name, one in infos.items()][:_DECIDING]
+    return [Panel(title=one.text, series=(name,), share=one.factor == 100) for name, one in infos.items()]
 
 
 def usual_panels(run: RunResult, shown: Sequence[Panel] = ()) -> list[Panel]:
@@ -78,55 +84,69 @@ def usual_panels(run: RunResult, shown: Sequence[Panel] = ()) -> list[Panel]:
 
 def over_time_charts(arms: Mapping[str, Sequence[RunResult]], panels: Sequence[Panel] | None = None) -> ChartGrid:
     """Return the series over virtual time. Each arm has a line for the mean of its runs, and a band for their range."""
+    example = next(run for runs in arms.values() for run in runs)
+    charts = []
+    for panel in usual_panels(example) if panels is None else panels:
+        names = [name for name in _series_of(panel, example) if _has_values(arms, [name])]
+        # Each resource of a chart needs a line style of its own.
+        charts += [_over_time_chart(arms, panel, some) for some in batched(names, len(LINE_STYLES), strict=False)]
+    return ChartGrid([chart for chart in charts if chart], 2.0)
+
+
+def _over_time_chart(arms: Mapping[str, Sequence[RunResult]], panel: Panel, names: Sequence[str]) -> Chart | None:
     every_run = [run for runs in arms.values() for run in runs]
     unit, word = time_scale(every_run[0])
+    marks: list[ChartMark] = []
+    lacks_seeds = False
+    for place, (arm, runs) in enumerate(arms.items()):
+        for style, name in zip(LINE_STYLES, names, strict=False):
+            seconds, values = _align_runs(runs, name)
+            if not values.size:
+                continue
+            lacks_seeds |= bool(np.isnan(values).any())
+            label = " ".join(filter(None, [arm if len(arms) > 1 else "", _resource(name, panel)]))
+            colour = arm_colour(place if len(arms) > 1 else 1)
+            line = ChartMark((seconds / unit).tolist(), (), colour, style, label)
+            marks += _mean_and_band(line, 100 * values if panel.share else values)
+    if not marks:
+        return None
+    lowest, highest = min(0, *(min(mark.y) for mark in marks)), max(0, *(max(mark.y) for mark in marks))
+    scale = "%" if panel.share else _COUNTS.get(names[0], every_run[0].describe(names[0]).unit.strip())
     time = number_axis(0, max(run.at[-1] for run in every_run) / unit, f"virtual time in {word}")
-    charts = []
-    for panel in usual_panels(every_run[0]) if panels is None else panels:
-        names = [name for name in _series_of(panel, every_run[0]) if _has_values(arms, [name])]
-        marks: list[ChartMark] = []
-        for place, (arm, runs) in enumerate(arms.items()):
-            for style, name in zip(LINE_STYLES, names, strict=False):
-                label = " ".join(filter(None, [arm if len(arms) > 1 else "", _resource(name, panel)]))
-                line = ChartMark((), (), arm_colour(place if len(arms) > 1 else 1), style, label)
-                marks += _mean_and_band(line, runs, name, unit, 100 if panel.share else 1)
-        if marks:
-            lowest, highest = min(0, *(min(mark.y) for mark in marks)), max(0, *(max(mark.y) for mark in marks))
-            known = every_run[0].describe(names[0]).unit.strip()
-            scale = "%" if panel.share else _COUNTS.get(names[0], known)
-            charts.append(Chart(panel.title, time, number_axis(1.05 * lowest, 1.05 * highest, scale), marks))
-    return ChartGrid(charts, 2.0)
+    title = f"{panel.title}, of the seeds that have one at the time" if lacks_seeds else panel.title
+    return Chart(title, time, number_axis(1.05 * lowest, 1.05 * highest, scale), marks)
 
 
-def _read_series(run: RunResult, name: str) -> Sequence[float]:
-    """Return the values to draw. An empty cluster has no packing density."""
-    values = run.series[name]
-    if name != "packing":
-        return values
-    nodes_used = run.series.get("nodes_used", [1] * len(values))
-    return [value if nodes else math.nan for value, nodes in zip(values, nodes_used, strict=True)]
-
-
-def _mean_and_band(
-    line: ChartMark, runs: Sequence[RunResult], name: str, unit: float, factor: int
-) -> Iterator[ChartMark]:
-    runs = [run for run in runs if run.series.get(name)]
+def _align_runs(runs: Sequence[RunResult], name: str) -> tuple[Floats, Floats]:
+    """Return seconds until the end of the longest run, and a row of values for each run; NaN where it has none."""
     if not runs:
-        return
-    instants = np.linspace(0, max(run.at[-1] for run in runs), 200)
-    values = factor * np.array([np.interp(instants, run.at, _read_series(run, name)) for run in runs])
-    if name not in _CUMULATIVE:
-        # There is no value after the end of a run. Its last sample is at a random time shortly before that.
-        ends = np.array([run.at[-1] * (1 + 2 / len(run.at)) for run in runs])
-        values[instants > ends[:, None]] = np.nan
+        return np.zeros(0), np.zeros(0)
+    seconds = np.linspace(0, max(run.at[-1] for run in runs), _INSTANTS)
+    values = np.array([_read_series(run, name, seconds) for run in runs])
     is_known = ~np.isnan(values).all(axis=0)
-    if not is_known.any():
-        return
-    times, values = (instants[is_known] / unit).tolist(), values[:, is_known]
-    if len(runs) > 1:
+    return seconds[is_known], values[:, is_known]
+
+
+def _read_series(run: RunResult, name: str, seconds: Floats) -> Floats:
+    """Return the values at these seconds, also after the end of the run. An empty cluster has no packing density."""
+    if not run.series.get(name):
+        return np.full(len(seconds), np.nan)
+    values = np.array(run.series[name], np.float64)
+    if name == "packing" and "nodes_used" in run.series:
+        values[np.array(run.series["nodes_used"]) == 0] = np.nan
+    final = values[-1]
+    # The last sample is at a random time shortly before the end, so it still has the last tasks.
+    if run.ends_empty:
+        final = _WITHOUT_TASKS.get(run.describe(name).kind, final)
+    return np.asarray(np.interp(seconds, run.at, values, right=final))
+
+
+def _mean_and_band(line: ChartMark, values: Floats) -> Iterator[ChartMark]:
+    """Yield the range and the mean of the rows, at the times of the line."""
+    if len(values) > 1:
         outline = np.append(np.nanmin(values, axis=0), np.nanmax(values, axis=0)[::-1])
-        yield ChartMark(times + times[::-1], outline.tolist(), line.colour, "area")
-    yield line._replace(x=times, y=np.nanmean(values, axis=0).tolist())
+        yield ChartMark([*line.x, *line.x[::-1]], outline.tolist(), line.colour, "area")
+    yield line._replace(y=np.nanmean(values, axis=0).tolist())
 
 
 def change_chart(comparison: Comparison) -> ChartGrid:
@@ -162,7 +182,7 @@ def seed_charts(comparison: Comparison, arms: Mapping[str, Mapping[int, RunResul
     seeds = [(base[seed].metrics, other[seed].metrics) for seed in base if seed in other]
     names = [effect.metric for effect in comparison.effects if effect.counts and (effect.baseline or effect.candidate)]
     charts = []
-    for name in names[:_METRICS] or [effect.metric for effect in comparison.effects][:1]:
+    for name in names or [effect.metric for effect in comparison.effects][:1]:
         pairs = [(old[name], new[name]) for old, new in seeds if name in old and name in new]
         marks = [ChartMark((0, 1), pair, FAINT, width=0.7) for pair in pairs]
         for place, values in enumerate(zip(*pairs, strict=True)):

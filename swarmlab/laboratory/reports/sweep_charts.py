@@ -25,7 +25,7 @@ from swarmlab.laboratory.reports.chart import (
 )
 
 #: Most charts for the metrics of the aim, and for others that decide a verdict.
-_AIMS, _HARMS = 3, 2
+MAX_OBJECTIVES, MAX_GUARDRAILS = 3, 2
 #: Numbers are drawn to scale if no two are closer than this share of their range.
 _CLOSEST = 1 / 12
 #: Distance between the lines at one value, and half the width of the bar that ends an interval, as shares of the axis.
@@ -154,8 +154,8 @@ def _choose_metrics(comparisons: Sequence[Comparison]) -> dict[str, str]:
     moves = [effect for effect in effects if effect.metric == "moves" and (effect.baseline or effect.candidate)]
     roles: dict[str, str] = {}
     for role, some, most in (
-        ("Threshold" if gated else "Objective", aims, _AIMS),
-        ("Guardrail", harms, _HARMS),
+        ("Threshold" if gated else "Objective", aims, MAX_OBJECTIVES),
+        ("Guardrail", harms, MAX_GUARDRAILS),
         ("Disruption", moves, 1),
     ):
         metrics = dict.fromkeys(effect.metric for effect in some if effect.metric not in roles)

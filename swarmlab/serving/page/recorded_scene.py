@@ -8,7 +8,9 @@ from swarmlab import api
 from swarmlab.control_plane.node.plugin_admin import read_strategy_name
 from swarmlab.control_plane.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
 from swarmlab.framework.store import Committed, Snapshot, apply_entry, diff_snapshots
+from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
 from swarmlab.plugin.hosting.discovery.registry import PluginRegistry
+from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, load_plugin_state
 from swarmlab.serving.page.scene import Scene, strategy_rule
 from swarmlab.serving.page.scene_recorder import SceneRecorder
 
@@ -45,7 +47,7 @@ def recorded_scene(frames: Iterable[AnyFrame]) -> Scene:
                 raise api.StateError("the recording does not begin with a snapshot")
             view, changes = apply_entry(view, frame.data)
             recorder.apply(Committed(view, changes), frame.at)
-            if any(isinstance(change.object, api.Cluster) for change in changes):
+            if any(isinstance(change.object, api.Cluster) or change.object.id == PLUGIN_STATE for change in changes):
                 recorder.set_strategy(*_describe_strategy(view, registry), frame.at)
     if recorder is None:
         raise api.StateError("the recording has no complete snapshot")
@@ -53,6 +55,8 @@ def recorded_scene(frames: Iterable[AnyFrame]) -> Scene:
 
 
 def _describe_strategy(view: Snapshot, registry: PluginRegistry) -> tuple[str, str]:
-    """Return the name of the strategy in use and its rule. A recording has the rule only of its first strategy."""
+    """Return the name of the arm in use and its rule. A recording has the rule only of its first strategy."""
+    registry.disable(load_plugin_state(view).disabled)
     name = read_strategy_name(view) or registry.initial.name
-    return name, strategy_rule(name, registry.proposer_names) if name == registry.initial.name else ""
+    rule = strategy_rule(name, registry.proposer_names) if name == registry.initial.name else ""
+    return name_running_arm(registry, name), rule

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
+from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
 from swarmlab.serving.page.scene import StrategyPanel, strategy_rule
 from swarmlab.serving.page.scene_recorder import SceneRecorder
 from swarmlab.serving.page.shadow_cluster import ShadowClusters, read_frames
@@ -21,7 +22,8 @@ def _record(cluster: VirtualCluster, began: api.Instant) -> tuple[SceneRecorder,
     """Record a cluster that has just begun, in a scene that `began` earlier. Return the recorder and its panel."""
     registry, now = cluster.host.registry, cluster.events.now
     rule = strategy_rule(registry.initial.name, registry.proposer_names)
-    recorder = SceneRecorder(cluster.view, began, registry.initial.name, rule, now=max(now, began), is_live=True)
+    name = name_running_arm(registry, settings=registry.sources.parameters)
+    recorder = SceneRecorder(cluster.view, began, name, rule, now=max(now, began), is_live=True)
     cluster.subscribe(lambda committed: recorder.apply(committed, cluster.events.now))
     [panel] = recorder.scene("", now).panels
     return recorder, replace(panel, since=max(0.0, api.between(began, now) / api.SECOND))

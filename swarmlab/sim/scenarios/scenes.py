@@ -10,6 +10,7 @@ from swarmlab.control_plane.virtual.simulation import SampleTimer, load_simulati
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 from swarmlab.framework.store import Committed
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
 from swarmlab.serving.page import NO_LEADER, Scene, SceneRecorder, encode_scene, join_scenes, strategy_rule
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.scenarios.scenario_loader import load_scenario
@@ -46,8 +47,8 @@ class ScenarioRecording:
     """Records the scene of a scenario while it runs with one strategy."""
 
     def __init__(self, host: Host) -> None:
-        self._strategy = host.strategy.name
-        self._rule = strategy_rule(self._strategy, host.registry.proposer_names)
+        self._arm = name_running_arm(host.registry)
+        self._rule = strategy_rule(host.strategy.name, host.registry.proposer_names)
         self._recorder: SceneRecorder | None = None
 
     def follow(self, cluster: SimCluster) -> None:
@@ -65,9 +66,7 @@ class ScenarioRecording:
     def _begin(self) -> None:
         cluster, events = self._cluster, self._cluster.events
         agentless = {node.id for node in cluster.managers.nodes()}
-        recorder = SceneRecorder(
-            cluster.view, events.start, self._strategy, self._rule, now=events.now, agentless=agentless
-        )
+        recorder = SceneRecorder(cluster.view, events.start, self._arm, self._rule, now=events.now, agentless=agentless)
 
         def look_for_leader(now: api.Instant) -> None:
             recorder.set_outage(NO_LEADER if cluster.managers.leader is None else "", now)

@@ -43,7 +43,7 @@ def test_the_page_ends_with_the_placements_of_the_table(tmp_path: Path) -> None:
         (["--shadow", "spread,binpack,spread"], ["spread", "binpack"]),
         (["--shadow", "optimal objective=pack"], ["optimal objective=pack"]),
         (["--strategy", "optimal", "--set", "objective=pack"], ["optimal objective=pack"]),
-        (["--queue", "fcfs"], ["fcfs"]),
+        (["--queue", "fcfs"], ["rebalance fcfs"]),
     ],
 )
 def test_each_policy_has_an_arm(flags: list[str], simulated: list[str], tmp_path: Path) -> None:

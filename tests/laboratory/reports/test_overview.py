@@ -186,8 +186,8 @@ def test_notes_are_ranked_by_their_codes_and_not_their_words():
 
 
 def test_verdicts_that_are_too_wide_share_a_line(report):
-    assert len(tables._list_verdicts(report.comparisons, 200)) == 5
-    assert tables._list_verdicts(report.comparisons, 45)[:2] == [
+    assert len(tables._list_verdicts(report, 200)) == 5
+    assert tables._list_verdicts(report, 45)[:2] == [
         "verdict: better for fair, even and twin",
         "verdict: worse for slow",
     ]

@@ -19,10 +19,12 @@ from swarmlab.laboratory.ab.trial_report import TrialReport
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
 from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.report_text import (
+    FAILED,
     WAITS_TITLE,
     CommandBlock,
     comparison_heading,
     describe_conditions,
+    find_failures,
     format_arm,
     format_change,
     format_number,
@@ -30,7 +32,9 @@ from swarmlab.laboratory.reports.report_text import (
     list_next_tests,
     list_winner_commands,
     reader_notes,
+    to_overall_verdict,
     to_plain_lines,
+    to_shown_verdict,
 )
 
 _NO_BREAK = "\N{NO-BREAK SPACE}"
@@ -46,6 +50,12 @@ _STYLES = {
     INCONCLUSIVE: "yellow",
     SAME: "dim",
 }
+
+
+def _write_verdict(report: TrialReport, comparison: Comparison) -> str:
+    if to_shown_verdict(report, comparison) == FAILED:
+        return f"verdict: {FAILED} ({count_of(len(find_failures(report, comparison)), 'run')} without a result)"
+    return f"verdict: {comparison.verdict} ({_describe_reason(comparison)})"
 
 
 def _describe_reason(comparison: Comparison) -> str:
@@ -82,7 +92,8 @@ def print_sweep(sweep: SweepReport, output: str) -> None:
         print("", *map(printable, aim_lines(sweep.reports, sweep.workloads)), sep="\n")
     for list_blocks in (list_winner_commands, list_next_tests):
         _print_commands(dict.fromkeys(block for report in sweep.reports for block in list_blocks(report)))
-    print(f"verdict: {sweep.verdict} (the worst of {len(pairs)} A/B tests, each with its own confidence level)")
+    verdict = to_overall_verdict(sweep.verdict, *sweep.reports)
+    print(f"verdict: {verdict} (the worst of {len(pairs)} A/B tests, each with its own confidence level)")
 
 
 def print_report(report: TrialReport, output: str) -> None:
@@ -93,7 +104,7 @@ def print_report(report: TrialReport, output: str) -> None:
     _print_overview(to_overview(report), has_details=output == "wide")
     if output == "wide":
         _print_details(report)
-    for line in _list_verdicts(report.comparisons, sys.maxsize if output == "wide" else _find_width()):
+    for line in _list_verdicts(report, sys.maxsize if output == "wide" else _find_width()):
         print(printable(line))
     winners = list_winner_commands(report)
     if output != "wide" and sum(bool(one.winner_commands) for one in report.comparisons) > 1:
@@ -116,16 +127,17 @@ def _find_width() -> int:
     return shutil.get_terminal_size().columns if on_terminal() else sys.maxsize
 
 
-def _list_verdicts(comparisons: Sequence[Comparison], width: int) -> list[str]:
+def _list_verdicts(report: TrialReport, width: int) -> list[str]:
     """Return a line for each candidate. If those of several are too wide, return one for each verdict."""
+    comparisons = report.comparisons
     if len(comparisons) == 1:
-        return [f"verdict: {comparisons[0].verdict} ({_describe_reason(comparisons[0])})"]
-    lines = [f"verdict: {one.verdict} ({_describe_reason(one)}) for {one.candidate}" for one in comparisons]
+        return [_write_verdict(report, comparisons[0])]
+    lines = [f"{_write_verdict(report, one)} for {one.candidate}" for one in comparisons]
     if all(len(line) <= width for line in lines):
         return lines
     names: dict[str, list[str]] = {}
     for one in comparisons:
-        names.setdefault(one.verdict, []).append(one.candidate)
+        names.setdefault(to_shown_verdict(report, one), []).append(one.candidate)
     return [f"verdict: {verdict} for {join_texts(own)}" for verdict, own in names.items()]
 
 

@@ -159,11 +159,14 @@ def _tables(runs: Mapping[str, RunResult], names: Sequence[str], output: str) ->
 
 
 def _by_title(runs: Mapping[str, RunResult]) -> Mapping[str, RunResult]:
-    """Return the runs by the first that tells them apart: their queues, their strategies, or their folders."""
-    queues = [Path(run.run.queue).stem for run in runs.values()]
-    for labels in (queues, [run.run.strategy for run in runs.values()], [Path(name).name for name in runs]):
-        if all(labels) and len(set(labels)) == len(runs):
-            return dict(zip(labels, runs.values(), strict=True))
+    """Return the runs by the names of their arms; if two have the same arm, by their folders."""
+    from swarmlab.laboratory.experiment.runs import name_runs
+
+    settings = [result.run for result in runs.values()]
+    arms = {(run.strategies, run.queue, run.plugins, *sorted(run.parameters.items())) for run in settings}
+    labels = name_runs(settings) if len(arms) == len(runs) else [Path(name).name for name in runs]
+    if all(labels) and len(set(labels)) == len(runs):
+        return dict(zip(labels, runs.values(), strict=True))
     return runs
 
 
@@ -172,9 +175,10 @@ def _draw(runs: Mapping[str, RunResult], folder: Path, picture: str) -> list[Pat
     from swarmlab.laboratory.reports import plots, run_charts
     from swarmlab.laboratory.reports.placement_charts import placement_charts
 
-    drawn = _by_title({name: run for name, run in runs.items() if run.at})
-    if not drawn:
+    with_series = {name: run for name, run in runs.items() if run.at}
+    if not with_series:
         return []
+    drawn = _by_title(with_series)
     figures = {
         "over-time": plots.plot_charts(run_charts.over_time_charts({name: [run] for name, run in drawn.items()})),
         "nodes": plots.plot_charts(placement_charts(drawn, "tasks")),

@@ -1,6 +1,6 @@
 """Samples the placement of a simulated cluster, as one arm of a comparison."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -10,7 +10,7 @@ from swarmlab.control_plane.manager.meter.latest_usage import LatestUsage
 from swarmlab.control_plane.virtual.simulation import ObservedCluster, SampleTimer
 from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.laboratory.experiment.meters.meter import Meter
-from swarmlab.laboratory.experiment.runs import RunResult
+from swarmlab.laboratory.experiment.runs import MachineOutage, RunResult
 from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes
 
 #: Samples of a run: more than a dashboard has columns.
@@ -44,17 +44,35 @@ class ArmRecorder(Meter):
         self._samples: dict[float, ArmSample] = {}
         #: {seconds since 1970: sample} until `mark_end`. The last one is of that time.
         self.ended: dict[float, ArmSample] = {}
+        #: {machine that has failed: the second of that}, and the outages that are over.
+        self._failed_at: dict[api.NodeId, float] = {}
+        self._outages: list[MachineOutage] = []
+        #: All outages until `mark_end`.
+        self._ended_outages: tuple[MachineOutage, ...] = ()
         self._timer = SampleTimer(cluster, every or sample_interval(end), self._sample if every else self._thin_sample)
         self._sample(cluster.events.now)
 
+    def on_power(self, node_id: api.NodeId, has_power: bool) -> None:
+        if not has_power:
+            self._failed_at.setdefault(node_id, self._cluster.elapsed / api.SECOND)
+        elif node_id in self._failed_at:
+            self._outages += self._list_outages({node_id: self._failed_at.pop(node_id)})
+
+    def _list_outages(self, failed_at: Mapping[api.NodeId, float]) -> Iterator[MachineOutage]:
+        """Yield the outages from these seconds until now, except those of removed nodes."""
+        for node_id, start in failed_at.items():
+            if (node := self._cluster.view.node(node_id)) is not None:
+                yield MachineOutage(api.node_name(node), start, self._cluster.elapsed / api.SECOND)
+
     def mark_end(self) -> None:
+        self._ended_outages = (*self._outages, *self._list_outages(self._failed_at))
         self._timer.catch_up()
         now = self._cluster.events.now
         self.ended = self._samples | {_to_key(now): self._read(now)}
 
     def finish(self, result: RunResult) -> RunResult:
         self._timer.finish()
-        return replace(result, samples=tuple(self.ended.items()))
+        return replace(result, samples=tuple(self.ended.items()), outages=self._ended_outages)
 
     def _thin_sample(self, at: api.Instant) -> None:
         self._sample(at)

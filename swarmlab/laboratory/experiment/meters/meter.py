@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from swarmlab import api
 from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.measures import Period
 from swarmlab.laboratory.experiment.runs import RunResult
@@ -17,6 +18,9 @@ class Meter:
 
     def on_commit(self, event: Committed) -> None:
         """Follow a change of the cluster."""
+
+    def on_power(self, node_id: api.NodeId, has_power: bool) -> None:
+        """Follow the failure or the start of a machine. A short outage has no commit."""
 
     def sample(self, _: SchedulerView | None, /) -> Mapping[str, float]:
         """Return {series: value}, whose means become metrics.

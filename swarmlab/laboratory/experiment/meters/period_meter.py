@@ -43,7 +43,7 @@ class PeriodMeter(Meter):
     """Follows a cluster that has not begun to run.
 
     Args:
-        cluster: The cluster. If its machines can fail, subscribe `on_power` to that.
+        cluster: The cluster.
         tasks: Gets the changes of tasks.
         spool: As for `TablePacker`.
     """

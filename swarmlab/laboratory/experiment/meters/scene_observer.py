@@ -15,6 +15,7 @@ from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
+from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
 from swarmlab.serving.page.placement_history import DERIVED_REASONS
 from swarmlab.serving.page.scene import SlotChange, StrategyPanel, cut_after
@@ -134,8 +135,8 @@ class _WorkloadRecording:
 
     def __init__(self, cluster: VirtualCluster, on_too_large: Callable[[api.TooLarge], None]) -> None:
         self._events, self._on_too_large = cluster.events, on_too_large
-        name = cluster.host.strategy.name
-        rule = strategy_rule(name, cluster.host.registry.proposer_names)
+        name = name_running_arm(cluster.host.registry)
+        rule = strategy_rule(cluster.host.strategy.name, cluster.host.registry.proposer_names)
         absent = {node.id for node in cluster.view.nodes() if node.status.state == api.NodeState.UNKNOWN}
         self._recorder = SceneRecorder(cluster.view, cluster.events.start, name, rule, absent=absent)
         #: The first instant that is not recorded; None while all are.

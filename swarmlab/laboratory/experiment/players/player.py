@@ -145,6 +145,7 @@ def create_player(
     host.scaling_platform = "" if prepared.profile is SWARMLAB else prepared.profile.title
     metrics = RunMetrics(run, cluster, prepared.specs, counts, prepared.end, on_sample)
     cluster.subscribe(metrics.on_commit)
+    cluster.subscribe_power(metrics.on_power)
     periods = None
     if run.period_tables:  # Most runs can save this import.
         from swarmlab.laboratory.experiment.players.trace_periods import follow_cluster

@@ -127,9 +127,7 @@ class PoolPeriods(TracePeriods):
 
 def follow_cluster(prepared: AdmittedTrace, cluster: VirtualCluster, spool: Path | None) -> PeriodMeter:
     """Return the meter of a cluster that has not begun to run. `spool` is as for `TablePacker`."""
-    meter = PeriodMeter(cluster, TracePeriods(prepared, cluster, spool), spool)
-    cluster.subscribe_power(meter.on_power)
-    return meter
+    return PeriodMeter(cluster, TracePeriods(prepared, cluster, spool), spool)
 
 
 def follow_pool(prepared: AdmittedTrace, pool: PoolCluster, player: PoolPlayer, spool: Path | None) -> PeriodMeter:
