@@ -84,8 +84,8 @@ pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-spac
 @media screen { .table, .plot { background:
   linear-gradient(var(--ground) 0 0) left / 16px 100% no-repeat local,
   linear-gradient(var(--ground) 0 0) right / 16px 100% no-repeat local,
-  linear-gradient(to right, var(--same), transparent) left / 12px 100% no-repeat,
-  linear-gradient(to left, var(--same), transparent) right / 12px 100% no-repeat, var(--ground); } }
+  linear-gradient(to right, var(--same), transparent) left 1px top / 12px 100% no-repeat,
+  linear-gradient(to left, var(--same), transparent) right 1px top / 12px 100% no-repeat, var(--ground); } }
 table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
 th, td { text-align: left; padding: .3rem .75rem .3rem 0; border-bottom: 1px solid var(--faint); white-space: nowrap; }
 th { font-weight: 600; } td { vertical-align: top; }

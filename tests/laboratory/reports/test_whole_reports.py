@@ -228,7 +228,7 @@ def test_a_shadow_marks_the_edge_beyond_which_a_table_goes_on() -> None:
         table = page.locator(".table")
         table.evaluate(f"table => table.scrollLeft = {scroll}")
         row = np.array(Image.open(io.BytesIO(table.screenshot())).convert("L"), int)[4]
-        return [abs(row[edge] - row[100]) > 60 for edge in (0, -1)]
+        return [abs(row[edge] - row[100]) > 60 for edge in (1, -2)]
 
     with open_browser(width=360) as page:
         for scheme in "light", "dark":
