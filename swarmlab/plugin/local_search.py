@@ -14,7 +14,7 @@ AAAI 1993). Each phase is a generator that yields after a step, so a caller can 
 
 import math
 from collections.abc import Callable, Generator, Iterator, Sequence
-from itertools import combinations_with_replacement, islice
+from itertools import batched, combinations_with_replacement, islice
 from random import Random
 
 import numpy as np
@@ -134,25 +134,29 @@ class LocalSearch:
         state, before, refused = self.state, self.state.cells, dict[tuple[int, ...], list[int]]()
         sets = tied.list_sets((heights(state.load) if heights else state.node_costs()).round(DIGITS))
 
-        def find_best(cells: tuple[int, ...]) -> tuple[float, int]:
-            self.steps -= 1 + len(state.nodes) / STEP
-            above, prices = state.price_set(np.array(cells))
-            prices = np.where(self.open, above * self._above + prices.round(DIGITS), np.inf)
-            prices[refused.get(cells, [])] = np.inf
-            return float(prices.min()), int(prices.argmin())
+        def find_best(batch: Sequence[tuple[int, ...]]) -> Iterator[tuple[float, int]]:
+            """Yield the lowest price of each set, and the node that has it."""
+            above, prices = state.price_sets(batch)
+            prices = np.where(self.open[:, None], above * self._above + prices.round(DIGITS), np.inf)
+            for cells, own in zip(batch, prices.T, strict=True):
+                self.steps -= 1 + len(state.nodes) / STEP
+                own[refused.get(cells, [])] = np.inf
+                yield float(own.min()), int(own.argmin())
 
         least = state.problem.price / 2 if heights else 0.0
         if heights and self._is_even_enough():
             return False
         for _ in range(IDLE):
             gaining = []
-            for cells in islice(sets, SETS if self.steps > 0 else 0):
-                if (price := find_best(cells)[0]) < -least:
-                    gaining.append((price, cells))
-                yield
+            turn = islice(sets, SETS if self.steps > 0 else 0)
+            for batch in batched(turn, 1 + MOST // len(state.nodes), strict=False):
+                for cells, (price, _) in zip(batch, find_best(batch), strict=True):
+                    if price < -least:
+                        gaining.append((price, cells))
+                    yield
             for first, cells in sorted(gaining):
                 # Earlier moves change the price. A set that has lost most of its gain waits for the next turn.
-                while (best := find_best(cells))[0] < (-least if state.cells is before else first / 2):
+                while (best := next(find_best([cells])))[0] < (-least if state.cells is before else first / 2):
                     if not accepts or accepts([(cell % state.width, cell // state.width, best[1]) for cell in cells]):
                         state.remove(np.array(cells))
                         state.add(np.array(cells) % state.width + best[1] * state.width)

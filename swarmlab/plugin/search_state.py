@@ -43,6 +43,26 @@ class TaskSwaps(NamedTuple):
         return TaskSwaps(*np.where(which, (self.target, self.returned, self.source, self.sent), self))
 
 
+class TaskSets(NamedTuple):
+    """Candidates: all tasks of a set go to one node. The arrays have an entry for each task."""
+
+    #: The index of the task's set, ascending. No set is empty.
+    owners: Ints
+    nodes: Ints
+    groups: Ints
+
+
+def _combine(operation: np.ufunc, values: NDArray[Any], owners: Ints) -> NDArray[Any]:
+    """Return a column for each set: the result of `operation` on its columns. `owners`: the set of each, ascending."""
+    return operation.reduceat(values, np.flatnonzero(np.diff(owners, prepend=-1)), axis=-1)
+
+
+def _list_pairs(first: Ints, second: Ints, bound: int) -> tuple[Ints, Ints, Ints]:
+    """Return both halves of the distinct pairs, ascending, and the index of each given pair there. second < bound."""
+    codes, indices = np.unique(first * bound + second, return_inverse=True)
+    return codes // bound, codes % bound, indices
+
+
 def expand_ranges(first: Ints, sizes: Ints) -> tuple[Ints, Ints]:
     """Return the index of its range, and the number, for all numbers of some ranges."""
     which = np.arange(len(sizes)).repeat(sizes)
@@ -82,7 +102,7 @@ class RuleCounters:
             np.int64,
         )
         self._domains = np.array([np.frombuffer(each, np.int64) for each in tables])
-        sizes = self._domains.max(axis=1)[self._table] + 1
+        sizes = self._sizes = self._domains.max(axis=1)[self._table] + 1
         self._spans = [slice(end - size, end) for end, size in zip(sizes.cumsum(), sizes, strict=True)]
         self._offsets = sizes.cumsum() - sizes
         #: B and C of each rule and domain; and what a task of each group adds to those of each rule.
@@ -122,7 +142,8 @@ class RuleCounters:
     def price_arrivals(self, nodes: Ints, groups: Ints) -> Floats:
         """Return the change of both sums for each new task; the first is infinite if it breaks a hard rule."""
         which, rules, at = self.find(nodes, groups)
-        return self._to_sums(which, rules, self._change(rules, at, self._to_amounts(groups[which], rules)), len(nodes))
+        changes = self._change(rules, self._read(at), self._to_amounts(groups[which], rules))
+        return self._to_sums(which, rules, changes, len(nodes))
 
     def price_swaps(self, swaps: TaskSwaps) -> Floats:
         """Return the same for swaps."""
@@ -133,24 +154,28 @@ class RuleCounters:
         # A rule of both groups counts once.
         applies = (here != there) & ~(is_second & sent.any(axis=0))
         amounts = (sent - self._to_amounts(swaps.returned[which], rules)) * applies
-        return self._to_sums(
-            which, rules, self._change(rules, here, -amounts) + self._change(rules, there, amounts), count
-        )
+        changes = self._change(rules, self._read(here), -amounts) + self._change(rules, self._read(there), amounts)
+        return self._to_sums(which, rules, changes, count)
 
-    def price_set(self, nodes: Ints, groups: Ints) -> Floats:
-        """Return the same for each node, if all of these tasks go there."""
-        which, rules, at = self.find(nodes, groups)
-        amounts, sums = self._to_amounts(groups[which], rules), np.zeros((2, self._domains.shape[1]))
-        for rule in np.unique(rules).tolist():
-            own, formula = rules == rule, _FORMULAS[self.rules[rule].form]
-            now = self.counters[:, self._spans[rule]].astype(np.int64)
-            rest = now.copy()
-            np.subtract.at(rest.T, at[own] - self._offsets[rule], amounts[:, own].T)
-            without, added = formula(*rest), formula(*(rest + amounts[:, own].sum(axis=1, keepdims=True)))
-            changes = (added - without + (without - formula(*now)).sum())[self._domains[self._table[rule]]]
-            sums += self._factors[:, [rule]] * changes
-            sums[0, (changes > 0) & self._is_hard[rule]] = np.inf
-        return sums
+    def price_sets(self, sets: TaskSets) -> Floats:
+        """Return the same for each node and set, if the set goes there. Each set has a task with a rule."""
+        which, task_rules, task_counters = self.find(sets.nodes, sets.groups)
+        owners, rules, task_pairs = _list_pairs(sets.owners[which], task_rules, len(self.rules))
+        # Each pair of a set and a rule gets a copy of the rule's counters, which begins at `first`.
+        sizes, offsets = self._sizes[rules], self._offsets[rules]
+        first = sizes.cumsum() - sizes
+        pairs, counters = expand_ranges(offsets, sizes)
+        now = self._read(counters)
+        taken = np.zeros_like(now)
+        task_copies = task_counters + (first - offsets)[task_pairs]
+        np.add.at(taken.T, task_copies, self._to_amounts(sets.groups[which], task_rules).T)
+
+        leaving = _combine(np.add, self._change(rules[pairs], now, -taken), pairs)
+        arriving = self._change(rules[pairs], now - taken, _combine(np.add, taken, pairs)[:, pairs])
+        changes = leaving + arriving[first + self._domains[self._table[rules]].T]
+        sums = self._factors[:, None, rules] * changes
+        sums[0, (changes > 0) & self._is_hard[rules]] = np.inf
+        return _combine(np.add, sums, owners)
 
     def count_at(self, rule: int, node: int) -> int:
         """Return C of a rule in the domain of a node."""
@@ -171,8 +196,10 @@ class RuleCounters:
     def _to_amounts(self, groups: Ints, rules: Ints) -> NDArray[np.int8]:
         return self._adds.take(groups * len(self.rules) + rules, axis=1)
 
-    def _change(self, rules: Ints, at: Ints, amounts: NDArray[np.int8]) -> Ints:
-        now = self.counters.take(at, axis=1).astype(np.int64)
+    def _read(self, at: Ints) -> Ints:
+        return self.counters.take(at, axis=1).astype(np.int64)
+
+    def _change(self, rules: Ints, now: Ints, amounts: Ints | NDArray[np.int8]) -> Ints:
         after, changes = now + amounts, np.zeros(len(rules), np.int64)
         for form, has_form in self._forms.items():
             formula = _FORMULAS[form]
@@ -319,46 +346,73 @@ class LocalSearchState:
                 sums[1] += self.problem.price * self._price_factors.take(group) * moved
         return sums
 
-    def price_set(self, cells: Ints) -> Floats:
-        """Return both sums for each node if all these tasks go there, with the costs of the nodes.
+    def price_sets(self, cells: Sequence[Sequence[int]]) -> Floats:
+        """Return both sums for each node and each set of cells, if its tasks go there, with the costs of the nodes.
 
         The first is infinite where they may not go.
         """
         assert self.rules is not None, "only rules tie tasks"
-        problem, (nodes, groups) = self.problem, np.divmod(cells, self.width)
-        sums, (sources, rows) = self.rules.price_set(nodes, groups), np.unique(nodes, return_inverse=True)
-        taken = np.zeros((len(sources), self.width), np.int32)
-        np.add.at(taken, (rows, groups), 1)
-        allowed = (self.used + self.need[:, groups].sum(axis=1, keepdims=True) <= self.free).all(axis=0)
-        allowed &= (self.counts[sources] - taken >= self.floor[sources]).all()
-        allowed[sources] = False
-        for group in np.unique(groups).tolist():
-            now, gone = self.counts[:, group].astype(np.int64), taken[:, group]
-            more, less = now + gone.sum(), now[sources] - gone
-            squares = more**2 - now**2 + (less**2 - now[sources] ** 2).sum()
-            allowed &= (more <= self.limit[:, group]) & ((squares <= 0) | (not problem.keeps_level))
-            if self._scores:
-                is_as_good = self._scores[1][:, group] >= self._scores[0][sources[gone > 0], group].max()
-                allowed &= is_as_good | ((squares < 0) & problem.keeps_level)
-            for row, costs in self._linear:
-                sums[row] += gone.sum() * costs[:, group] - gone @ costs[sources, group]
-            for row, factors in self._squares:
-                sums[row] += factors[group] * squares
-            if self._home is not None:
-                away = np.maximum(now - (home := self._home[:, group]), 0)
-                moved = np.maximum(more - home, 0) - away - np.minimum(away[sources], gone).sum()
-                sums[1] += problem.price * self._price_factors[group] * moved
-        sums[0, ~allowed] = np.inf
-        if problem.node_cost is not None and len(targets := np.isfinite(sums[0]).nonzero()[0]):
-            places, changes = np.concatenate((sources, targets)), np.vstack((-taken, taken.sum(axis=0, dtype=np.int32)))
-            which = np.minimum(np.arange(len(places)), len(sources))
-            load = self.load[:, places] + (self._loads @ changes.T)[:, which]
-            costs = problem.node_cost(
-                places, load, lambda part: (self.counts[places[part]] + changes[which[part]])[:, :-1]
-            )
-            costs = costs - self.node_costs()[places]
-            sums[1, targets] += costs[len(sources) :] + costs[: len(sources)].sum()
+        owners = np.arange(len(cells)).repeat([len(each) for each in cells])
+        sets = TaskSets(owners, *np.divmod(np.concatenate(cells), self.width))
+        sums = self.rules.price_sets(sets) + self._price_groups_of_sets(sets)
+        need = _combine(np.add, self.need[:, sets.groups], owners)
+        fits = (self.used[:, :, None] + need[:, None] <= self.free[:, :, None]).all(axis=0)
+        sums[0, ~fits] = np.inf
+        targets, moving = np.isfinite(sums[0]).nonzero()
+        if self.problem.node_cost is not None and len(targets):
+            sums[1, targets, moving] += self._price_nodes_of_sets(sets, moving, targets)
         return sums
+
+    def _price_groups_of_sets(self, sets: TaskSets) -> Floats:
+        """Return the part of `price_sets` that is a sum over the groups of a set."""
+        problem = self.problem
+        # The matrices have a row for each node, and a column for each group of each set.
+        owners, groups, columns = _list_pairs(sets.owners, sets.groups, self.width)
+        now = self.counts[:, groups].astype(np.int64)
+        gone = np.zeros_like(now)
+        np.add.at(gone, (sets.nodes, columns), 1)
+        more, less = now + gone.sum(axis=0), now - gone
+        squares = more**2 - now**2 + (less**2 - now**2).sum(axis=0)
+
+        allowed = (gone == 0) & (more <= self.limit[:, groups]) & (less >= self.floor[:, groups]).all(axis=0)
+        if problem.keeps_level:
+            allowed &= squares <= 0
+        if self._scores:
+            staying, arriving = (each[:, groups] for each in self._scores)
+            is_as_good = arriving >= staying.max(axis=0, where=gone > 0, initial=-np.inf)
+            allowed &= is_as_good | ((squares < 0) & problem.keeps_level)
+
+        sums = np.zeros((2, *now.shape))
+        for row, costs in self._linear:
+            sums[row] += gone.sum(axis=0) * costs[:, groups] - (gone * costs[:, groups]).sum(axis=0)
+        for row, factors in self._squares:
+            sums[row] += factors[groups] * squares
+        if self._home is not None:
+            home = self._home[:, groups]
+            away = np.maximum(now - home, 0)
+            moved = np.maximum(more - home, 0) - away - np.minimum(away, gone).sum(axis=0)
+            sums[1] += problem.price * self._price_factors[groups] * moved
+        sums[0, ~allowed] = np.inf
+        return _combine(np.add, sums, owners)
+
+    def _price_nodes_of_sets(self, sets: TaskSets, moving: Ints, targets: Ints) -> Floats:
+        """Return the change of the nodes' costs if each set of `moving` goes to its node in `targets`."""
+        assert self.problem.node_cost is not None
+        owners, sources, rows = _list_pairs(sets.owners, sets.nodes, len(self.nodes))
+        # Changes of a node's tasks: first a row for each source of each set, then one for the target of each set.
+        changes = np.zeros((len(sources) + sets.owners[-1] + 1, self.width), np.int32)
+        np.subtract.at(changes, (rows, sets.groups), 1)
+        np.add.at(changes, (len(sources) + sets.owners, sets.groups), 1)
+        places = np.concatenate((sources, targets))
+        which = np.concatenate((np.arange(len(sources)), len(sources) + moving))
+
+        def count_tasks(part: slice) -> Counts:
+            return (self.counts[places[part]] + changes[which[part]])[:, :-1]
+
+        load = self.load.take(places, axis=1) + (self._loads @ changes.T).take(which, axis=1)
+        costs = self.problem.node_cost(places, load, count_tasks) - self.node_costs()[places]
+        prices: Floats = costs[len(sources) :] + _combine(np.add, costs[: len(sources)], owners)[moving]
+        return prices
 
     def price_arrivals(self, nodes: Ints, group: int) -> Floats:
         """Return what a new task adds above the objective on each node, without squares: they must not keep it out."""

@@ -1,13 +1,15 @@
 """Sets of tasks that a search moves as one, since a rule keeps them together and none of them may leave alone."""
 
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 
 import numpy as np
 
-from swarmlab.plugin.decisions import Floats
+from swarmlab.plugin.decisions import Floats, Ints
 from swarmlab.plugin.search_state import LocalSearchState
+
+#: {cell: number of tasks}
+_Tasks = dict[int, int]
 
 
 class TiedTasks:
@@ -32,18 +34,25 @@ class TiedTasks:
             for at in choice:
                 for group in (*rules[at].bound, *rules[at].counted):
                     by_group.setdefault(group, []).append(at)
+        #: Cache of `_find_near` by rule and domain, for the placement that `list_sets` began with.
+        self._near: dict[tuple[int, int], tuple[_Tasks, _Tasks]] = {}
 
     def list_sets(self, heights: Floats) -> Iterator[tuple[int, ...]]:
-        """Yield each set once. High nodes come first and most often, each with its fullest cells first."""
+        """Yield each set once. High nodes come first and most often, each with its fullest cells first.
+
+        No task may move before the last set is read.
+        """
+        self._near.clear()
         state, seen, tied = self._state, set[tuple[int, ...]](), sorted(self._choices[0])
         nodes, columns = (state.counts[:, tied] > state.floor[:, tied]).nonzero()
         groups = np.array(tied, np.int64)[columns]
         groups = groups[np.lexsort((-state.counts[nodes, groups], nodes))]
         turns, ranks = np.arange(len(nodes)) - nodes.searchsorted(nodes), (-heights).argsort(kind="stable").argsort()
         for at in (ranks[nodes] + turns * (1 + len(ranks) // 10)).argsort(kind="stable").tolist():
-            cell = nodes.item(at), groups.item(at)
-            near = (self._complete(cell, *each) for each in product(self._choices, (True, False)))
-            for found in (*near, *self._list_with_idle_partners(*cell)):
+            node, group = nodes.item(at), groups.item(at)
+            choices = [ties for ties in self._choices if group in ties]
+            near = (self._complete(node * state.width + group, *each) for each in product(choices, (True, False)))
+            for found in (*near, *self._list_with_idle_partners(node, group)):
                 if len(found) > 1 and found not in seen:
                     seen.add(found)
                     yield found
@@ -59,34 +68,44 @@ class TiedTasks:
         for staying in (-1, *sorted(partners)):
             yield tuple(sorted({node * state.width + group, *partners} - {staying}))
 
-    def _complete(
-        self, first: tuple[int, int], ties: Mapping[int, Sequence[int]], has_partners: bool
-    ) -> tuple[int, ...]:
+    def _complete(self, first: int, ties: Mapping[int, Sequence[int]], has_partners: bool) -> tuple[int, ...]:
         """Return a task with all that would lose their last partner. `has_partners`: each also takes one along."""
-        state, taken, unchecked = self._state, Counter([first]), [first]
-        assert state.rules is not None
+        taken, unchecked = {first: 1}, [first]
         while unchecked:
-            node, group = unchecked.pop()
-            for at in ties.get(group, ()):
-                rule, more = state.problem.rules[at], dict[tuple[int, int], int]()
-                counted = self._find_near(at, node, rule.counted)
-                if rule.form == "together":
-                    more = counted
-                elif group in rule.counted and state.rules.count_at(at, node) < sum(taken[cell] for cell in counted):
-                    more = self._find_near(at, node, rule.bound)
-                elif has_partners and not any(other in rule.counted for _, other in taken):
-                    movable = [cell for cell in counted if counted[cell] > state.floor[cell]]
-                    more = dict.fromkeys(sorted(movable, key=lambda cell: cell[0] != node)[:1], 1)
-                unchecked += (cell for cell in more if more[cell] > taken[cell])
-                taken |= Counter(more)
-        return tuple(sorted(node * state.width + group for node, group in taken.elements()))
+            node, group = divmod(unchecked.pop(), self._state.width)
+            for rule in ties.get(group, ()):
+                for cell, count in self._find_companions(rule, node, group, taken, has_partners).items():
+                    if count > taken.get(cell, 0):
+                        taken[cell] = count
+                        unchecked.append(cell)
+        return tuple(cell for cell in sorted(taken) for _ in range(taken[cell]))
 
-    def _find_near(self, rule: int, node: int, groups: Sequence[int]) -> dict[tuple[int, int], int]:
-        """Return {(node, group): tasks} of these groups in the node's domain."""
-        counts, domains = self._state.counts, self._state.problem.rules[rule].domains
-        nodes = (
-            [node]
-            if domains is None
-            else ((domains == domains[node]) & counts[:, groups].any(axis=1)).nonzero()[0].tolist()
-        )
-        return {cell: counts.item(cell) for cell in product(nodes, groups) if counts.item(cell)}
+    def _find_companions(self, at: int, node: int, group: int, taken: _Tasks, has_partners: bool) -> _Tasks:
+        """Return the tasks that a rule sends along with a task of the set `taken`."""
+        state, rule = self._state, self._state.problem.rules[at]
+        assert state.rules is not None
+        bound, counted = self._find_near(at, node)
+        if rule.form == "together":
+            return counted
+        if group in rule.counted and state.rules.count_at(at, node) < sum(taken.get(cell, 0) for cell in counted):
+            return bound
+        if not has_partners or any(cell % state.width in rule.counted for cell in taken):
+            return {}
+        movable = [cell for cell in counted if counted[cell] > state.floor.item(cell)]
+        return {min(movable, key=lambda cell: cell // state.width != node): 1} if movable else {}
+
+    def _find_near(self, at: int, node: int) -> tuple[_Tasks, _Tasks]:
+        """Return the bound and the counted tasks of a rule in the node's domain."""
+        rule = self._state.problem.rules[at]
+        domain = node if rule.domains is None else rule.domains.item(node)
+        if (at, domain) not in self._near:
+            nodes = np.array([node]) if rule.domains is None else np.flatnonzero(rule.domains == domain)
+            self._near[at, domain] = self._count_tasks(nodes, rule.bound), self._count_tasks(nodes, rule.counted)
+        return self._near[at, domain]
+
+    def _count_tasks(self, nodes: Ints, groups: Sequence[int]) -> _Tasks:
+        """Return the tasks of these groups on these nodes, node by node."""
+        cells = np.add.outer(nodes * self._state.width, np.array(groups, np.int64)).ravel()
+        counts = self._state.counts.take(cells)
+        held = counts.nonzero()
+        return dict(zip(cells[held].tolist(), counts[held].tolist(), strict=True))
