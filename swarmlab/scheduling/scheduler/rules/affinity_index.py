@@ -99,6 +99,13 @@ class AffinityIndex:
         """Return the terms of one service."""
         return self._terms.get(service, ())
 
+    def find_label_terms(self, group: Group) -> tuple[PluginTerm, ...] | None:
+        """Return the terms of the group's service if they were read from the group's labels; otherwise None."""
+        service = self._indexed.get(group.service)
+        if service is None or service.id in self._changed or service.spec.annotations.labels != group.labels:
+            return None
+        return self.terms_of(service.id)
+
     def matching_services(self, term: Term, owner: api.ServiceId) -> tuple[api.ServiceId, ...]:
         """Return the ids of the services that the term refers to; empty if there is none."""
         if term.label[0]:

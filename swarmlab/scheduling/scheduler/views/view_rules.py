@@ -34,6 +34,7 @@ from swarmlab.plugin.precedence import has_nested_preferences
 from swarmlab.scheduling.scheduler.pods.group_rules import NO_RULES, GroupRules, condition_mask, rules_of
 from swarmlab.scheduling.scheduler.pods.pod_batches import split_batch
 from swarmlab.scheduling.scheduler.rules import affinity, filters
+from swarmlab.scheduling.scheduler.rules.affinity_index import PluginTerm
 from swarmlab.scheduling.scheduler.rules.failed_rules import to_refusals
 from swarmlab.scheduling.scheduler.rules.pod_violations import find_pod_violations
 from swarmlab.scheduling.scheduler.rules.tied_groups import (
@@ -530,10 +531,19 @@ class PlacementRules(StoreReads):
             return ()
         cached = root.binding_terms.get(group.id)
         if cached is None or (cached[0] is not group and cached[0] != group):
-            may_have_own = not root.terms_need_labels or any(key.startswith(AFFINITY_LABEL) for key in group.labels)
-            own = root.host.affinity(group, self) if may_have_own else ()
+            own = self._read_own_terms(group)
             cached = root.binding_terms[group.id] = group, root.affinity_index.binding_terms(group, own)
         return cached[1]
+
+    def _read_own_terms(self, group: Group) -> tuple[PluginTerm, ...]:
+        """Return the plugins' terms for the group. If they come only from labels, few groups need a call."""
+        root = self._root
+        if root.terms_need_labels:
+            if (known := root.affinity_index.find_label_terms(group)) is not None:
+                return known
+            if not any(key.startswith(AFFINITY_LABEL) for key in group.labels):
+                return ()
+        return root.host.affinity(group, self)
 
 
 def _limit_refusals(limit: Limit) -> Refusals:
