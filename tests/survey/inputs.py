@@ -36,6 +36,7 @@ def write_inputs(directory: Path, scale: int) -> None:
         "shop.yml": to_stack(draw_applications(40 * scale)),
         "full.yml": to_full_stack(draw_applications(40 * scale)),
         "zone-terms.yml": to_stack_with_zone_terms(draw_applications(40 * scale)),
+        "zone-pairs.yml": to_stack_with_zone_pairs(draw_applications(40 * scale)),
         "stack.yml": to_stack(draw_applications(40)),
         "live.yml": to_stack(applications),
         "outage.yml": to_scenario(nodes, applications, outage, "10m"),
@@ -113,6 +114,15 @@ def to_stack_with_zone_terms(applications: list[Application]) -> Document:
     for each in applications[::2]:
         labels = {"swarmlab.affinity.zones": "service!=self domain=zone weight=10"}
         stack["services"][each.name]["deploy"]["labels"] = labels
+    return stack
+
+
+def to_stack_with_zone_pairs(applications: list[Application]) -> Document:
+    """Return that stack, in which every fourth service also prefers the zones of the service before it."""
+    stack = to_stack_with_zone_terms(applications)
+    for partner, follower in zip(applications[::4], applications[1::4], strict=True):
+        labels = {"swarmlab.affinity.partner": f"service=={partner.name} domain=zone weight=10"}
+        stack["services"][follower.name]["deploy"]["labels"] = labels
     return stack
 
 

@@ -78,6 +78,7 @@ def _list_strategy_rows(scale: int) -> Iterator[Row]:
     yield simulate("kube-reboots", f"{reboots} --strategy rebalance --skip-estimates", f"{CLUSTER}, failures")
     yield simulate("full-stack-rebalance", f"{write_stack_flags('./full.yml', scale)} --strategy rebalance")
     yield simulate("zone-terms-rebalance", f"{write_stack_flags('./zone-terms.yml', scale)} --strategy rebalance")
+    yield simulate("zone-pairs-rebalance", f"{write_stack_flags('./zone-pairs.yml', scale)} --strategy rebalance")
 
 
 def _list_arrival_rows(scale: int) -> Iterator[Row]:
