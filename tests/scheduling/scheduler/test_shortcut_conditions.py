@@ -132,7 +132,9 @@ def test_the_shipped_terms_are_read_only_from_affinity_labels(monkeypatch):
     asked, ask = [], Host.affinity
     assert view.terms("tied")
     monkeypatch.setattr(Host, "affinity", lambda *given: asked.append(given[1].service) or ask(*given))
-    assert [len(view.binding_terms(view.group_of(name))) for name in ("plain", "tied")] == [0, 1]
+    # With the labels of their services, the groups would get the terms from the index.
+    groups = [replace(each, labels={**each.labels, "new": "1"}) for each in map(view.group_of, ("plain", "tied"))]
+    assert [len(view.binding_terms(group)) for group in groups] == [0, 1]
     assert asked == ["tied"]
 
 
