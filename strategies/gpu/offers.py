@@ -51,8 +51,8 @@ from swarmlab.plugin import (
     Group,
     Ints,
     NodeTable,
+    Reservation,
     Scores,
-    ServiceId,
     split_device_request,
 )
 
@@ -335,6 +335,17 @@ class NodeOffers:
         return distinct, table[classes]
 
 
+def _sample_tasks_without_service(view: ClusterView) -> list[tuple[Reservation, int]]:
+    """Return the reservations of such tasks on up to `SAMPLED_NODES` nodes, each with its number of tasks."""
+    tasks = view.stored_tasks
+    used = np.flatnonzero(view.nodes.tasks)
+    is_sampled = np.zeros(len(view.nodes), np.bool_)
+    is_sampled[used[:: 1 + len(used) // SAMPLED_NODES]] = True
+    index, reservations = tasks.by_reservation
+    counts = np.bincount(index[is_sampled[tasks.node] & (tasks.service == "")])
+    return [(reservations[at], int(counts[at])) for at in np.flatnonzero(counts)]
+
+
 class OffersStrategy(TypicalTaskStrategy):
     """Places tasks on shared GPUs so that the most capacity remains usable for typical tasks.
 
@@ -383,21 +394,16 @@ class OffersStrategy(TypicalTaskStrategy):
 
     def _weights_of(self, groups: Sequence[Group], view: ClusterView) -> Weights:
         """Add the running tasks without a service, estimated from those of some nodes."""
-        weights, nodes = super()._weights_of(groups, view), view.nodes
+        weights = super()._weights_of(groups, view)
         if self._typical_parameter is not None:
             return weights
-        others = int(nodes.tasks.sum()) + sum(group.count for group in groups) - sum(weights.values())
-        used = np.flatnonzero(nodes.tasks).tolist() if others > 0 else []
-        sample = [
-            task.reservation
-            for node in used[:: 1 + len(used) // SAMPLED_NODES]
-            for task in view.tasks_on(nodes.ids[node], ServiceId(""))
-            if task.active
-        ]
+        others = int(view.nodes.tasks.sum()) + sum(group.count for group in groups) - sum(weights.values())
+        sample = _sample_tasks_without_service(view) if others > 0 else []
+        sample_size = sum(count for _, count in sample)
         with_others = dict(weights)
-        for wanted in sample:
+        for wanted, count in sample:
             task = SizedTask(wanted.nano_cpus, wanted.devices.get(self._family, 0), (), wanted.memory_bytes)
-            with_others[task] = with_others.get(task, 0.0) + others / len(sample)
+            with_others[task] = with_others.get(task, 0.0) + others * count / sample_size
         return with_others
 
     def _on_typical(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:
