@@ -298,7 +298,7 @@ class PlacementHistory:
         chosen = self.view.node(node)
         name = api.node_name(chosen) if chosen is not None else node
         count = self._count[service, node]
-        text = f"{name} had {count_of(count, 'task') if count else 'no tasks'} of {service}"
+        text = f"{name} had {count_of(count, 'task') if count else 'no tasks'} of service {service}"
         if not count or len(self.states) > COMPARED_NODES:
             return text
         others = [self._count[service, other] for other, state in self.states.items() if state == "ready"]

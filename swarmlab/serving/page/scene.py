@@ -40,10 +40,14 @@ class PageService(api.Value, frozen=True, kw_only=True):
     at: float = 0.0
     name: str
     image: str = ""
-    #: The stack that it belongs to. Other labels may hold credentials, such as those for a proxy.
+    #: The stack that it belongs to.
     stack: str = ""
+    #: Labels that users have set, without the values that may be credentials.
+    labels: Mapping[str, str] = {}
     cpus: int = 0
     memory: int = 0
+    #: {kind of generic resource, such as gpu: units}
+    generic: Mapping[str, int] = {}
     #: None: it is not replicated.
     replicas: int | None = None
     #: The state of its last update, such as "updating" or "rollback_started"; empty: it has had none.

@@ -1,6 +1,7 @@
 """Records a scene from the commits of a cluster."""
 
-from collections.abc import Collection, Iterable, Sequence
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -32,6 +33,13 @@ STABLE = api.MINUTE
 AWAY = ("lost", "stopped", "gone")
 #: The outage of a cluster whose managers have no leader.
 NO_LEADER = "No manager leads: nothing can be changed, and lost tasks are not replaced"
+#: Anyone may read the page, and labels of services also configure proxies and backups. So the page gets only a value
+#: that is a short word, of a label whose name does not suggest a credential.
+_PLAIN_VALUE = re.compile(r"[A-Za-z][A-Za-z_-]{0,23}[0-9]{0,3}|[0-9]{0,5}")
+_CREDENTIAL_NAME = re.compile(
+    r"auth|cert|cookie|cred|header|key|login|pass|pin|pw|salt|secret|token|user", re.IGNORECASE
+)
+_HIDDEN_VALUE = "\N{HORIZONTAL ELLIPSIS}"
 
 
 def page_nodes(view: Snapshot, nodes: Iterable[api.Node], key: str) -> dict[api.NodeId, PageNode]:
@@ -316,15 +324,28 @@ def _page_service(service: api.Service) -> PageService:
     return replace(
         _describe_tasks(service.spec.annotations.name, service.spec.task),
         stack=service.spec.annotations.labels.get(STACK_LABEL, ""),
+        labels=_public_labels(service.spec.annotations.labels),
         replicas=service.spec.replicated.replicas if service.spec.replicated is not None else None,
         update=status.state.name.lower() if status is not None and status.state else "",
     )
 
 
+def _public_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the labels that users have set on a service, as the page may show them."""
+    return {
+        name: value if _PLAIN_VALUE.fullmatch(value) and not _CREDENTIAL_NAME.search(name) else _HIDDEN_VALUE
+        for name, value in labels.items()
+        if not name.startswith(("swarmlab.", "com.docker.stack."))
+    }
+
+
 def _describe_tasks(name: str, task: api.TaskSpec) -> PageService:
     cpus, memory = read_reservation(task)
     image = without_digest(task.container.image) if task.container is not None else ""
-    return PageService(name=name, image=image, cpus=cpus, memory=memory)
+    reserved = task.resources.reservations if task.resources is not None else None
+    amounts = (resource.discrete_resource_spec for resource in (reserved.generic if reserved is not None else ()))
+    generic = {amount.kind: amount.value for amount in amounts if amount is not None}
+    return PageService(name=name, image=image, cpus=cpus, memory=memory, generic=generic)
 
 
 def _spread_label(service: api.Service) -> str:

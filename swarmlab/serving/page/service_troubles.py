@@ -6,7 +6,14 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from swarmlab import api
 from swarmlab.framework.store import Committed
-from swarmlab.scheduling.facts.service_health import RECENT, START, ServiceProblem, find_problems
+from swarmlab.scheduling.facts.service_health import (
+    FAILED_UPDATES,
+    RECENT,
+    START,
+    ServiceProblem,
+    find_problems,
+    place_of,
+)
 from swarmlab.serving.page.placement_history import FAILED, PlacementHistory, slot_label
 
 #: After a change, a service is looked at again after this time for each of its tasks. One without a trouble is
@@ -19,6 +26,7 @@ PAUSE = api.Duration(api.SECOND // 4)
 _NEVER = api.Instant(2**127)
 #: The beginning of a problem's detail. The page counts the running tasks itself, at the time on its clock.
 _RUNNING = re.compile(r"\d+ of (\d+) tasks running")
+_ROLLED_BACK = FAILED_UPDATES[api.UpdateState.ROLLBACK_COMPLETED]
 
 
 class ServiceTrouble(api.Value, frozen=True, kw_only=True):
@@ -119,7 +127,7 @@ class TroubleTracker:
         """Find the trouble of a service. Return it if it has changed."""
         service, before = self._history.view.service(service_id), self.present.get(service_id)
         tasks = self._history.view.tasks_of(service_id)
-        problems = find_problems(service, tasks, now, lost) if service is not None else ()
+        problems = self._find_problems(service, tasks, now, lost) if service is not None else ()
         if service is not None and (problems or not _has_started(service, tasks)):
             self._look_at_deadline(service, tasks, now)
         if problems:
@@ -129,6 +137,29 @@ class TroubleTracker:
         if service is None:
             self._failures.pop(service_id, None)
         return before and ServiceTrouble(at=0.0, service=before.service, removed=service is None)
+
+    def _find_problems(
+        self, service: api.Service, tasks: Sequence[api.Task], now: api.Instant, lost: set[api.NodeId]
+    ) -> Sequence[ServiceProblem]:
+        """Return the problems that degrade a service, which a finished rollback does not.
+
+        After a change of the service, `find_problems` gives its new tasks time to start. An error lasts until they run.
+        """
+        problems = [one for one in find_problems(service, tasks, now, lost) if not one.detail.startswith(_ROLLED_BACK)]
+        before = self.present.get(service.id)
+        if problems or before is None or not before.severe or api.mode_of(service.spec).is_job:
+            return problems
+        wanted = [task for task in tasks if task.desired_state <= api.TaskState.RUNNING]
+        running = {
+            place_of(one) for one in wanted if one.status.state == api.TaskState.RUNNING and one.node_id not in lost
+        }
+        others = [task for task in wanted if place_of(task) not in running]
+        changes = [service.meta.updated_at, *(task.meta.created_at for task in others)]
+        if not others or all(now - at > START for at in changes if at is not None):
+            return ()
+        total = service.spec.replicated.replicas if service.spec.replicated else len(set(map(place_of, wanted)))
+        detail = f"{len(running)} of {total} tasks running; the others have not started yet"
+        return [ServiceProblem(before.service, detail, remedy="")]
 
     def _look_at_deadline(self, service: api.Service, tasks: Sequence[api.Task], now: api.Instant) -> None:
         if deadline := _find_deadline(service, tasks, now):

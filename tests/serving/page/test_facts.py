@@ -52,8 +52,8 @@ def test_a_verdict_lasts_as_long_as_its_facts(page: Any, tmp_path: Path) -> None
     assert [read(page, at, "h2 > span, .note span") for at in (9, 19, 29, 39, 49, 59)] == [
         ["", ""],
         ["Its 1 task is still on it.", ""],
-        ["Its 1 task waits.", "1 task of db is pending: first"],
-        ["Its 1 task waits.", "1 task of db is pending: second"],
+        ["Its 1 task waits.", "1 task of service db is pending: first"],
+        ["Its 1 task waits.", "1 task of service db is pending: second"],
         ["", ""],
         ["", ""],
     ]
@@ -73,7 +73,7 @@ def test_the_history_of_a_task_has_each_reason_with_its_own_time(page: Any, tmp_
     page.evaluate(GO_TO, 5)
     page.click('[data-task="db.1"]')
     rows = ["0:00w1", "0:10pending: first", "0:30pending: second", "0:40w2"]
-    assert [read(page, at, "#sections li") for at in (25, 35, 49)] == [rows[:2], rows[:3], rows]
+    assert [read(page, at, "#sections section:last-child li") for at in (25, 35, 49)] == [rows[:2], rows[:3], rows]
 
 
 @pytest.mark.parametrize(("moved", "mark"), [(True, "2 moved"), (False, "2 placed")])
@@ -100,7 +100,7 @@ def test_the_pending_note_keeps_the_end_in_which_long_names_differ(page: Any, tm
     services = [PageService(name=f"payments-gateway-production-europe-{end}") for end in ("east", "west")]
     changes = [SlotChange(at=10, slot=f"{services[1].name}.1", why="full")]
     show(page, tmp_path, Scene(panels=[replace(PANEL, services=services, changes=changes)], end=20))
-    assert read(page, 19, ".note span") == ["1 task of payments-gateway-producti…west is pending: full"]
+    assert read(page, 19, ".note span") == ["1 task of service payments-gateway-producti…west is pending: full"]
 
 
 def test_the_pending_note_gives_a_reason_only_to_those_that_have_it(page: Any, tmp_path: Path) -> None:
@@ -108,7 +108,7 @@ def test_the_pending_note_gives_a_reason_only_to_those_that_have_it(page: Any, t
     changes = [SlotChange(at=10 * turn, slot=slot, why=why) for turn, (slot, why) in enumerate(waits.items(), 1)]
     show(page, tmp_path, Scene(panels=[replace(PANEL, changes=changes)], end=40))
     assert [read(page, at, ".note span") for at in (25, 35)] == [
-        ["2 tasks are pending; 1 of gpu: no GPU"],
+        ["2 tasks are pending; 1 of service gpu: no GPU"],
         ["3 tasks are pending; 2 of them: no GPU"],
     ]
 
@@ -128,7 +128,7 @@ def test_tasks_of_a_silent_node_do_not_count_as_running(page: Any, tmp_path: Pat
     nodes += replace(W1, at=30, state="back"), replace(W2, at=30, state="back")
     panel = replace(PANEL, nodes=nodes, start={"w1": ["db.1"], "w2": ["db.2", "db.3"]})
     show(page, tmp_path, Scene(panels=[panel], end=40))
-    assert [read(page, at, "#services span, #also") for at in (15, 25, 35, 15)] == [
+    assert [read(page, at, "#services span") + read(page, at, "#also") for at in (15, 25, 35, 15)] == [
         ["2/3", "2 tasks running on 1 of 2 nodes, 1 unknown. · w1 silent"],
         ["0/3", "No tasks known to run, 3 unknown. · w1, w2 silent"],
         ["\N{MULTIPLICATION SIGN}3", "3 tasks running on 2 nodes."],
@@ -149,7 +149,7 @@ def test_a_manager_without_an_agent_is_no_news_for_long(page: Any, tmp_path: Pat
     ("event", "moved", "present", "past"),
     [
         (replace(W1, state="lost"), False, "Its 1 task restarts on another", "Its 1 task has restarted on another"),
-        (replace(W2, state="back"), True, "1 task moves back", "1 task has moved back"),
+        (replace(W2, state="back"), True, "1 task moves there", "1 task has moved there"),
         (replace(W2, state="back"), False, "1 task starts there", "1 task has started there"),
     ],
     ids=["restart", "move", "start"],
@@ -177,8 +177,8 @@ def test_arms_have_their_own_nodes_reservations_and_strategies(page: Any, tmp_pa
     assert read(page, 21, shown) == ["binpack", "CPU 75 %", "CPU 0 %", "other", "CPU 0 %", "CPU 0 %"]
     assert read(page, 31) == [
         "spread and other, side by side.",
-        "No manager leads. This is the last known state.",
-        "Node w2 has joined. It stays empty.",
+        "No manager leads.",
+        "Node w2 has joined.",
     ]
 
 
@@ -267,9 +267,9 @@ def test_a_reason_that_the_simulator_keeps_has_its_time(page: Any, tmp_path: Pat
     events = [(1, "stop", "b"), (1, "stop", "c"), (200, "start", "b")]
     show(page, tmp_path, record_workload(tmp_path, "abc", events, [20, 30, 40, 50]))
     reason = "no suitable node (2 nodes not available for new tasks; insufficient resources on 1 node)"
-    assert read(page, 35, ".note span") == [f"1 task of web is pending: as of 0:30, {reason}"]
-    assert read(page, 250, ".note span") == [f"2 tasks of web are pending: as of 0:40 to 0:50, {reason}"]
-    assert read(page, 250, "h1") == ["web: 2 of 4 tasks running; web.4 is pending"]
+    assert read(page, 35, ".note span") == [f"1 task of service web is pending: as of 0:30, {reason}"]
+    assert read(page, 250, ".note span") == [f"2 tasks of service web are pending: as of 0:40 to 0:50, {reason}"]
+    assert read(page, 250, "h1") == ["Service web is degraded: no node fits."]
     page.locator('[data-task="web.4"]').click()
     page.get_by_text(f"As of 0:50, {reason}.").wait_for(timeout=5000)
 

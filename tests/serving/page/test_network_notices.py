@@ -51,8 +51,8 @@ def test_troubles_are_shown_until_they_are_mended(tmp_path: Path) -> None:
         page.goto(f"file://{tmp_path}/page.html")
         page.evaluate("() => { window.fetch = () => new Promise(() => {}) }")  # No server computes forecasts.
         page.evaluate(READ_AS_LIVE)
-        assert page.text_content("h1.trouble") == BLOCKED
-        assert page.text_content("#networks").startswith("Remedy: open UDP port 4789 in both directions")
+        assert page.text_content("h1.trouble") == "Network problem on w1 and w2."
+        assert page.text_content("#networks").startswith(f"N{BLOCKED[1:]}. Remedy: open UDP port 4789 in both")
         assert page.title() == "Network problem · swarmlab"
         assert page.evaluate(FAULTS) == []
         page.click("text=All 2 network problems")
@@ -64,7 +64,8 @@ def test_troubles_are_shown_until_they_are_mended(tmp_path: Path) -> None:
         harness.change(api.Node, "w2", description=a_carrier(2, errors={"": MARKUP}).description)
         send_news()
         failed = f"network front: w2 cannot set up its part: {MARKUP}"
-        assert page.text_content("h1") == failed
+        assert page.text_content("h1") == "Network problem on w2."
+        assert MARKUP in page.text_content("#networks")
         assert section(page, "Trouble").locator("p").all_inner_texts() == [failed]
 
         harness.change(api.Node, "w2", description=a_carrier(2).description)

@@ -20,7 +20,7 @@ SHOWN = """() => {
         tasks: all(".task:not([hidden])").map(task => task.ariaLabel).sort(),
         services: all("#services button").map(button => button.ariaLabel.replace(", degraded", "")).sort(),
         nodes: Object.fromEntries(all(".node").map(node => [node.dataset.node, text("em", node)])),
-        sentences: [text("h1"), ...text("#also").split(" · ")],
+        sentences: [text("h1"), ...text("#also").split(" · ").map(one => one.replace(/^Service /, ""))],
     }
 }"""
 #: All events on the line of time.
@@ -64,7 +64,7 @@ def differences(page: Any, cluster: LiveCluster) -> list[tuple[object, object]]:
         ({task.partition(".")[0] for task in shown["tasks"] if task.endswith(": failing")}, broken),
         (shown["services"], sorted(services)),
         ({node: tag.replace("back", "") for node, tag in shown["nodes"].items()}, nodes),
-        ([text for text in shown["sentences"] if " running on " in text], [count]),
+        ([text for text in shown["sentences"] if " running on " in text][-1:], [count]),
         ([_without_count(text) for text in shown["sentences"] if " fail " in text], list(map(_without_count, failing))),
     ]
     return [pair for pair in pairs if pair[0] != pair[1]]
@@ -80,7 +80,7 @@ def test_a_day(tmp_path: Path) -> None:
         with open_live_page(browser, cluster, imports=True) as early:
 
             def check(headline: str, task: str) -> None:
-                early.wait_for_selector(f"h1:has-text('{headline}')")
+                early.wait_for_selector(f"#say:has-text('{headline}')")
                 wait_until(lambda: not differences(early, cluster), lambda: differences(early, cluster), pause=0.3)
                 early.click(f"[data-task='{task}']")
                 [explanation] = ask(cluster, "explain", task)
@@ -96,7 +96,7 @@ def test_a_day(tmp_path: Path) -> None:
             create("broken", "--constraint", "node.hostname!=w2", "any", "sh", "-c", "exit 3")
             loop = "its tasks fail repeatedly, last broken.1: non-zero exit (3)"
             check(loop, "api.1")
-            assert re.fullmatch(r"Tasks of \S+ have failed \d+ times\.", early.inner_text("h2 > span"))
+            assert re.fullmatch(r"Its tasks have failed \d+ times\.", early.inner_text("h2 > span"))
             cluster.ok("node", "stop", "w2")
             check(loop, "web.2")
             cluster.ok("node", "start", "--wait", "w2")
@@ -105,7 +105,7 @@ def test_a_day(tmp_path: Path) -> None:
             check(loop, "db.1")
             create("huge", "--reserve-cpu", "900", "any", "sleep", "1000")
             check(loop, "huge.1")
-            assert early.inner_text(".note").startswith("1 task of huge is pending: no suitable node (")
+            assert early.inner_text(".note").startswith("1 task of service huge is pending: no suitable node (")
             cluster.ok("service", "rm", "broken", "huge")
             wait_until(lambda: "broken was removed" in early.evaluate(MARKS), lambda: early.evaluate(MARKS))
             check("Node w3 is drained.", "web.3")

@@ -130,8 +130,8 @@ def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
     (tmp_path / "page.html").write_text(page_html(Scene(panels=[replace(panel, nodes=nodes, services=services)])))
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
-        assert page.inner_text("h1") == "loop: it fails"
-        assert page.inner_text(".note") == "1 task of once is pending: no room"
+        assert page.inner_text("h1") == "Service loop is degraded: tasks failed."
+        assert page.inner_text(".note") == "1 task of service once is pending: no room"
         assert page.evaluate(COUNTS) == "1 task running on 1 of 2 nodes, 1 failing, 1 pending."
 
 
@@ -186,7 +186,8 @@ def test_foreign_text_stays_text(browser: Any, tmp_path: Path) -> None:
     (tmp_path / "page.html").write_text(page_html(scene))
     with open_page(browser) as page:
         page.goto(f"file://{tmp_path}/page.html")
-        assert page.text_content("h1") == f"Node {shown} is lost."
+        assert page.text_content("h1") == f"Node {markup[:20]}… is lost."
+        assert page.text_content("#also").startswith(f"Node {shown} is lost.")
         assert page.locator(".task").evaluate_all("all => all.map(one => one.dataset.task.slice(-2))") == [
             *(".1", ".3", "w2")
         ]

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.quantities import parse_generic_resources
 from swarmlab.control_plane.recording.frames import CommitFrame, SnapshotChunk, SnapshotStart
 from swarmlab.framework.store import Committed, apply, decode_chunks, encode_chunks
 from swarmlab.framework.store.codec import encode_change, encode_entry
@@ -154,6 +155,36 @@ def test_a_trouble_changes_no_earlier_than_its_service():
     commit(recorder, 610.001, api.Delete(api.Service, "web"))
     recorder.advance(at(630))
     assert [(one.at, one.removed) for one in recorder.troubles[1:]] == [(610.001, True)]
+
+
+@pytest.mark.parametrize("is_live", [False, True])
+def test_a_trouble_lasts_until_the_tasks_run_although_the_service_changes(is_live):
+    """After a change, `swarmlab doctor` gives a service a minute."""
+    recorder = a_recorder(WEB, a_task("old", WEB), now=at(600), is_live=is_live)
+    labeled = replace(WEB.spec, annotations=replace(WEB.spec.annotations, labels={"team": "shop"}))
+    update(recorder, 610, api.Service, "web", spec=labeled)
+    update(recorder, 620, api.Task, "old", node_id="w1", status=api.TaskStatus(state=State.RUNNING))
+    recorder.advance(at(630))
+    assert [(int(one.at), one.say) for one in recorder.troubles[1:]] == [
+        (610, "the others have not started yet"),
+        (620 + is_live, ""),
+    ]
+
+
+def test_a_service_has_its_generic_resources_and_the_labels_that_are_no_credentials():
+    shown = {"team": "shop", "tier": "eu-west-1", "port": "8080", "canary": ""}
+    hidden = {
+        "traefik.http.middlewares.login.basicauth.users": "admin:$apr1$H6uskkkW",
+        "backup.password": "letmein",
+        "backup.target": "s3://name:word@host",
+        "deploy": "a81b7c02d9e4",
+        "upstream": "10.0.0.7",
+    }
+    labels = shown | hidden | {STRATEGY_LABEL: "binpack", "com.docker.stack.namespace": "shop"}
+    reserved = api.ResourceRequirements(reservations=api.Resources(generic=parse_generic_resources("gpu=2")))
+    annotations, task = replace(WEB.spec.annotations, labels=labels), replace(WEB.spec.task, resources=reserved)
+    [service] = a_recorder(replace(WEB, spec=replace(WEB.spec, annotations=annotations, task=task))).services
+    assert (service.labels, service.generic) == (shown | dict.fromkeys(hidden, "…"), {"gpu": 2})
 
 
 def test_an_exit_explains_only_the_next_wait_of_its_slot():

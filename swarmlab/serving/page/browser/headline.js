@@ -2,19 +2,30 @@
 
 import { Container, createElement, createLink, findElement, setText } from "page/basics/elements.js";
 import { shortenAmong } from "page/basics/names.js";
-import { capitalize, countOf, formatNumber } from "page/basics/text.js";
-import { listServices, summarize } from "page/scene/sentences.js";
+import { capitalize, formatNumber } from "page/basics/text.js";
+import { summarize } from "page/scene/sentences.js";
+import { describeServiceCounts, listServices } from "page/scene/service_counts.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
 /** @import { Summary } from "page/scene/sentences.js" */
+/** @import { ServiceCount } from "page/scene/service_counts.js" */
 
 /** A headline with more letters is set smaller. */
-const LONG_HEADLINE = 60;
+const LONG_HEADLINE = 48;
 /** The letters of a name in the list of services. */
 const NAME_LENGTH = 26;
 /** The width up to which page.css has the layout for phones. */
 const PHONE_WIDTH = 700;
+
+/**
+ * Return "×3" for a service whose tasks all run, else "2/3". Only the count of an arm in trouble is marked.
+ * @param {ServiceCount} count
+ */
+function createCount({ running, tasks, isTroubled }) {
+  const text = `${running < tasks ? `${formatNumber(running)}/` : "×"}${formatNumber(tasks)}`;
+  return isTroubled ? createElement("strong", {}, text) : text;
+}
 
 export class Headline {
   #heading = findElement("h1", HTMLElement);
@@ -33,6 +44,8 @@ export class Headline {
   constructor(view, actions) {
     this.#view = view;
     this.#actions = actions;
+    const status = findElement("#status", HTMLElement);
+    status.onclick = () => actions.openNamed("list", "status", status);
   }
 
   /** Write all texts, and return what they say. */
@@ -40,11 +53,11 @@ export class Headline {
     const summary = summarize(this.#view);
     const { headline, remarks, isAlarming, isEmpty } = summary;
     setText(this.#heading, headline);
-    this.#heading.classList.toggle("long", headline.length > LONG_HEADLINE || isAlarming);
+    this.#heading.classList.toggle("long", headline.length > LONG_HEADLINE);
     this.#heading.classList.toggle("trouble", isAlarming);
-    setText(this.#remarks, [...this.#view.scene.notes, ...remarks].join(" · "));
+    setText(this.#remarks, remarks.join(" · "));
     this.#firstStep.hidden = !isEmpty;
-    this.#drawNetworks(summary);
+    this.#drawNetworks();
     this.#drawServices();
     setText(this.#tabTitle, this.#titleOf(summary));
     return summary;
@@ -60,17 +73,13 @@ export class Headline {
     return `${severeTroubles.length > 1 ? `${severeTroubles.length} services` : first.service} degraded · swarmlab`;
   }
 
-  /**
-   * Write the remedy of the first trouble of networks, with its text unless that is the headline.
-   * @param {Summary} summary
-   */
-  #drawNetworks({ networkTrouble }) {
+  /** Write the first trouble of networks, with its remedy. */
+  #drawNetworks() {
     const [first] = this.#view.networkTroubles();
     const { count = 0 } = this.#view.scene.networks;
     this.#networks.update([first, count], () => {
       if (!first) return [];
-      const say = first === networkTrouble ? "" : `${capitalize(first.say)}. `;
-      const text = createElement("span", {}, `${say}Remedy: ${first.remedy}.`);
+      const text = createElement("span", {}, `${capitalize(first.say)}. Remedy: ${first.remedy}.`);
       const label = count > 1 ? `All ${formatNumber(count)} network problems` : "Details";
       return [text, createLink(label, (link) => this.#actions.openNamed("list", "networks", link))];
     });
@@ -84,7 +93,6 @@ export class Headline {
     const shown = first.map((service) => ({
       ...service,
       shortName: shortenAmong(service.name, names, NAME_LENGTH),
-      shortCounts: this.#countTasks(service.name),
     }));
     const others = all.length - shown.length;
     this.#services.update([shown, others], () => {
@@ -95,29 +103,16 @@ export class Headline {
     });
   }
 
-  /**
-   * Return "×3" for a service whose tasks all run, else "2/3". If the arms of a saved scene differ, return both.
-   * @param {string} service
-   */
-  #countTasks(service) {
-    const { scene, censuses } = this.#view;
-    const texts = (scene.isLive ? censuses.slice(0, 1) : censuses).map((census) => {
-      const { runs, slots } = census.ofService(service);
-      return `${runs < slots.size ? `${formatNumber(runs)}/` : "×"}${formatNumber(slots.size)}`;
-    });
-    return [...new Set(texts)].join(" | ");
-  }
-
-  /** @param {ReturnType<typeof listServices>[number] & {shortName: string, shortCounts: string}} service */
-  #createServiceButton({ name, shortName, shortCounts, running, tasks, isTroubled }) {
-    const counts = `${formatNumber(running)} of ${countOf(tasks, "task")} running`;
-    const label = `service ${name}, ${counts}${isTroubled ? ", degraded" : ""}`;
+  /** @param {ReturnType<typeof listServices>[number] & {shortName: string}} service */
+  #createServiceButton({ name, shortName, counts }) {
+    const label = `service ${name}, ${describeServiceCounts(counts)}`;
+    const isTroubled = counts.some((count) => count.isTroubled);
     const button = createElement(
       "button",
       { className: isTroubled ? "trouble" : "", ariaLabel: label, title: label },
       createElement("i", { className: "dot", style: this.#view.scene.styleOf(name) }),
       createElement("b", {}, shortName),
-      createElement("span", {}, shortCounts),
+      createElement("span", {}, ...counts.flatMap((count, index) => [index ? " | " : "", createCount(count)])),
     );
     button.onclick = () => this.#actions.openNamed("service", name, button);
     return button;

@@ -103,6 +103,9 @@ export class LiveFeed {
         if (news.version && !news.again) {
           const growth = scene.addNews(news);
           this.#subscriber?.onNews(scene, growth);
+        } else {
+          // A headline grows old without news, too.
+          this.#subscriber?.onConnection(false);
         }
         if (news.again || scene.hasOutgrownCrates()) end("outdated");
       };

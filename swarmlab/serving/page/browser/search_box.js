@@ -1,8 +1,9 @@
 // The search for services, nodes and tasks: its field, its list of results, and the filter of the picture.
 
 import { Container, createElement, findElement } from "page/basics/elements.js";
-import { required } from "page/basics/lookup.js";
+import { getOrCreate, required } from "page/basics/lookup.js";
 import { compareNaturally, countOf } from "page/basics/text.js";
+import { nameArm } from "page/details/subjects.js";
 import { TASK_VERBS } from "page/scene/census.js";
 
 /** @import { PageActions } from "page/actions.js" */
@@ -11,9 +12,10 @@ import { TASK_VERBS } from "page/scene/census.js";
 /** @import { Filter, SceneView, SelectionKind } from "page/scene/scene_view.js" */
 
 /** @typedef {{kind: SelectionKind, id: string, name: string, remark: string}} SearchResult */
+/** @typedef {SearchResult & {census: Census}} ListedResult The census is that of the arm in which it opens. */
 /** @typedef {{kind: SelectionKind, best: SearchResult[], count: number}} Matches Of one kind; `count` includes all. */
 
-/** The list has at most so many services, as many nodes, and so many tasks. */
+/** For each arm, the list has at most so many services, as many nodes, and so many tasks. */
 const MOST_OBJECTS = 5;
 const MOST_TASKS = 8;
 /** Only so many tasks of each rank are sorted. */
@@ -30,18 +32,50 @@ function searchTextOf(task) {
 }
 
 /**
- * Return the text below the results: what the list leaves out, and what the picture shows.
+ * Return what the list leaves out of an arm, and what its picture shows.
  * @param {Matches[]} matches
  * @param {Census} census
  */
 function describeMatches(matches, census) {
-  if (matches.every(({ count }) => !count)) return "Nothing has this name, image or label.";
   const unlisted = matches
     .filter(({ best, count }) => count > best.length)
     .map(({ kind, best, count }) => countOf(count - best.length, `more ${kind}`));
   const omission = unlisted.length ? `Not listed: ${unlisted.join(", ")}. Add a word to narrow the search. ` : "";
-  const tasks = countOf(census.total.matching, "task in the picture matches", "tasks in the picture match");
-  return `${omission}${tasks}. The others fade until Escape.`;
+  return `${omission}${countOf(census.total.matching, "task in the picture matches", "tasks in the picture match")}.`;
+}
+
+/**
+ * Return the text below the results. It names the arms if they differ.
+ * @param {{census: Census, matches: Matches[]}[]} arms
+ */
+function describeSearch(arms) {
+  if (arms.every(({ matches }) => matches.every(({ count }) => !count)))
+    return "Nothing has this name, image or label.";
+  const texts = arms.map(({ census, matches }) => describeMatches(matches, census));
+  const named = arms.map(({ census }, index) => `${nameArm(census)}: ${texts[index]}`);
+  return `${new Set(texts).size > 1 ? named.join(" ") : texts[0]} The others fade until Escape.`;
+}
+
+/**
+ * Return the results of all arms, by kind. An object has one row if the arms agree on it, and else one for each arm.
+ * @param {{census: Census, matches: Matches[]}[]} arms
+ * @returns {ListedResult[]}
+ */
+function mergeResults(arms) {
+  const all = arms.flatMap(({ census, matches }) =>
+    matches.flatMap(({ best }, kindIndex) => best.map((result, rank) => ({ ...result, census, kindIndex, rank }))),
+  );
+  /** @type {Map<string, ListedResult[]>} */
+  const byObject = new Map();
+  for (const result of all.sort((a, b) => a.kindIndex - b.kindIndex || a.rank - b.rank)) {
+    getOrCreate(byObject, `${result.kind} ${result.id}`, () => []).push(result);
+  }
+  return [...byObject.values()].flatMap((results) => {
+    const inOrder = arms.flatMap(({ census }) => results.filter((result) => result.census === census));
+    const first = required(inOrder[0]);
+    if (inOrder.length === arms.length && inOrder.every(({ remark }) => remark === first.remark)) return first;
+    return inOrder.map((result) => ({ ...result, remark: `${result.remark} (${result.census.arm.strategy})`.trim() }));
+  });
 }
 
 export class SearchBox {
@@ -50,7 +84,7 @@ export class SearchBox {
   #results = new Container(this.#list);
   /** @type {string[]} */
   #words = [];
-  /** @type {{census: Census, key: string} | null} All that the list was last drawn from. */
+  /** @type {{censuses: Census[], key: string} | null} All that the list was last drawn from. */
   #drawn = null;
   #view;
   #actions;
@@ -103,15 +137,21 @@ export class SearchBox {
   }
 
   draw() {
-    const [census] = this.#view.censuses;
-    this.#list.hidden = !this.isActive || !census;
-    if (!this.isActive || !census) return;
-    const key = [this.#words, census.revision, this.#view.factsKey].join();
-    if (this.#drawn?.census === census && this.#drawn.key === key) return;
-    this.#drawn = { census, key };
-    const matches = [this.#findServices(census), this.#findNodes(census), this.#findTasks(census)];
-    const results = matches.flatMap(({ best }) => best);
-    const status = describeMatches(matches, census);
+    const { censuses, factsKey } = this.#view;
+    this.#list.hidden = !this.isActive || !censuses.length;
+    if (this.#list.hidden) return;
+    const key = [this.#words, censuses.map(({ revision }) => revision), factsKey].join();
+    if (this.#drawn?.censuses === censuses && this.#drawn.key === key) return;
+    this.#drawn = { censuses, key };
+    const arms = censuses.map((census) => ({
+      census,
+      matches: [this.#findServices(census), this.#findNodes(census), this.#findTasks(census)],
+    }));
+    const results = mergeResults(arms).map(({ census, ...result }) => ({
+      ...result,
+      armIndex: censuses.indexOf(census),
+    }));
+    const status = describeSearch(arms);
     this.#results.update([results, status], () => [
       ...results.map((result) => this.#createResultButton(result)),
       createElement("p", { role: "status" }, status),
@@ -227,11 +267,11 @@ export class SearchBox {
     return ranks.flatMap((tasks) => tasks.sort((a, b) => compareNaturally(a.slot, b.slot))).slice(0, MOST_TASKS);
   }
 
-  /** @param {SearchResult} result */
-  #createResultButton({ kind, id, name, remark }) {
+  /** @param {SearchResult & {armIndex: number}} result */
+  #createResultButton({ kind, id, name, remark, armIndex }) {
     const onclick = () => {
       this.#actions.find("");
-      this.#actions.open({ census: required(this.#view.censuses[0]), kind, name: id }, this.field);
+      this.#actions.open({ census: required(this.#view.censuses[armIndex]), kind, name: id }, this.field);
     };
     return createElement(
       "button",

@@ -6,11 +6,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from page_reader import ShownArm, ShownNode
-from sentence_rules import NO_LEADER, UPDATES_UNDER_WAY, find_false_sentences
+from sentence_rules import NO_LEADER, UPDATE_WORDS, find_false_sentences
 from true_facts import SECOND, Place, Resources, TrueFacts, TrueNode, TrueSlot, facts_between, pair_slots, service_of
 
 #: `swarmlab doctor` reports a missing task after a minute. The page may take a moment longer.
 DEGRADED_AFTER = 62 * SECOND
+#: Two lines on a phone.
+MAX_HEADLINE_LENGTH = 55
 
 
 def find_faults(arm: ShownArm, candidates: Sequence[TrueFacts], timeline: Sequence[TrueFacts]) -> list[str]:
@@ -24,7 +26,7 @@ def find_faults(arm: ShownArm, candidates: Sequence[TrueFacts], timeline: Sequen
         faults = [*_task_faults(arm, facts), *_node_faults(arm, facts), *_service_faults(arm)]
         if arm.strategy != facts.strategy:
             faults.append(f"the strategy is {facts.strategy}")
-        faults += [*_hidden_troubles(arm, past), *find_false_sentences(arm, past)]
+        faults += [*_headline_faults(arm, past), *_hidden_troubles(arm, past), *find_false_sentences(arm, past)]
         if not faults:
             return []
         results.append([f"{arm.clock} {arm.strategy}, at best {facts.at / SECOND:.3f} s: {fault}" for fault in faults])
@@ -50,21 +52,34 @@ def _task_faults(arm: ShownArm, facts: TrueFacts) -> Iterator[str]:
         yield f"{name} is shown as {place}, but there is no such task"
 
 
+def _headline_faults(arm: ShownArm, past: Sequence[TrueFacts]) -> Iterator[str]:
+    """A headline is one short sentence. Only an outage goes before a service that is down."""
+    for text in filter(None, arm.headlines):
+        if len(text) > MAX_HEADLINE_LENGTH or not re.fullmatch(r"[^.;]+\.", text):
+            yield f"{text!r} is not one short sentence"
+    serving = {service_of(task) for task, place in arm.tasks.items() if place.state in ("running", "unknown")}
+    down = _find_unplaced_services(past) & {name for name, one in arm.services.items() if one.is_degraded} - serving
+    if down and not re.search(f" down|{NO_LEADER}|Its run ended", " ".join(arm.headlines)):
+        yield f"{', '.join(sorted(down))} is down, but the headlines are {arm.headlines}"
+
+
 def _hidden_troubles(arm: ShownArm, past: Sequence[TrueFacts]) -> Iterator[str]:
     """The page must show a lost quorum, pending tasks, an update, a crash loop, and what cannot be placed."""
     facts, text = past[-1], " ".join(arm.sentences)
     if not facts.has_leader and NO_LEADER not in text:
         yield "the page does not say that no manager leads"
-    if arm.count_tasks("pending") and not re.search(r" pending(; \d+ of \S+)?: ", text):
+    if arm.count_tasks("pending") and not re.search(r" pending(; \d+ of (service )?\S+)?: ", text):
         yield "the page does not say why tasks are pending"
     for service, state in facts.updates.items():
-        if state in UPDATES_UNDER_WAY and f"{service} {UPDATES_UNDER_WAY[state]}" not in text:
-            yield f"the page does not say that {service} {UPDATES_UNDER_WAY[state]}"
+        if state in UPDATE_WORDS and f"Service {service} {UPDATE_WORDS[state]}" not in text:
+            yield f"the page does not say that {service} {UPDATE_WORDS[state]}"
     crashes = Counter(name for name, some in facts.failures.items() for _, error in some if "non-zero exit" in error)
     degraded = _find_unplaced_services(past) | {name for name, count in crashes.items() if count > 2}
     for name, service in arm.services.items():
         if name in degraded and service.running < service.tasks and not service.is_degraded:
             yield f"service {name} is not marked as degraded"
+        if service.is_degraded and service.running == service.tasks and facts.updates.get(name) == "rollback-completed":
+            yield f"service {name} is marked as degraded after its rollback"
 
 
 def _find_unplaced_services(past: Sequence[TrueFacts]) -> set[str]:

@@ -18,6 +18,17 @@ _READ = """([shares, labeled]) => {
         document.querySelector("#close").click()
         return Object.fromEntries(rows)
     }
+    const readStatus = () => {
+        document.querySelector("#status").click()
+        const arms = []
+        for (const section of all("#details section")) {
+            const rows = [...section.querySelectorAll("li")].map(row => [...row.children].map(one => one.textContent))
+            if (rows.length) arms.at(-1).push(...rows.map(([service, trouble]) => `Service ${service}: ${trouble}`))
+            else arms.push(texts("p", section))
+        }
+        document.querySelector("#close").click()
+        return arms
+    }
     const readArm = arm => {
         const nodes = all(".node", arm), boxes = nodes.map(node => node.getBoundingClientRect())
         const nodeAround = square => {
@@ -28,6 +39,7 @@ _READ = """([shares, labeled]) => {
         const name = arm.querySelector("h2 code")
         return {
             strategy: name.querySelector("select")?.value ?? name.textContent,
+            verdict: arm.querySelector("h2 > span").textContent,
             sentences: texts("h2 > span, .note:not(.rule), .offer", arm),
             tasks: all(".task", arm).map(one => [one.ariaLabel, one.matches(".flies") ? null : nodeAround(one)]),
             nodes: nodes.map(node => ({
@@ -47,16 +59,19 @@ _READ = """([shares, labeled]) => {
         }
         return {
             clock: document.querySelector("#now").dataset.clock,
-            sentences: texts("#say > :is(h1, p):not(#first)"),
+            headline: document.querySelector("h1").textContent,
+            sentences: texts("#say :is(h1, p):not(#first)"),
             services: all("#services button[aria-label]").map(button => button.ariaLabel),
             arms: all(".arm").map(readArm),
+            status: readStatus(),
         }
     })
 }"""
 _SEPARATOR = re.compile(r"\.? · |\. |\.$")
 _NODE = re.compile(r"node (\S+), ([^,]+), (\d+) tasks?(?:, \d+ failing)?, CPU (\d+) %, memory (\d+) %")
 _TASK = re.compile(r"(\S+)(?: on (\S+))?: (\w+)")
-_SERVICE = re.compile(r"service (\S+), (\d+) of (\d+) tasks? running(, degraded)?")
+_SERVICE = re.compile(r"service (\S+), (.+)")
+_COUNTS = re.compile(r"(?:with (.+): )?(\d+) of (\d+) tasks? running(, degraded)?")
 
 
 class ShownNode(NamedTuple):
@@ -75,15 +90,17 @@ class ShownService(NamedTuple):
 
 
 class ShownArm(NamedTuple):
-    """A panel at one position. The sentences above the panels must hold for each, and the services are the first's."""
+    """A panel at one position. The sentences above the panels must hold for each."""
 
     clock: str
     strategy: str
     nodes: dict[str, ShownNode]
     tasks: dict[str, Place]
     services: dict[str, ShownService]
-    #: Without their periods.
+    #: Without their periods. Those of its status come last.
     sentences: list[str]
+    #: The headline of the page, and the panel's own.
+    headlines: tuple[str, str]
 
     def count_tasks(self, state: str, service: str = "") -> int:
         """Return the number of squares in this state, of one service or of all."""
@@ -97,20 +114,24 @@ def read_arms(page: Any, shares: list[float | None], labeled: Sequence[str] = ()
     """
     page.wait_for_selector(".arm")
     return [
-        [_to_arm(shown, arm, is_first=index == 0) for index, arm in enumerate(shown["arms"])]
+        [
+            _to_arm(shown, arm, status)
+            for arm, status in zip(shown["arms"], shown["status"][-len(shown["arms"]) :], strict=True)
+        ]
         for shown in page.evaluate(_READ, [shares, labeled])
     ]
 
 
-def _to_arm(shown: dict[str, Any], arm: dict[str, Any], *, is_first: bool) -> ShownArm:
-    texts = [*shown["sentences"], *arm["sentences"]]
+def _to_arm(shown: dict[str, Any], arm: dict[str, Any], status: list[str]) -> ShownArm:
+    texts = [*shown["sentences"], *arm["sentences"], *status]
     return ShownArm(
         clock=shown["clock"],
         strategy=arm["strategy"],
         nodes=_to_unique_dict([_to_node(node) for node in arm["nodes"]]),
         tasks=_to_unique_dict([_to_task(*task) for task in arm["tasks"]]),
-        services=dict(map(_to_service, shown["services"])) if is_first else {},
+        services=dict(_to_service(label, arm["strategy"]) for label in shown["services"]),
         sentences=[sentence for text in texts for sentence in _SEPARATOR.split(text) if sentence],
+        headlines=(shown["headline"], arm["verdict"]),
     )
 
 
@@ -129,8 +150,10 @@ def _to_task(label: str, node_around: str | None) -> tuple[str, Place]:
     return name, Place(node, state)
 
 
-def _to_service(label: str) -> tuple[str, ShownService]:
-    name, running, tasks, degraded = _parse(_SERVICE, label)
+def _to_service(label: str, strategy: str) -> tuple[str, ShownService]:
+    name, counts = _parse(_SERVICE, label)
+    arms = [_parse(_COUNTS, text) for text in counts.split("; ")]
+    [(_, running, tasks, degraded)] = [arm for arm in arms if arm[0] in ("", strategy)]
     return name, ShownService(int(running), int(tasks), bool(degraded))
 
 

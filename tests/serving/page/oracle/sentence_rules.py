@@ -13,7 +13,14 @@ from page_reader import ShownArm
 from true_facts import PENDING, SECOND, TrueFacts, TrueSlot, pair_slots, service_of, to_reason
 
 NO_LEADER = "No manager leads"
-UPDATES_UNDER_WAY = {"updating": "is being updated", "rollback-started": "is being rolled back"}
+#: {state of an update that a page must not hide: what it says of the service}
+UPDATE_WORDS = {
+    "updating": "is being updated",
+    "paused": "has a paused update",
+    "rollback-started": "is being rolled back",
+    "rollback-paused": "has a paused rollback",
+    "rollback-completed": "was rolled back",
+}
 _END_OF_RUN = r"Its run ended at ([\d:]+)"
 _AS_OF = r"(?:as of ([\d:]+(?: to [\d:]+)?), )?"
 _RESTARTS = r"(?:restarts?|ha(?:s|ve) restarted) on (?:an)?other nodes?"
@@ -76,6 +83,8 @@ class _Claims:
         self._pairs, _ = pair_slots(self._facts.slots, arm.tasks)
         #: The nodes for which "it" and "they" stand.
         self._subjects: list[str] = []
+        #: The service for which "its" stands.
+        self._service = ""
 
     def check(self, sentence: str) -> bool | None:
         """Return whether a sentence is true; None if there is no rule for it."""
@@ -88,6 +97,13 @@ class _Claims:
 
     @_rule(r"(?:No tasks (running|known to run)|(\d+) tasks? running on (?:(\d+) of )?(\d+) nodes?)((?:, \d+ \w+)*)")
     def _counts(self, none: str, running: str, used: str, nodes: str, others: str) -> bool:
+        """A headline may leave the tasks that do not run to another sentence."""
+        longer = (
+            match[1]
+            for one in self._arm.sentences
+            if (match := re.fullmatch(r"\w+ tasks? (?:running|known)[^,]*((?:, \d+ \w+)+)", one))
+        )
+        others = others or next(longer, "")
         said = Counter({state: int(count) for count, state in re.findall(r"(\d+) (\w+)", others)})
         said["running"] = int(running or 0)
         if none == "running" and said["unknown"]:
@@ -108,7 +124,7 @@ class _Claims:
         """No page can know that: a partition of the managers leaves no trace in the store."""
         return False
 
-    @_rule(f"{NO_LEADER}: .*")
+    @_rule(f"{NO_LEADER}(?:: .*)?")
     def _no_leader(self) -> bool:
         return not self._facts.has_leader
 
@@ -128,7 +144,7 @@ class _Claims:
     def _without_node(self, count: str) -> bool:
         return int(count) == sum(slot.needs_node for slot in self._pending_slots())
 
-    @_rule(rf"(\d+) tasks?(?: of (\S+))? (?:is|are) pending(?:; (\d+) of (\S+))?: {_AS_OF}(.+)")
+    @_rule(rf"(\d+) tasks?(?: of service (\S+))? (?:is|are) pending(?:; (\d+) of (?:service )?(\S+))?: {_AS_OF}(.+)")
     def _pending(self, count: str, service: str, share: str, owner: str, period: str, reason: str) -> bool:
         slots = self._pending_slots()
         possible = [slot for slot in slots if _parse_reason(reason) in slot.reasons]
@@ -145,15 +161,47 @@ class _Claims:
 
     # --- services
 
-    @_rule(r"(\S+) (is being updated|is being rolled back)")
+    @_rule(rf"Service (\S+) ({'|'.join(UPDATE_WORDS.values())})")
     def _update(self, service: str, words: str) -> bool:
-        return UPDATES_UNDER_WAY.get(self._facts.updates.get(service, "")) == words
+        return UPDATE_WORDS.get(self._facts.updates.get(service, "")) == words
 
-    @_rule(r"(\S+): update rolled back")
-    def _rolled_back(self, service: str) -> bool:
-        return self._facts.updates.get(service) == "rollback-completed"
+    @_rule(r"Service (\S+) is (down|degraded): (.+)")
+    def _effect(self, service: str, effect: str, cause: str) -> bool:
+        self._service = service
+        return (effect == "down") == self._is_down(service) and self._is_present_cause(service, cause)
 
-    @_rule(r"(\S+): (\d+) of (\d+) tasks running; (.+)")
+    @_rule(r"(\d+) services are down(?:: (.+))?")
+    def _several_down(self, count: str, cause: str) -> bool:
+        named = {match[1] for one in self._arm.sentences if (match := re.match(r"Service (\S+): 0 of ", one))}
+        down = [name for name in named if self._is_down(name) and (not cause or self._is_present_cause(name, cause))]
+        # Tasks that exit with code 0 are only a warning.
+        certain = [name for name in down if not self._facts.completions.get(name)]
+        return len(certain) <= int(count) <= len(down)
+
+    def _is_down(self, service: str) -> bool:
+        return not self._arm.count_tasks("running", service) + self._arm.count_tasks("unknown", service)
+
+    def _is_present_cause(self, service: str, cause: str) -> bool:
+        """A failure is no longer the cause once no task that is missing has a node that fits."""
+        slots = [slot for slot in self._pending_slots() if slot.service == service]
+        unplaceable = [slot for slot in slots if any(re.search(r"\d", reason) for reason in slot.reasons)]
+        missing = [
+            place for slot, place in self._pairs if slot.service == service and place and place.state != "running"
+        ]
+        has_no_room = bool(missing) and sum(len(slot.reasons) == 1 for slot in unplaceable) == len(missing)
+        failures, update = len(self._facts.failures.get(service, ())), self._facts.updates.get(service, "")
+        if update.endswith("paused"):
+            return cause == {"paused": "update paused", "rollback-paused": "rollback paused"}[update]
+        if cause == "no node fits":
+            return bool(unplaceable)
+        is_true = {"crash loop": failures > 1, "tasks failed": failures > 0, "tasks missing": bool(missing)}
+        return not has_no_room and is_true.get(cause, False)
+
+    @_rule(r"Service (\S+): (update|rollback) paused(?:: .+)?")
+    def _paused(self, service: str, subject: str) -> bool:
+        return self._facts.updates.get(service) == {"update": "paused", "rollback": "rollback-paused"}[subject]
+
+    @_rule(r"Service (\S+): (\d+) of (\d+) tasks running; (.+)")
     def _trouble(self, service: str, running: str, wanted: str, cause: str) -> bool:
         slots = [slot for slot in self._facts.slots if slot.service == service]
         has_true_counts = (int(running), int(wanted)) == (self._arm.count_tasks("running", service), len(slots))
@@ -164,18 +212,21 @@ class _Claims:
             failures = self._facts.failures.get(service, ())
             is_logged = any(slot in ("", match[2]) and error.endswith(match[3]) for slot, error in failures)
             return is_logged and len(failures) >= (2 if "repeatedly" in match[1] else 1)
-        if match := re.fullmatch(r"(\S+) is pending: (.+)", cause):
-            current = (slot for slot in slots if slot.name in ("", match[1]) and slot.found_at is None)
-            return any(_parse_reason(match[2]) in slot.reasons for slot in current)
+        if match := re.fullmatch(rf"(\S+) is pending: {_AS_OF}(.+)", cause):
+            name, period, reason = match.groups("")
+            named = (slot for slot in slots if slot.name in ("", name) and _parse_reason(reason) in slot.reasons)
+            return any(period == _to_period([] if slot.found_at is None else [slot.found_at]) for slot in named)
+        if cause == "the others have not started yet":
+            return any(place and place.state != "running" for slot in slots for place in slot.places)
         if re.fullmatch(r"\S+ is pending", cause):
             return any(slot.found_at is not None and slot.needs_node for slot in slots)
         if re.fullmatch(r"\S+ is (assigned|ready)", cause):
             return any(place and place.state in ("starting", "unknown") for slot in slots for place in slot.places)
         return cause == "its tasks exit repeatedly with code 0" and self._facts.completions.get(service, 0) > 1
 
-    @_rule(r"Tasks of (\S+) have failed (?:once|(\d+) times)")
-    def _failures(self, service: str, count: str) -> bool:
-        return int(count or 1) == len(self._facts.failures.get(service, ()))
+    @_rule(r"Its tasks have failed (?:once|(\d+) times)")
+    def _failures(self, count: str) -> bool:
+        return int(count or 1) == len(self._facts.failures.get(self._service, ()))
 
     @_rule(r"(\d+) more services degraded")
     def _more_degraded(self, count: str) -> bool:
@@ -243,7 +294,9 @@ class _Claims:
             slots = [slot for slot, place in self._pairs if place and place.node]
         fitting = Counter(map(_key_of, slots))
         others = Counter(map(_key_of, self._facts.slots)) - self._count_former_tasks(all)
-        least, most = (fitting - others).total(), (fitting & self._count_former_tasks(any)).total()
+        # After an exit with code 0, a slot has a task that was never on the node.
+        certain = Counter(_key_of(slot) for slot in slots if not self._facts.completions.get(slot.service))
+        least, most = (certain - others).total(), (fitting & self._count_former_tasks(any)).total()
         return self._is_former_total(int(total)) and least <= int(share or total) <= most
 
     def _has_true_tense(self, count: int, verb: str, nodes: Collection[str]) -> bool:
@@ -254,8 +307,8 @@ class _Claims:
     def _is_former_total(self, total: int) -> bool:
         return self._count_former_tasks(all).total() <= total <= self._count_former_tasks(any).total()
 
-    @_rule(r"(\d+) tasks? (moves?|ha(?:s|ve) moved) (?:back|there)")
-    def _moved_there(self, count: str, verb: str) -> bool:
+    @_rule(r"(\d+) tasks? (moves?|ha(?:s|ve) moved) (back|there)")
+    def _moved_there(self, count: str, verb: str, where: str) -> bool:
         """Those that have left again do not count."""
         least = most = 0
         for name in self._subjects:
@@ -267,7 +320,14 @@ class _Claims:
             # A move that began before the event may end after it.
             most += now.moves_begun - (before.moves_done if before else 0)
         has_true_count = least <= int(count) <= min(most, self._count_squares())
-        return has_true_count and self._has_true_tense(int(count), verb, self._subjects)
+        is_true_place = where == "there" or int(count) <= sum(map(self._count_returned, self._subjects))
+        return has_true_count and is_true_place and self._has_true_tense(int(count), verb, self._subjects)
+
+    def _count_returned(self, node: str) -> int:
+        """Return the tasks on a node whose slot has left it before. A slot without a name may be any of its service."""
+        counts = [_count_on(facts, node, any) for facts in self._past]
+        left = sum((earlier - later for earlier, later in pairwise(counts)), Counter[str]())
+        return (counts[-1] & left).total()
 
     @_rule(r"(\d+) tasks? (starts?|ha(?:s|ve) started) there")
     def _started_there(self, count: str, verb: str) -> bool:

@@ -10,6 +10,7 @@ import { createSectionBody, hasContent, isLog, textSection, toSection, truncateR
 import { describeNode, describeService, describeTask } from "page/details/subjects.js";
 import { selectedQuestions } from "page/forecast/questions.js";
 import { serviceOf } from "page/scene/arm.js";
+import { toSentence } from "page/scene/sentences.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Section } from "page/details/sections.js" */
@@ -139,7 +140,7 @@ export class DetailsPanel {
       createElement("span", {}, title),
     ]);
     const { censuses } = this.#view;
-    const isOfAllArms = selected.kind === "list" && selected.name === "history";
+    const isOfAllArms = selected.kind === "list" && LISTS.get(selected.name)?.isOfAllArms;
     const strategy = censuses.length > 1 && !isOfAllArms ? census.control.strategy : "";
     this.#panel.ariaLabel = `Details: ${title}${strategy && `, with ${strategy}`}`;
     const armIndex = censuses.indexOf(census);
@@ -185,7 +186,7 @@ export class DetailsPanel {
         isShown: selected.change === change,
         sentence: preview?.sentence ?? "Computing the forecast…",
         rows: change === "replica" ? [] : truncateRows(preview?.rows ?? [], MOST_FORECAST_ROWS),
-        notes: preview?.notes ?? [],
+        notes: (preview?.notes ?? []).map((note) => toSentence(this.#view.scene, note)),
       };
       return { heading: FORECAST_HEADINGS[change], form: "forecast", body };
     });

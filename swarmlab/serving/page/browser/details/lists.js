@@ -1,4 +1,5 @@
-// The lists that the details can show: services, pending tasks, the history, proposed moves and network problems.
+// The lists that the details can show: the status, services, pending tasks, the history, proposed moves and network
+// problems.
 
 import { getOrCreate, required } from "page/basics/lookup.js";
 import { compareNaturally, countOf } from "page/basics/text.js";
@@ -7,12 +8,16 @@ import {
   linksSection,
   networkSections,
   rowsSection,
+  sentencesSection,
   textSection,
   truncate,
   truncateRows,
 } from "page/details/sections.js";
+import { nameArm } from "page/details/subjects.js";
 import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
-import { listServices } from "page/scene/sentences.js";
+import { listSceneNotes, listStatus } from "page/scene/sentences.js";
+import { describeServiceCounts, listServices } from "page/scene/service_counts.js";
+import { describeTrouble } from "page/scene/troubles.js";
 
 /** @import { Links, Row, Section } from "page/details/sections.js" */
 /** @import { Census } from "page/scene/census.js" */
@@ -25,23 +30,43 @@ const MOST_EVENTS = 200;
 const MOST_PENDING_GROUPS = 50;
 const MOST_TASKS_OF_GROUP = 60;
 
+/** @type {DescribeList} All that the headline and the remarks abridge, for each arm. */
+const describeStatus = (view) => {
+  const { scene, censuses } = view;
+  const sections = censuses.flatMap((census, armIndex) => {
+    const arm = censuses.length > 1 ? nameArm(census) : "";
+    /** @type {Row[]} */
+    const troubles = view
+      .troubles(census)
+      .map((trouble) => [[{ kind: "service", name: trouble.service }], describeTrouble(scene, census, trouble)]);
+    return [
+      sentencesSection(arm, listStatus(view, census)),
+      { ...rowsSection("Degraded services", truncateRows(troubles, MOST_SERVICES)), armIndex },
+    ];
+  });
+  return [sentencesSection("", listSceneNotes(scene)), ...sections];
+};
+
 /** @type {DescribeList} */
 const describeServices = (view) => {
   /** @type {Row[]} */
-  const rows = listServices(view).map(({ name, running, tasks, isTroubled }) => [
+  const rows = listServices(view).map(({ name, counts }) => [
     [{ kind: "service", name }],
-    `${running} of ${tasks} running${isTroubled ? ", degraded" : ""}`,
+    describeServiceCounts(counts),
   ]);
   return [rowsSection("", truncateRows(rows, MOST_SERVICES))];
 };
 
-/** @type {DescribeList} A section for each service and reason, the largest first. */
-const describePending = (_view, census) => {
+/**
+ * Return a section for each service and reason, the largest first.
+ * @param {Census} census
+ */
+function listPendingGroups(census) {
   /** @type {Map<string, Links>} By heading. */
   const groups = new Map();
   for (const name of [...census.onNode(null).slots].sort(compareNaturally)) {
     const { service, why } = required(census.tasks.get(name));
-    getOrCreate(groups, `${service.name}: ${why}`, () => []).push({ kind: "task", name });
+    getOrCreate(groups, `Service ${service.name}: ${why}`, () => []).push({ kind: "task", name });
   }
   if (!groups.size) return [textSection("", "None at this time.")];
   const sections = [...groups]
@@ -50,6 +75,17 @@ const describePending = (_view, census) => {
   return truncate(sections, MOST_PENDING_GROUPS).map((each) =>
     typeof each === "string" ? textSection("", each) : each,
   );
+}
+
+/** @type {DescribeList} Those of the selected arm, then those of the others. */
+const describePending = ({ censuses }, selected) => {
+  const others = censuses.flatMap((census, armIndex) => {
+    if (census === selected) return [];
+    const count = textSection(nameArm(census), `${countOf(census.total.waits, "task is", "tasks are")} pending.`);
+    const groups = census.total.waits ? listPendingGroups(census) : [];
+    return [count, ...groups.map((section) => ({ ...section, armIndex }))];
+  });
+  return [...listPendingGroups(selected), ...others];
 };
 
 /** @type {DescribeList} */
@@ -88,11 +124,12 @@ const describeNetworks = (view) => {
   ];
 };
 
-/** @type {ReadonlyMap<string, {title: string, describe: DescribeList}>} By their names in the address. */
+/** @type {ReadonlyMap<string, {title: string, describe: DescribeList, isOfAllArms?: true}>} By name in the address. */
 export const LISTS = new Map([
-  ["services", { title: "Services", describe: describeServices }],
+  ["status", { title: "Status", describe: describeStatus, isOfAllArms: true }],
+  ["services", { title: "Services", describe: describeServices, isOfAllArms: true }],
   ["pending", { title: "Pending tasks", describe: describePending }],
-  ["history", { title: "History", describe: describeHistory }],
+  ["history", { title: "History", describe: describeHistory, isOfAllArms: true }],
   ["moves", { title: "Proposed moves", describe: describeMoves }],
   ["networks", { title: "Network problems", describe: describeNetworks }],
 ]);

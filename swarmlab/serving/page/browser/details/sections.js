@@ -2,7 +2,7 @@
 // A section is plain data, so that the panel can compare it with the one that it shows.
 
 import { createCommand, createElement, createLink } from "page/basics/elements.js";
-import { capitalize, formatNumber, withLocalTimes } from "page/basics/text.js";
+import { formatNumber, withLocalTimes } from "page/basics/text.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Detail, NetworkNotice } from "page/scene/messages.js" */
@@ -15,6 +15,7 @@ import { capitalize, formatNumber, withLocalTimes } from "page/basics/text.js";
  * @typedef {{heading: string, armIndex?: number} & (
  *   | {form: "text", body: string}
  *   | {form: "code", body: string, note?: string}
+ *   | {form: "sentences", body: string[]}
  *   | {form: "commands", body: string[]}
  *   | {form: "links", body: Links}
  *   | {form: "rows", body: Row[]}
@@ -28,6 +29,9 @@ export const textSection = (heading, body) => ({ heading, form: "text", body });
 
 /** @type {(heading: string, body: string[]) => Section} */
 export const commandsSection = (heading, body) => ({ heading, form: "commands", body });
+
+/** @type {(heading: string, body: string[]) => Section} */
+export const sentencesSection = (heading, body) => ({ heading, form: "sentences", body });
 
 /** @type {(heading: string, body: Links) => Section} */
 export const linksSection = (heading, body) => ({ heading, form: "links", body });
@@ -90,6 +94,8 @@ export function createSectionBody(section, actions) {
   switch (form) {
     case "text":
       return [createElement("p", {}, body)];
+    case "sentences":
+      return body.map((sentence) => createElement("p", {}, sentence));
     case "code": {
       const notes = section.note ? [createElement("p", { className: "aside" }, section.note)] : [];
       return [createElement("pre", {}, body), ...notes];
@@ -144,7 +150,7 @@ function createForecast({ change, isShown, sentence, rows, notes }, actions, ope
   return [
     createElement("p", {}, sentence),
     ...(rows.length ? [createRows(rows, open)] : []),
-    ...notes.map((note) => createElement("p", { className: "aside" }, `${capitalize(note)}.`)),
+    ...notes.map((note) => createElement("p", { className: "aside" }, note)),
     createElement("button", properties, `Preview the ${change}`),
   ];
 }

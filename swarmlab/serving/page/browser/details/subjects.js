@@ -15,6 +15,7 @@ import {
   linksSection,
   networkSections,
   rowsSection,
+  sentencesSection,
   textSection,
   truncate,
   truncateRows,
@@ -23,7 +24,8 @@ import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
 import { TASK_VERBS } from "page/scene/census.js";
 import { describeUpdate } from "page/scene/events.js";
 import { isAway } from "page/scene/scene_view.js";
-import { describeTrouble, describeWait } from "page/scene/sentences.js";
+import { toSentence } from "page/scene/sentences.js";
+import { describeTrouble, describeWait, isFailing } from "page/scene/troubles.js";
 
 /** @import { Links, Row, Section } from "page/details/sections.js" */
 /** @import { Census, Task } from "page/scene/census.js" */
@@ -43,6 +45,30 @@ const TAG_WORDS = {
   agentless: "Simulated without an agent",
   full: "Ready, but full",
 };
+
+/** @param {number} nanoCpus */
+const toCores = (nanoCpus) => Number((nanoCpus / 1e9).toFixed(3));
+
+/** @param {number} bytes */
+const toMebibytes = (bytes) => formatNumber(Math.round(bytes / 2 ** 20));
+
+/**
+ * Return the heading of what holds in an arm.
+ * @param {Census} census
+ */
+export const nameArm = ({ isShadow, arm }) => `With ${isShadow ? "the shadow strategy " : ""}${arm.strategy}`;
+
+/**
+ * Return the sections about the selected object in the other arms. Their links lead there.
+ * @param {SceneView} view
+ * @param {Census} selected
+ * @param {(census: Census) => Section[]} describe
+ */
+function describeOtherArms({ censuses }, selected, describe) {
+  return censuses.flatMap((census, armIndex) =>
+    census === selected ? [] : describe(census).map((section) => ({ ...section, armIndex })),
+  );
+}
 
 /**
  * @param {Iterable<string>} slots
@@ -112,9 +138,34 @@ function pastOfTask({ scene, isPast }, { census, name }) {
 function describeReason(scene, task, node) {
   const { stop } = task;
   const why = scene.began ? withLocalTimes(task.why) : describeWait(scene, [task]);
-  if (!stop.node) return textSection("Why it is pending", why && `${capitalize(why)}.`);
+  if (!stop.node) return textSection("Why it is pending", why && toSentence(scene, why));
   if (stop.moved) return textSection(`Why on ${node}`, why && `Because ${why}.`);
   return textSection("When it was placed", why && `${why}.`);
+}
+
+/**
+ * @param {Scene} scene
+ * @param {Task | undefined} task
+ */
+function describeTaskState(scene, task) {
+  if (!task) return "It does not exist at this time.";
+  if (!task.stop.node) return "Pending";
+  const node = scene.nodeName(task.stop.node);
+  if (task.kind === "unknown") return `Unknown: ${node} does not answer`;
+  return `${capitalize(TASK_VERBS[task.kind])} on ${node}`;
+}
+
+/**
+ * Return what a pending task would reserve on a node.
+ * @param {Census} census
+ * @param {Task} task
+ */
+function describeNeeds(census, { cpus, memory, service }) {
+  const generic = Object.entries(census.service(service.name)?.generic ?? {});
+  const rows = generic.map(([kind, count]) => [kind, formatNumber(count)]);
+  if (memory) rows.unshift(["mem", `${toMebibytes(memory)} MiB`]);
+  if (cpus) rows.unshift(["CPU", String(toCores(cpus))]);
+  return rowsSection("Resources that it needs", rows);
 }
 
 /**
@@ -128,27 +179,33 @@ export function describeTask(view, selected, serverSections) {
   const { census } = selected;
   const task = census.tasks.get(selected.name);
   const past = pastOfTask(view, selected);
-  if (!task) return [textSection("State", "It does not exist at this time."), past, ...serverSections.filter(isLog)];
-  const { stop, kind, service } = task;
+  const state = textSection("State", describeTaskState(scene, task));
+  const others = describeOtherArms(view, census, (other) => {
+    const { name } = selected;
+    /** @type {Row[number]} */
+    const link = other.arm.tracks.has(name) ? [{ kind: "task", name }] : name;
+    return [rowsSection(nameArm(other), [[link, describeTaskState(scene, other.tasks.get(name))]])];
+  });
+  if (!task) return [state, ...others, past, ...serverSections.filter(isLog)];
+  const { stop, service } = task;
+  const needs = stop.node ? [] : [describeNeeds(census, task)];
   const node = stop.node ? scene.nodeName(stop.node) : "no node";
   const why = serverSections.every(isLog) ? describeReason(scene, task, node) : textSection("", "");
   if (census.isShadow) {
-    const state = `${census.arm.strategy} would have it on ${node}. The real task is in the other panel.`;
-    return [textSection("State", state), why, past];
+    const place = `${census.arm.strategy} would have it on ${node}. The real task is in the other panel.`;
+    return [textSection("State", place), ...others, why, ...needs, past];
   }
-  let state = "Pending";
   /** @type {Links} */
   const links = [{ kind: "service", name: service.name }];
-  if (stop.node) {
-    state = kind === "unknown" ? `Unknown: ${node} does not answer` : `${capitalize(TASK_VERBS[kind])} on ${node}`;
-    links.push({ kind: "node", name: node });
-  }
+  if (stop.node) links.push({ kind: "node", name: node });
   const commands = [`swarmlab explain ${taskArgument(scene, task)}`];
   if (!scene.isKubernetes) commands.push(`swarmlab service logs ${quoteForShell(service.name)}`);
   return [
-    textSection("State", state),
+    state,
+    ...others,
     linksSection("Its service and node", links),
     why,
+    ...needs,
     ...serverSections,
     past,
     commandsSection("Commands", scene.isLive ? commands : []),
@@ -171,6 +228,18 @@ function nodeCommands(scene, state, node) {
 
 /**
  * @param {SceneView} view
+ * @param {Census} census
+ * @param {string} id
+ */
+function describeNodeState(view, census, id) {
+  const node = census.node(id);
+  if (node.state === "absent") return "It is not in the cluster at this time.";
+  const tag = view.tagOf(census, node);
+  return `${TAG_WORDS[tag] ?? capitalize(tag)}, ${countOf(census.onNode(id).slots.size, "task")}`;
+}
+
+/**
+ * @param {SceneView} view
  * @param {Selected} selected
  * @param {Section[]} forecasts
  * @returns {Section[]}
@@ -179,24 +248,25 @@ export function describeNode(view, { census, name: id }, forecasts) {
   const { scene } = view;
   const node = census.node(id);
   const { state } = node;
-  if (state === "absent") return [textSection("State", "It is not in the cluster at this time.")];
-  const tag = view.tagOf(census, node);
+  const stateSection = textSection("State", describeNodeState(view, census, id));
+  const others = describeOtherArms(view, census, (other) => [
+    rowsSection(nameArm(other), [[[{ kind: "node", name: node.name }], describeNodeState(view, other, id)]]),
+    linksSection("", taskLinks(other.onNode(id).slots)),
+  ]);
+  if (state === "absent") return [stateSection, ...others];
   const used = census.onNode(id);
   const isReal = scene.isLive && !census.isShadow;
   const coming = waitingMoves(view, census).filter((move) => move.target === id).length;
   const canGetTasks = isReal && (coming > 0 || state === "back");
-  /** @param {number} nanoCpus */
-  const toCores = (nanoCpus) => Number((nanoCpus / 1e9).toFixed(2));
-  /** @param {number} bytes */
-  const toMebibytes = (bytes) => formatNumber(Math.round(bytes / 2 ** 20));
   const troubles = view.networkTroubles().filter((trouble) => trouble.nodes?.includes(node.name));
   const otherTroubles = Math.max(0, troubles.length - MOST_NETWORK_TROUBLES);
   const tasksHeading = census.isShadow ? `Tasks that ${census.arm.strategy} would have there` : "Tasks";
   return [
-    textSection("State", `${TAG_WORDS[tag] ?? capitalize(tag)}, ${countOf(used.slots.size, "task")}`),
+    stateSection,
     ...troubles.slice(0, MOST_NETWORK_TROUBLES).flatMap(networkSections),
     commandsSection("To see its other problems", otherTroubles ? ["swarmlab doctor"] : []),
     linksSection(tasksHeading, taskLinks(used.slots)),
+    ...others,
     textSection("What the strategy does", state === "back" ? census.control.rule : ""),
     commandsSection(
       coming ? `To move ${countOf(coming, "task")} here` : "To move tasks here",
@@ -236,6 +306,37 @@ function placesOfService(scene, census, service) {
 }
 
 /**
+ * Return the present trouble of a service, and its last failure if that is no longer the cause.
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {string} name
+ */
+function listTroubleTexts(view, census, name) {
+  const trouble = view.troubles(census).find((each) => each.service === name);
+  if (!trouble) return [];
+  const present = describeTrouble(view.scene, census, trouble);
+  if (!trouble.failures) return [present];
+  const failures = `${countOf(trouble.failures, "failure")} so far`;
+  return isFailing(census, trouble) ? [`${present}; ${failures}`] : [present, `Earlier: ${trouble.say}; ${failures}`];
+}
+
+/**
+ * Return the tasks, the trouble and the update of a service in an arm that is not the selected one.
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {string} name
+ */
+function summarizeService(view, census, name) {
+  const service = census.service(name);
+  if (!service || service.removed) return ["It does not exist at this time."];
+  const { runs, slots } = census.ofService(name);
+  const troubles = listTroubleTexts(view, census, name);
+  const counts = `${formatNumber(runs)} of ${countOf(slots.size, "task")} running`;
+  const update = describeUpdate(service);
+  return [...(troubles.length ? troubles : [counts]), ...(update ? [update.say] : [])];
+}
+
+/**
  * @param {SceneView} view
  * @param {Selected} selected
  * @param {Section[]} serverSections
@@ -248,11 +349,14 @@ export function describeService(view, { census, name }, serverSections, forecast
   const { image = "", replicas } = service ?? {};
   const exists = service !== undefined && !service.removed;
   const trouble = view.troubles(census).find((each) => each.service === name);
-  const failures = trouble?.failures ? `; ${countOf(trouble.failures, "failure")} so far` : "";
+  // A shadow only places tasks, which its own section shows.
+  const others = describeOtherArms(view, census, (other) =>
+    other.isShadow ? [] : [sentencesSection(nameArm(other), summarizeService(view, other, name))],
+  );
   const log = serverSections.filter(isLog);
   const explanations = serverSections.filter((section) => !log.includes(section));
   // If tasks fail, their log is the best explanation, so it comes first.
-  const isFailing = Boolean(trouble?.slots.length);
+  const isLogFirst = trouble !== undefined && isFailing(census, trouble);
   const word = quoteForShell(name);
   const commands = ["explain", "service ps"].map((verb) => `swarmlab ${verb} ${word}`);
   if (!scene.isKubernetes) commands.push(`swarmlab service logs ${word}`);
@@ -261,13 +365,15 @@ export function describeService(view, { census, name }, serverSections, forecast
   }
   return [
     textSection("State", exists ? "" : "It does not exist at this time."),
-    textSection("Trouble", trouble ? describeTrouble(census, trouble) + failures : ""),
+    sentencesSection("Trouble", listTroubleTexts(view, census, name)),
     textSection("Update", (exists && describeUpdate(service)?.say) || ""),
-    ...(isFailing ? log : explanations),
+    ...others,
+    ...(isLogFirst ? log : explanations),
     textSection("Image", image),
     ...view.censuses.map((each, armIndex) => ({ ...placesOfService(scene, each, name), armIndex })),
     ...forecasts,
-    ...(isFailing ? [] : log),
+    rowsSection("Labels", Object.entries(service?.labels ?? {})),
+    ...(isLogFirst ? [] : log),
     commandsSection("Commands", scene.isLive ? commands : []),
   ];
 }

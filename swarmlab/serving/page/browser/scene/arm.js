@@ -259,18 +259,17 @@ export class Arm {
    * @param {ServiceTrouble} news
    * @param {number} position
    */
-  addTrouble({ at, service, say = "", wanted, severe = false, slots = [], failures = 0, removed = false }, position) {
+  addTrouble(news, position) {
+    const { at, service, wanted, severe = false, slots = [], failures = 0, removed = false } = news;
+    // Scenes of earlier releases have a finished rollback as a trouble. It is a state of the service's update.
+    const say = news.say?.startsWith("update rolled back") ? "" : (news.say ?? "");
     const troubles = getOrCreate(this.troubles, service, () => []);
     const previous = troubles.at(-1);
     const firstPosition = previous?.say ? previous.firstPosition : position;
     const trouble = { position, at, service, say, wanted, severe, slots, failures, firstPosition };
     troubles.push(trouble);
     this.#addFactPosition(position);
-    // A finished rollback is an event already.
-    const update = this.services.get(service)?.findLast((fact) => fact.position <= position)?.update;
-    const isRollback = Boolean(say) && !severe && update === "rollback_completed";
-    if (Boolean(previous?.say) !== Boolean(say) && !isRollback)
-      this.events.push({ position, at, ...describeTurn(trouble, removed) });
+    if (Boolean(previous?.say) !== Boolean(say)) this.events.push({ position, at, ...describeTurn(trouble, removed) });
   }
 
   /** @param {number} position */

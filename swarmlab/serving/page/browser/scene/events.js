@@ -31,9 +31,10 @@ export function kindOfChange(before, state) {
  * @param {string} kind As `kindOfChange` returns it.
  * @param {string[]} names
  * @param {string} group The group that consists of these nodes, or "".
+ * @param {number} maxNames More nodes are only counted.
  * @returns {EventTexts}
  */
-export function describeNodeEvent(kind, names, group) {
+export function describeNodeEvent(kind, names, group, maxNames = 3) {
   const isMany = names.length > 1;
   const [s, are, were, have] = isMany ? ["", "are", "were", "have"] : ["s", "is", "was", "has"];
   /** @type {Record<string, [predicate: string, mark: string]>} */
@@ -54,7 +55,7 @@ export function describeNodeEvent(kind, names, group) {
   const short = group || (isMany ? `${names.length} nodes` : names[0]);
   let subject = isMany ? `Nodes ${names.slice(0, -1).join(", ")} and ${names.at(-1)}` : `Node ${names[0]}`;
   if (group) subject = `All nodes of ${group}`;
-  else if (names.length > 3) subject = `${names.length} nodes`;
+  else if (names.length > maxNames) subject = `${names.length} nodes`;
   return { say: `${subject} ${predicate}.`, mark: mark && `${short} ${mark}` };
 }
 
@@ -65,7 +66,7 @@ export function describeNodeEvent(kind, names, group) {
  */
 export function describeUpdate({ name, update = "" }) {
   const words = UPDATE_WORDS[update];
-  return words && { mark: `${name} ${words[0]}`, say: `${name} ${words[1]}.` };
+  return words && { mark: `${name} ${words[0]}`, say: `Service ${name} ${words[1]}.` };
 }
 
 /**
@@ -74,9 +75,9 @@ export function describeUpdate({ name, update = "" }) {
  * @returns {EventTexts}
  */
 export function describeTurn({ service, say, slots }, isRemoved) {
-  if (say) return { mark: `${service} ${slots.length ? "fails" : "degraded"}`, say: `${service}: ${say}` };
-  if (isRemoved) return { mark: `${service} was removed`, say: `${service} was removed.` };
-  return { mark: `${service} recovers`, say: `${service} is no longer degraded.` };
+  if (say) return { mark: `${service} ${slots.length ? "fails" : "degraded"}`, say: `Service ${service}: ${say}` };
+  if (isRemoved) return { mark: `${service} was removed`, say: `Service ${service} was removed.` };
+  return { mark: `${service} recovers`, say: `Service ${service} is no longer degraded.` };
 }
 
 /**

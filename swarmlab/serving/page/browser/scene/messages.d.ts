@@ -17,8 +17,10 @@ export interface PageService {
   name: string;
   image?: string;
   stack?: string;
+  labels?: Record<string, string>;
   cpus?: number;
   memory?: number;
+  generic?: Record<string, number>;
   replicas?: number;
   update?: string;
   removed?: boolean;

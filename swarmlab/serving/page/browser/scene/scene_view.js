@@ -6,8 +6,8 @@ import { percent } from "page/basics/numbers.js";
 import { countOf } from "page/basics/text.js";
 import { Census } from "page/scene/census.js";
 import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
+import { compareTroubles, rankTrouble } from "page/scene/troubles.js";
 
-/** @import { Trouble } from "page/scene/arm.js" */
 /** @import { Task } from "page/scene/census.js" */
 /** @import { Scene, SceneNode } from "page/scene/scene.js" */
 
@@ -35,14 +35,6 @@ export const isAway = (state) => ["silent", "lost", "stopped", "gone", "asleep",
  */
 export const isDown = (state) => state === "lost" || state === "stopped";
 
-/**
- * Return a rank from 3 to 0: crash loops, other failures, missing tasks, everything else.
- * @param {Trouble} trouble
- */
-export function gravityOf({ severe, slots, failures }) {
-  return Number(severe) + Number(slots.length > 0) + Number(failures > slots.length);
-}
-
 export class SceneView {
   /** Seconds of playback. */
   position = 0;
@@ -58,6 +50,8 @@ export class SceneView {
   filter = null;
   /** @type {Census[]} One for each arm. */
   censuses = [];
+  /** The last second of the scene, and the browser's time in milliseconds at which it was first seen. */
+  #lastNews = { at: Number.NaN, seenAt: 0 };
 
   /** @param {Scene} scene */
   constructor(scene) {
@@ -88,6 +82,18 @@ export class SceneView {
     return this.scene.time.toSecond(this.position);
   }
 
+  /** The second that a live cluster has reached. Unlike its scene, it goes on while nothing happens. */
+  get presentSecond() {
+    const { at } = this.scene.time.end;
+    if (at !== this.#lastNews.at) this.#lastNews = { at, seenAt: Date.now() };
+    return at + (Date.now() - this.#lastNews.seenAt) / 1000;
+  }
+
+  /** The arms that the texts above the pictures are about: all but the shadows of a live cluster. */
+  get comparedCensuses() {
+    return this.censuses.filter(({ isShadow }) => !isShadow);
+  }
+
   /** Changes whenever a fact other than the place or state of a task may have changed. */
   get factsKey() {
     return [this.scene.revision, this.censuses.map((census) => census.factsKey)].join();
@@ -116,12 +122,14 @@ export class SceneView {
     return named.find((node) => census.hasNode(node.id)) ?? named.at(-1);
   }
 
-  /** Return the troubles of an arm's services: the gravest first, and of equal ones the latest. */
+  /** Return the troubles of an arm's services, the gravest first. */
   troubles(census = this.censuses[0]) {
-    const current = [...(census?.arm.troubles.values() ?? [])].flatMap((all) => all[bisect(all, this.isPast)] ?? []);
+    if (!census) return [];
+    const current = [...census.arm.troubles.values()].flatMap((all) => all[bisect(all, this.isPast)] ?? []);
     return current
       .filter((trouble) => trouble.say)
-      .sort((a, b) => gravityOf(b) - gravityOf(a) || b.firstPosition - a.firstPosition);
+      .map((trouble) => rankTrouble(census, trouble))
+      .sort(compareTroubles);
   }
 
   /** Return the troubles of networks, the severe ones first. Only those of the present are known. */

@@ -1,51 +1,63 @@
 // The sentences about a cluster at the position that is shown. They all follow from the census, for live and recorded
 // scenes alike. Where no true sentence fits, there is none.
+//
+// A headline and a verdict are one short sentence each. The remarks below them have the long forms, and the status of
+// an arm has everything.
 
+import { fitName, fitSentence } from "page/basics/headlines.js";
 import { bisect, getOrCreate, required } from "page/basics/lookup.js";
 import { shortenAmong } from "page/basics/names.js";
-import { sum } from "page/basics/numbers.js";
-import { countOf, formatNumber } from "page/basics/text.js";
-import { describeUpdate } from "page/scene/events.js";
-import { gravityOf, isAway } from "page/scene/scene_view.js";
+import { capitalize, countOf, formatNumber } from "page/basics/text.js";
+import { describeEventOutcome, isLongAfterEvent } from "page/scene/event_outcomes.js";
+import { describeNodeEvent, describeUpdate } from "page/scene/events.js";
+import { describeTrouble, describeWait, isFailing, toTroubleHeadline } from "page/scene/troubles.js";
 
-/** @import { Condition, Stop, Trouble } from "page/scene/arm.js" */
 /** @import { Census, Task } from "page/scene/census.js" */
+/** @import { PastEvent } from "page/scene/event_outcomes.js" */
 /** @import { NetworkNotice } from "page/scene/messages.js" */
 /** @import { Scene } from "page/scene/scene.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
+/** @import { RankedTrouble } from "page/scene/troubles.js" */
 
 /**
  * @typedef {object} Summary
  * @property {string} headline
  * @property {boolean} isAlarming Whether the headline is an outage or a trouble.
- * @property {string[]} remarks What else is not as it should be.
+ * @property {string[]} remarks The long form of the headline, and what else is not as it should be.
  * @property {Map<Census, string>} verdicts What each strategy made of the situation.
- * @property {Trouble[]} severeTroubles
+ * @property {RankedTrouble[]} severeTroubles
  * @property {NetworkNotice | undefined} networkTrouble The one in the headline.
  * @property {boolean} isEmpty Whether a live cluster has no service yet.
  */
-/** @typedef {{topic: string, outcome: string, isAlarming?: boolean}} Situation What matters most in one arm. */
-/** @typedef {NonNullable<ReturnType<Census["lastNodeEvent"]>>} PastEvent */
+/**
+ * @typedef {object} Situation What matters most in one arm.
+ * @property {string} topic It fits a headline.
+ * @property {string} full The same with whole names and all details.
+ * @property {string} outcome What follows from it. It fits a headline, too.
+ * @property {boolean} [isAlarming]
+ */
 
 /** An event of nodes leaves the headline when a service grows or shrinks this much later. */
 const HEADLINE_SECONDS = 10;
 /** Without that, it leaves the headline after this time. */
 const NEWS_SECONDS = 600;
-/** A node that has got no task for this long stays empty. */
-const EMPTY_SECONDS = 10;
+/** The page of a quiet cluster is drawn with each sign of life, so it looks ahead by the time between two. */
+const SIGN_OF_LIFE_SECONDS = 15;
+/** The events of nodes that stay the headline for as long as the nodes are in that state. */
+const LASTING_EVENTS = ["silent", "lost", "stopped", "drained", "paused", "flapping", "booting"];
+const UPDATES_UNDER_WAY = ["updating", "rollback_started"];
 /** The letters of a service's name in the note about pending tasks. */
 const NAME_LENGTH = 30;
 
 /**
- * Return the reason that some tasks share, with the time at which it was found if it may be out of date.
+ * Return a text of the server as a sentence. If it begins with a name, that keeps its case.
  * @param {Scene} scene
- * @param {Pick<Task, "why" | "foundAt">[]} tasks
+ * @param {string} text
  */
-export function describeWait(scene, tasks) {
-  const { why } = required(tasks[0]);
-  const times = tasks.flatMap(({ foundAt }) => foundAt ?? []).sort((a, b) => a - b);
-  const clocks = new Set([...times.slice(0, 1), ...times.slice(-1)].map((at) => scene.toClock(at)));
-  return clocks.size ? `as of ${[...clocks].join(" to ")}, ${why}` : why;
+export function toSentence(scene, text) {
+  const names = [...scene.services.keys(), ...scene.nodes.map(({ name }) => name)];
+  const beginsWithName = names.some((name) => text.startsWith(name) && !/[\p{L}\p{N}]/u.test(text.charAt(name.length)));
+  return `${beginsWithName ? text : capitalize(text)}.`;
 }
 
 /**
@@ -77,14 +89,14 @@ export function describeWaitingTasks(scene, census) {
 }
 
 /**
- * Return the short name of the service of some tasks; "" if they have several.
+ * Return the service of some tasks, as in "service web"; "" if they have several.
  * @param {Census} census
  * @param {Task[]} tasks
  */
 function nameService(census, tasks) {
   const { name } = required(tasks[0]).service;
   const isCommon = tasks.every(({ service }) => service.name === name);
-  return isCommon ? shortenAmong(name, [...census.arm.services.keys()], NAME_LENGTH) : "";
+  return isCommon ? `service ${shortenAmong(name, [...census.arm.services.keys()], NAME_LENGTH)}` : "";
 }
 
 /**
@@ -102,15 +114,6 @@ export function describeCounts(census) {
     if (count) clauses.push(`${formatNumber(count)} ${state}`);
   }
   return `${clauses.join(", ")}.`;
-}
-
-/**
- * Return what is wrong with a service, without its name.
- * @param {Census} census
- * @param {Trouble} trouble
- */
-export function describeTrouble(census, { service, say, wanted }) {
-  return wanted === undefined ? say : `${census.ofService(service).runs} of ${wanted} tasks running; ${say}`;
 }
 
 /** @param {Census} census */
@@ -131,98 +134,44 @@ function describeNodeStates(view, census) {
 }
 
 /**
- * Return the sentences about the updates and rollbacks that are under way, the latest first.
+ * Return the services whose last update is under way or has not succeeded, the latest first.
  * @param {Census} census
  */
 function listUpdates(census) {
   return census
     .activeServices()
-    .filter(({ update, removed }) => !removed && (update === "updating" || update === "rollback_started"))
-    .sort((a, b) => b.position - a.position)
-    .map((service) => ({ position: service.position, say: required(describeUpdate(service)).say }));
+    .filter(({ update, removed }) => !removed && update && update !== "completed")
+    .sort((a, b) => b.position - a.position);
 }
 
 /**
- * Return whether an event of nodes is the headline. A trouble goes before it, unless a node went away after the
- * trouble began. Without troubles it stays while its state lasts, or until it is old or something else has happened.
+ * Return whether an event of nodes is the headline. A service that is down goes before it, and so does another trouble
+ * unless a node went away after it began. Without troubles, the event stays while its state lasts, or until it is old
+ * or something else has happened.
  * @param {SceneView} view
  * @param {Census} census
  * @param {PastEvent} event
- * @param {Trouble[]} troubles
+ * @param {RankedTrouble[]} troubles
  */
-function isHeadline(view, census, { at, position, state }, troubles) {
+function isHeadline(view, census, { at, position, kind }, troubles) {
   if (troubles.length) {
-    return ["silent", "lost"].includes(state) && troubles.every((each) => each.firstPosition < position);
+    const isLatest = troubles.every(({ isDown, firstPosition }) => !isDown && firstPosition < position);
+    return isLatest && ["silent", "lost"].includes(kind);
   }
   const { resizes } = census.arm;
   const resize = resizes[bisect(resizes, view.isPast)];
-  const lasts = !["back", "ready", "gone", "asleep", "agentless"].includes(state);
-  return lasts || (!isEventOld(view, census) && (!resize || resize.at <= at + HEADLINE_SECONDS));
+  const isNews = !isEventOld(view, census) && (!resize || resize.at <= at + HEADLINE_SECONDS);
+  return isNews || LASTING_EVENTS.includes(kind);
 }
 
 /**
- * Return what has become of the tasks of nodes that went away or are drained.
- * @param {SceneView} view
- * @param {Census} census
- * @param {PastEvent} event
- */
-function describeDepartures(view, census, { nodes }) {
-  const [it, its, there] = nodes.length > 1 ? ["They", "Their", "them"] : ["It", "Its", "it"];
-  /** @type {Map<string, Stop>} The tasks that have left since then, by slot. */
-  const left = new Map();
-  for (const node of nodes) {
-    // A node that is lost and then removed has lost its tasks at the first of these events.
-    const facts = required(census.arm.nodes.get(node)).filter(view.isPast);
-    // One that is only silent still has them.
-    const lastInUse = facts.findLastIndex(({ state }) => state === "silent" || !(isAway(state) || state === "drained"));
-    const { position } = required(facts[lastInUse + 1]);
-    const stops = census.arm.departures.get(node) ?? [];
-    const first = bisect(stops, (stop) => stop.position < position) + 1;
-    for (const stop of stops.slice(first, bisect(stops, view.isPast) + 1)) left.set(stop.slot, stop);
-  }
-  const staying = new Set(nodes.flatMap((node) => [...census.onNode(node).slots]));
-  const total = new Set([...staying, ...left.keys()]).size;
-  if (!total) return `${it} had no tasks.`;
-  // A slot that was removed and is used again has another task.
-  const others = [...left.values()].flatMap(({ slot, position: leftAt }) => {
-    const end = census.arm.tracks.get(slot)?.findLast((stop) => stop.gone && view.isPast(stop));
-    return staying.has(slot) || (end && end.position >= leftAt) ? [] : (census.tasks.get(slot) ?? []);
-  });
-  const waiting = others.filter((task) => task.kind === "waits").length;
-  /** @type {(count: number, one: string, many: string) => string} */
-  const say = (count, one, many) => {
-    const share = count < total ? `${formatNumber(count)} of ${its.toLowerCase()}` : its;
-    return `${share} ${countOf(total, "task")} ${count === 1 ? one : many}.`;
-  };
-  if (staying.size) return say(staying.size, `is still on ${there}`, `are still on ${there}`);
-  if (waiting) return say(waiting, "waits", "wait");
-  return inTenseOf(
-    others,
-    say(others.length, "restarts on another node", "restart on other nodes"),
-    say(others.length, "has restarted on another node", "have restarted on other nodes"),
-  );
-}
-
-/**
- * Return the sentence about tasks that have got a node: one while some start, the other once all run, or else none.
- * @param {Task[]} tasks
- * @param {string} present
- * @param {string} past
- */
-function inTenseOf(tasks, present, past) {
-  if (tasks.some((task) => task.kind === "starting")) return present;
-  return tasks.length && tasks.every((task) => task.kind === "runs") ? past : "";
-}
-
-/**
- * Return whether the nodes of the last event came so long ago that they stay empty if they have no tasks.
  * @param {SceneView} view
  * @param {Census} census
  */
-const isLongAfterEvent = (view, census) => view.second >= (census.lastNodeEvent(true)?.at ?? 0) + EMPTY_SECONDS;
-
-/** @type {(view: SceneView, census: Census) => boolean} */
-const isEventOld = (view, census) => view.second >= (census.lastNodeEvent(true)?.at ?? 0) + NEWS_SECONDS;
+function isEventOld(view, census) {
+  const second = view.isFollowing ? view.presentSecond + SIGN_OF_LIFE_SECONDS : view.second;
+  return second >= (census.lastNodeEvent(true)?.at ?? 0) + NEWS_SECONDS;
+}
 
 /**
  * Return the conditions by which the sentences about an arm change although no fact does.
@@ -237,50 +186,6 @@ export const listTimeLimits = (view, census) => [
 ];
 
 /**
- * Return what a strategy has made of an event of nodes.
- * @param {SceneView} view
- * @param {Census} census
- * @param {PastEvent} event
- */
-function describeEventOutcome(view, census, event) {
-  const { position, nodes, state, kind } = event;
-  const isMany = nodes.length > 1;
-  const count = sum(nodes.map((node) => census.onNode(node).slots.size));
-  const theirTasks = `${isMany ? "Their" : "Its"} ${countOf(count, "task")}`;
-  if (state === "silent") return count ? `The state of ${theirTasks.toLowerCase()} is unknown.` : "";
-  if (["asleep", "booting", "agentless"].includes(state) && !count) return "";
-  if (isAway(state) || state === "drained") return describeDepartures(view, census, event);
-  if (!count) {
-    const hadTasks = nodes.some((node) =>
-      census.arm.departures.get(node)?.some((stop) => stop.position >= position && view.isPast(stop)),
-    );
-    if (!hadTasks && isLongAfterEvent(view, census)) return isMany ? "They stay empty." : "It stays empty.";
-    return isMany ? "They are empty." : "It is empty.";
-  }
-  const hasFailures = nodes.some((node) => census.onNode(node).failed);
-  if (hasFailures && kind === "answers") return `${countOf(census.total.failed, "task has", "tasks have")} failed.`;
-  const tasks = nodes.flatMap((node) => [...census.onNode(node).slots].map((slot) => required(census.tasks.get(slot))));
-  const arrivals = tasks.filter(({ stop }) => stop.position >= position);
-  /** @type {(some: Task[], verb: string, participle: string, where: string) => string} */
-  const say = (some, verb, participle, where) =>
-    inTenseOf(
-      some,
-      `${countOf(some.length, `task ${verb}s`, `tasks ${verb}`)} ${where}.`,
-      `${countOf(some.length, "task has", "tasks have")} ${participle} ${where}.`,
-    );
-  const moved = arrivals.filter(({ stop }) => stop.moved);
-  const hasReturned = ["back", "restarted", "answers", "flapping"].includes(kind);
-  if (moved.length) return say(moved, "move", "moved", hasReturned ? "back" : "there");
-  /** @param {Condition} condition */
-  const isFailure = (condition) =>
-    condition.state === "failed" && condition.position >= position && view.isPast(condition);
-  const restarts = hasFailures ? [] : tasks.filter(({ stop }) => stop.conditions.some(isFailure));
-  const started = [...new Set([...arrivals, ...restarts])];
-  if (started.length) return say(started, "start", "started", "there");
-  return `${theirTasks} ${count === 1 ? "stays" : "stay"}.`;
-}
-
-/**
  * Return what the tasks do that are not running; "" if all are.
  * @param {Census} census
  */
@@ -292,119 +197,184 @@ function describeActivity({ total: { waits, failed, starting, stopping } }) {
 }
 
 /**
- * Return what matters most in an arm: an outage, an event of nodes, a trouble, an update, or else the counts.
  * @param {SceneView} view
  * @param {Census} census
- * @param {string} counts
+ * @param {PastEvent} event
  * @returns {Situation}
  */
-function describeSituation(view, census, counts) {
-  const { outage } = census.control;
-  if (outage) return { topic: `${outage}.`, outcome: "This is the last known state.", isAlarming: true };
-  const severe = view.troubles(census).filter((each) => each.severe);
-  const [update] = listUpdates(census);
-  const event = census.lastNodeEvent(true);
-  if (event && isHeadline(view, census, event, severe) && !(update && update.position > event.position)) {
-    const { say } = view.scene.describeEvent(census.arm, event, event.nodes);
-    return { topic: say, outcome: describeEventOutcome(view, census, event) };
-  }
-  const activity = describeActivity(census);
-  const [trouble] = severe;
-  if (trouble) {
-    const { service, failures } = trouble;
-    const times = failures > 1 ? `${formatNumber(failures)} times` : "once";
-    const outcome = failures ? `Tasks of ${service} have failed ${times}.` : activity;
-    return { topic: `${service}: ${describeTrouble(census, trouble)}`, outcome, isAlarming: true };
-  }
-  if (update) return { topic: update.say, outcome: activity };
-  return { topic: counts, outcome: activity };
+function describeEventSituation(view, census, event) {
+  const { scene } = view;
+  const { kind, nodes } = event;
+  const { say } = scene.describeEvent(census.arm, event, nodes);
+  const names = nodes.map((id) => scene.nodeName(id));
+  const allNames = scene.nodes.map(({ name }) => name);
+  const shorter =
+    names.length > 1
+      ? describeNodeEvent(kind, names, "", 1).say
+      : fitName((name) => describeNodeEvent(kind, [name], "").say, required(names[0]), allNames);
+  return { topic: fitSentence(say, shorter), full: say, outcome: describeEventOutcome(view, census, event) };
+}
+
+/** @type {(scene: Scene, census: Census, trouble: RankedTrouble) => string} */
+const toRemark = (scene, census, trouble) => `Service ${trouble.service}: ${describeTrouble(scene, census, trouble)}`;
+
+/**
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {RankedTrouble[]} troubles
+ * @returns {Situation}
+ */
+function describeTroubleSituation({ scene }, census, troubles) {
+  const first = required(troubles[0]);
+  const isAboutOne = !troubles[1]?.isDown;
+  const times = first.failures > 1 ? `${formatNumber(first.failures)} times` : "once";
+  return {
+    topic: toTroubleHeadline(census, troubles),
+    full: toRemark(scene, census, first),
+    outcome: isAboutOne && isFailing(census, first) ? `Its tasks have failed ${times}.` : describeActivity(census),
+    isAlarming: true,
+  };
 }
 
 /**
- * Return the troubles and updates of an arm that are not its topic.
+ * Return what matters most in an arm: an outage, an event of nodes, a trouble, an update, or else the counts.
  * @param {SceneView} view
  * @param {Census} census
- * @param {string} topic
+ * @param {RankedTrouble[]} troubles
+ * @returns {Situation}
  */
-function listOtherTroubles(view, census, topic) {
-  const troubles = view.troubles(census).map((each) => `${each.service}: ${describeTrouble(census, each)}`);
-  const others = troubles.filter((text) => text !== topic);
-  if (others.length > 2) others.splice(1, Infinity, `${countOf(others.length - 1, "more service")} degraded`);
-  const updates = listUpdates(census).flatMap(({ say }) => (say === topic ? [] : say));
-  if (updates.length > 2) updates.splice(1, Infinity, `${countOf(updates.length - 1, "more update")} under way`);
-  return [...others, ...updates];
+function describeSituation(view, census, troubles) {
+  const { outage } = census.control;
+  if (outage) {
+    const topic = `${outage.split(/[:;]/)[0]}.`;
+    return { topic, full: `${outage}.`, outcome: "This is the last known state.", isAlarming: true };
+  }
+  const severe = troubles.filter((each) => each.severe);
+  const update = listUpdates(census).find((service) => UPDATES_UNDER_WAY.includes(required(service.update)));
+  const event = census.lastNodeEvent(true);
+  if (event && isHeadline(view, census, event, severe) && !(update && update.position > event.position)) {
+    return describeEventSituation(view, census, event);
+  }
+  if (severe.length) return describeTroubleSituation(view, census, severe);
+  const outcome = describeActivity(census);
+  if (update) {
+    /** @param {string} name */
+    const say = (name) => required(describeUpdate({ ...update, name })).say;
+    return { topic: fitName(say, update.name, [...census.arm.services.keys()]), full: say(update.name), outcome };
+  }
+  const counts = describeCounts(census);
+  return { topic: fitSentence(counts, counts.replace(/, .*/, ".")), full: counts, outcome };
+}
+
+/**
+ * Return the remarks about some things. Of more than two, only the first is named.
+ * @template Item
+ * @param {Item[]} items
+ * @param {(item: Item) => string} say
+ * @param {(count: number) => string} sayOthers
+ */
+function abridge(items, say, sayOthers) {
+  return items.length > 2 ? [say(required(items[0])), sayOthers(items.length - 1)] : items.map(say);
+}
+
+/**
+ * Return the situation of an arm, and the remarks that go with it.
+ * @param {SceneView} view
+ * @param {Census} census
+ */
+function describeArm(view, census) {
+  const troubles = view.troubles(census);
+  const situation = describeSituation(view, census, troubles);
+  /** @param {RankedTrouble} trouble */
+  const say = (trouble) => toRemark(view.scene, census, trouble);
+  const [first] = troubles;
+  const others = first && say(first) === situation.full ? troubles.slice(1) : troubles;
+  const updates = listUpdates(census).flatMap((service) => describeUpdate(service)?.say ?? []);
+  const remarks = [
+    situation.full,
+    describeCounts(census),
+    ...abridge(others, say, (count) => `${countOf(count, "more service")} degraded`),
+    ...abridge(updates, String, (count) => countOf(count, "more update")),
+    ...describeNodeStates(view, census),
+  ];
+  return { census, ...situation, remarks: [...new Set(remarks)] };
+}
+
+/**
+ * Return all that holds for an arm besides its troubles, and nothing abridged.
+ * @param {SceneView} view
+ * @param {Census} census
+ */
+export function listStatus(view, census) {
+  const { outage } = census.control;
+  const event = census.lastNodeEvent(true);
+  const isCurrent = event && !outage && isHeadline(view, census, event, []);
+  const situation = isCurrent ? describeEventSituation(view, census, event) : undefined;
+  const sentences = [
+    outage && `${outage}. This is the last known state.`,
+    situation && `${situation.full} ${situation.outcome}`.trim(),
+    describeCounts(census),
+    describeWaitingTasks(view.scene, census),
+    ...listUpdates(census).map((service) => describeUpdate(service)?.say),
+    ...describeNodeStates(view, census),
+  ];
+  return sentences.flatMap((sentence) => sentence || []);
+}
+
+/**
+ * Return the sentences that hold at all times.
+ * @param {Scene} scene
+ */
+export function listSceneNotes(scene) {
+  if (scene.runEnd === null) return scene.notes;
+  const [end, runEnd] = [scene.time.end.at, scene.runEnd].map((at) => scene.toClock(at));
+  return [...scene.notes, `The playback stops at ${end} of ${runEnd}: the whole run has too many changes for a page.`];
+}
+
+/** @param {NetworkNotice} trouble */
+function toNetworkHeadline({ nodes = [] }) {
+  const anywhere = "A network has a problem.";
+  return nodes.length ? fitSentence(`Network problem on ${nodes.join(" and ")}.`, anywhere) : anywhere;
 }
 
 /**
  * Return all sentences. Those above the panels are about the real cluster of a live scene, and otherwise hold for
- * all arms. What holds only for one arm is in its verdict.
+ * all arms. What holds only for one arm is in its verdict and its status.
  * @param {SceneView} view
  * @returns {Summary}
  */
 export function summarize(view) {
   const { scene, censuses, second } = view;
-  const arms = censuses.map((census) => {
-    const counts = describeCounts(census);
-    const situation = describeSituation(view, census, counts);
-    return { census, counts, ...situation, others: listOtherTroubles(view, census, situation.topic) };
-  });
+  const arms = censuses.map((census) => describeArm(view, census));
   const first = required(arms[0]);
-  const subjects = scene.isLive ? [first] : arms;
+  const subjects = arms.filter(({ census }) => !census.isShadow);
   const isShared = subjects.every(({ topic }) => topic === first.topic);
   const { outage } = first.census.control;
   const isEmpty = scene.isLive && view.isFollowing && !scene.services.size && !outage;
   // A broken network is the likely cause of what services suffer.
   const networkTrouble = outage ? undefined : view.networkTroubles().find((each) => each.severe);
-  let headline = isShared
-    ? first.topic
-    : `${arms.map(({ census }) => census.arm.strategy).join(" and ")}, side by side.`;
+  const names = arms.map(({ census }) => census.arm.strategy).join(" and ");
+  let headline = isShared ? first.topic : fitSentence(`${names}, side by side.`, "Two strategies, side by side.");
   if (isEmpty)
     headline = `${countOf(listNodes(first.census).length, "node waits", "nodes wait")} for the first service.`;
-  if (networkTrouble) headline = networkTrouble.say;
-  const shared = first.others.filter((text) => subjects.every(({ others }) => others.includes(text)));
-  const remarks = [...shared];
-  if (subjects.length === 1) {
-    if (!isEmpty) remarks.unshift(...new Set([first.counts, first.topic].filter((text) => text !== headline)));
-    remarks.push(...describeNodeStates(view, first.census));
-  }
-  if (scene.runEnd !== null) {
-    const [end, runEnd] = [scene.time.end.at, scene.runEnd].map((at) => scene.toClock(at));
-    remarks.unshift(`The playback stops at ${end} of ${runEnd}: the whole run has too many changes for a page.`);
-  }
+  if (networkTrouble) headline = toNetworkHeadline(networkTrouble);
+  const shared = first.remarks.filter((text) => subjects.every(({ remarks }) => remarks.includes(text)));
+  const remarks = isEmpty ? describeNodeStates(view, first.census) : shared.filter((text) => text !== headline);
   /** @param {(typeof arms)[number]} arm */
-  const toVerdict = ({ census, counts, topic, outcome, others }) => {
+  const toVerdict = ({ census, topic, outcome }) => {
     const { since, until } = census.arm;
     if (!view.isFollowing && since > second) return `It has been active since ${scene.toClock(since)}.`;
     if (second >= until + 1) return `Its run ended at ${scene.toClock(until)}.`;
     if (isEmpty || networkTrouble) return describeActivity(census);
-    const own = topic === headline ? [outcome] : [topic, topic === counts ? "" : outcome];
-    const texts = [...own, ...others.filter((text) => !shared.includes(text))].filter(Boolean);
-    return texts.map((text) => (text.endsWith(".") ? text : `${text}.`)).join(" ");
+    return topic === headline ? outcome : topic;
   };
   return {
     headline,
     isAlarming: Boolean(networkTrouble || (isShared && !isEmpty && first.isAlarming)),
-    remarks,
+    remarks: [...listSceneNotes(scene), ...remarks],
     verdicts: new Map(arms.map((arm) => [arm.census, toVerdict(arm)])),
     severeTroubles: view.troubles().filter((each) => each.severe),
     networkTrouble,
     isEmpty,
   };
-}
-
-/**
- * Return the services that have tasks or troubles, those in trouble first.
- * @param {SceneView} view
- */
-export function listServices(view) {
-  const [census] = view.censuses;
-  if (!census) return [];
-  const ranks = new Map(view.troubles().map((trouble) => [trouble.service, 1 + gravityOf(trouble)]));
-  return [...view.scene.services.keys()]
-    .map((name) => {
-      const { runs, slots } = census.ofService(name);
-      return { name, running: runs, tasks: slots.size, isTroubled: ranks.has(name) };
-    })
-    .filter(({ tasks, isTroubled }) => tasks || isTroubled)
-    .sort((a, b) => (ranks.get(b.name) ?? 0) - (ranks.get(a.name) ?? 0));
 }
