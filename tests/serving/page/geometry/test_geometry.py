@@ -78,7 +78,7 @@ def draw_scenario(rng: random.Random) -> dict[str, Any]:
     }
 
 
-@pytest.mark.search(4, quick=1)
+@pytest.mark.search(3)
 def test_live_page(browser: Any, tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     feed, window = SimulatedFeed(draw_scenario(rng), tmp_path, seed), draw_window(rng)
@@ -96,7 +96,7 @@ def test_live_page(browser: Any, tmp_path: Path, seed: int) -> None:
     assert_no_faults(faults + find_state_faults(feed, back), window)
 
 
-@pytest.mark.search(4, quick=1)
+@pytest.mark.search(3)
 def test_report(browser: Any, report: Path, seed: int) -> None:
     rng = random.Random(seed)
     window = draw_window(rng)
