@@ -140,7 +140,7 @@ def test_html_report_plays_a_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         frame = page.frame_locator("iframe")
         frame.locator("#seek").press("End")  # It plays by itself.
         assert page.inner_text("h1 + p") == report.comparisons[0].summary
-        assert frame.locator("h1").inner_text() == f"spread and {name}, side by side."
+        assert frame.locator("h1").inner_text() == "Two strategies, side by side."
         assert frame.locator("h2 code").all_inner_texts() == ["spread", name]
         assert frame.locator("h2").last.inner_text().endswith("4 tasks running on 1 of 2 nodes.")
         assert frame.locator("h2 b, .name b").count() == 0

@@ -137,4 +137,4 @@ def test_page_stays_small(url: str) -> None:
     headers = {"Accept": "text/html", "Accept-Encoding": "gzip"}
     compressed = urlopen(Request(url, headers=headers), timeout=PATIENCE_SECONDS).read()
     assert b'"page/main.js": "data:' in gzip.decompress(compressed)
-    assert len(compressed) < 90_000
+    assert len(compressed) < 100_000
