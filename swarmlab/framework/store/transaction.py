@@ -2,6 +2,8 @@
 
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import chain, compress, filterfalse
+from operator import is_not
 from typing import Any, NamedTuple
 
 import msgspec
@@ -414,12 +416,15 @@ def diff_snapshots(before: Snapshot, after: Snapshot) -> tuple[api.Change, ...]:
         new: Any = after.table(kind).objects
         if old is new:
             continue
-        for key in sorted({*old, *new}):
+        old, new = old.content(), new.content()
+        # Snapshots share most objects. These are skipped without a step of Python for each.
+        others = compress(new, map(is_not, map(old.get, new), new.values()))
+        for key in sorted(chain(others, filterfalse(new.__contains__, old))):
             was, now = old.get(key), new.get(key)
             if was is None:
                 changes.append(api.Change(api.ChangeKind.CREATED, now))
             elif now is None:
                 changes.append(api.Change(api.ChangeKind.REMOVED, was))
-            elif was is not now and was != now:
+            elif was != now:
                 changes.append(api.Change(api.ChangeKind.UPDATED, now, was))
     return tuple(changes)

@@ -4,7 +4,9 @@ Samples belong to slots, not to tasks or nodes. So usage follows a task that mov
 has its own tasks in the same slots, reads the same history.
 """
 
+from bisect import bisect_right
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -17,6 +19,7 @@ from swarmlab.plugin.nodes import INTERVALS, UsageSource
 
 #: Age at which samples are dropped.
 RETENTION = api.HOUR
+_AT = attrgetter("at")
 
 
 def slot_key(task: api.Task) -> str:
@@ -68,19 +71,22 @@ class UsageHistory:
 
     def read_slots(self, wanted: NDArray[np.bytes_], now: api.Instant, window: int) -> Floats:
         """Return the same for a result of `to_slots`."""
-        past = [one for one in self.samples if one.at <= now]
+        samples = self.samples
+        past = samples[: bisect_right(samples, now, key=_AT)]
         if not past or now - past[-1].at > INTERVALS * self.interval:
             return np.zeros((0, 2, len(wanted)))
-        past = [one for one in past if one.at > now - window] or past[-1:]
+        past = past[bisect_right(past, now - window, key=_AT) :] or past[-1:]
         found = np.full((len(past), 2, len(wanted)), np.nan)
         slots = None
-        for row, one in zip(found, past, strict=True):
-            if len(one.slots):
+        for row, one in enumerate(past):
+            if row and one.amounts is past[row - 1].amounts:  # See `repeat`.
+                found[row] = found[row - 1]
+            elif len(one.slots):
                 if one.slots is not slots:
                     slots = one.slots
                     places = np.minimum(np.searchsorted(slots, wanted), len(slots) - 1)
                     is_there = slots[places] == wanted
-                row[:] = np.where(is_there, one.amounts.take(places, axis=1), np.nan)
+                found[row] = np.where(is_there, one.amounts.take(places, axis=1), np.nan)
         found[found == UNMEASURED] = np.nan
         # The new task of a move has no sample for an interval or two.
         found[:, np.isnan(found[-INTERVALS:]).all(axis=0)] = np.nan

@@ -47,6 +47,8 @@ def create_view(context: VettingContext, host: Host, rules: SlotRules) -> Schedu
 class _PassedTasks(NamedTuple):
     """The active tasks of a service that have passed `check_task`."""
 
+    #: As `_list_task_inputs`.
+    inputs: object
     since: api.Instant
     #: When the first of the others may pass; None if time does not help them.
     until: api.Instant | None
@@ -69,6 +71,7 @@ class ProposerRules(SlotRules):
     ) -> None:
         super().__init__(context, excluded)
         self._checks, self._scores = checks, scores
+        self._passed_tasks: dict[api.ServiceId, _PassedTasks] = self._carry_task_checks()
         #: The tasks that `view.movable_tasks` has listed.
         self._passed: set[api.TaskId] = set()
         #: Tasks whose rules the proposer has read; and services whose targets it has read.
@@ -95,11 +98,9 @@ class ProposerRules(SlotRules):
         """Keep the result until time ends a refusal. Time begins none."""
         if self._excluded or self._staying:
             return check()
-        facts = self._facts.of(self._snapshot, api.Service, service.id)
-        kept: list[_PassedTasks] = facts.get("passed tasks", list, self._list_task_inputs(service.id))
-        if not (kept and kept[0].is_valid(self._now)):
-            kept[:] = [self._find_passed(service.id, check)]
-        found = kept[0]
+        inputs, found = self._list_task_inputs(service.id), self._passed_tasks.get(service.id)
+        if found is None or found.inputs != inputs or not found.is_valid(self._now):
+            found = self._passed_tasks[service.id] = self._find_passed(service.id, inputs, check)
         self._read_tasks |= found.read
         self._passed |= found.passed
         self._alike[service.id] |= found.alike
@@ -107,14 +108,16 @@ class ProposerRules(SlotRules):
             self._postpone(found.until)
         return found.tasks
 
-    def _find_passed(self, service: api.ServiceId, check: Callable[[], MovableTasks]) -> _PassedTasks:
+    def _find_passed(self, service: api.ServiceId, inputs: object, check: Callable[[], MovableTasks]) -> _PassedTasks:
         """Return the result of `check` with what it would add to these rules, whatever they have been asked before."""
         apart = self.next_movable, self._read_tasks, self._alike
         self.next_movable, self._read_tasks, self._alike = None, set(), defaultdict(dict)
         try:
             tasks = check()
             passed = {task for _, task in tasks}
-            return _PassedTasks(self._now, self.next_movable, tasks, self._read_tasks, passed, self._alike[service])
+            return _PassedTasks(
+                inputs, self._now, self.next_movable, tasks, self._read_tasks, passed, self._alike[service]
+            )
         finally:
             self.next_movable, self._read_tasks, self._alike = apart
 

@@ -71,6 +71,7 @@ from swarmlab.scheduling.rebalancer.guards.bystanders import (
     has_siblings,
     needs_mark,
 )
+from swarmlab.scheduling.rebalancer.guards.carried_checks import carry_by_node, carry_by_service
 from swarmlab.scheduling.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
@@ -213,9 +214,11 @@ class SlotRules(MoveRules):
         self._scope = state.settings, state.failures, context.services, context.emptied, context.finds_spare
         view = context.snapshot
         self._shares_images = self._facts.get("shares images", partial(_shares_images, view), view.table(api.Node))
-        self._services: dict[api.ServiceId, _ServiceChecks] = self._facts.get("service checks", dict, view, self._scope)
+        self._services: dict[api.ServiceId, _ServiceChecks] = carry_by_service(
+            self._facts, "service checks", view, self._scope
+        )
         #: Caches of what the mover's writes would disturb: any write of a node, its pause, a service's move from it.
-        self._nodes: dict[api.NodeId, _NodeChecks] = self._facts.get("node checks", dict, view)
+        self._nodes: dict[api.NodeId, _NodeChecks] = carry_by_node(self._facts, "node checks", view)
         self._displaced: dict[api.NodeId, set[api.ServiceId]] = self._facts.get("displaced", dict, view)
         self._effects: dict[tuple[api.ServiceId, api.NodeId], api.Reason | None] = {}
 
@@ -362,16 +365,19 @@ class SlotRules(MoveRules):
         times = self._ago(moved_at), format_duration(settings.cooldown)
         return api.Reason("recent", "its slot was moved {}, and stays for {}", times)
 
-    def _list_task_inputs(self, service: api.ServiceId) -> tuple[object, ...]:
-        """Return all that `check_task` reads for the service's tasks, except for the time and the excluded tasks."""
-        view, context, promise = self._snapshot, self._context, self.promise_of(service)
-        tasks = view.tasks_of(service)
-        # Whether a write of such a node is needed depends on the tasks of all services.
-        fragile = self._fragile_nodes if promise.edits_placement else ()
-        others = view.version if fragile and any(task.node_id in fragile for task in tasks) else None
+    def _carry_task_checks[T](self) -> dict[api.ServiceId, T]:
+        """Return a cache for the results of `check_task` by service. Each is valid with its `_list_task_inputs`."""
+        context = self._context
         timing = self._is_requested, bool(context.trigger.waiting), context.state.turns_end, context.since
-        own = view.service(service), promise, tasks, self._made.get(service)
-        return own, view.table(api.Node), others, timing, self._scope
+        return carry_by_service(self._facts, "task checks", self._snapshot, timing, self._scope)
+
+    def _list_task_inputs(self, service: api.ServiceId) -> tuple[object, ...]:
+        """Return what else `check_task` reads for the service's tasks, except for the time and the excluded tasks."""
+        view = self._snapshot
+        # Whether a write of such a node is needed depends on the tasks of all services.
+        fragile = self._fragile_nodes if self._checks_of(service).promise.edits_placement else ()
+        is_on_fragile = fragile and any(task.node_id in fragile for task in view.tasks_of(service))
+        return self._made.get(service), view.version if is_on_fragile else None
 
     @cached_property
     def _fragile_nodes(self) -> frozenset[api.NodeId]:
@@ -437,13 +443,8 @@ class SlotRules(MoveRules):
 
     def _read_node(self, node: api.NodeId) -> _NodeChecks:
         if node not in self._nodes:
-            view, tasks = self._snapshot, self._snapshot.tasks_on(node)
-
-            def check() -> _NodeChecks:
-                return _NodeChecks(find_bystander(view, node), any(map(find_local_volumes, tasks)))
-
-            inputs = view.node(node), tasks, view.table(api.Service)
-            self._nodes[node] = self._facts.of(view, api.Node, node).get("checks", check, *inputs)
+            has_data = any(map(find_local_volumes, self._snapshot.tasks_on(node)))
+            self._nodes[node] = _NodeChecks(find_bystander(self._snapshot, node), has_data)
         return self._nodes[node]
 
     def _find_bystander(self, node: api.NodeId) -> str:
