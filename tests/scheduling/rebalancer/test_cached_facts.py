@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.framework.store import apply
+from swarmlab.framework.store import Snapshot, apply
 from swarmlab.plugin import Host, Trigger, hookimpl
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.scheduling.facts.node_availability import SWITCHED_OFF
@@ -317,6 +317,30 @@ def test_a_later_plan_checks_only_the_changed_service_and_node(host, monkeypatch
     after = put_task("web.3", "web", "n0", 3)(before)._replace(now=before.now + api.MINUTE)
     assert len(list_movable(after)) == len(TASKS) + 1
     assert checked == {"web.1", "web.2", "web.3", "the spec of web.3", "n0"}
+
+
+def test_a_later_plan_lists_only_the_tasks_of_the_changed_service_and_node(host, monkeypatch):
+    def list_movable(context):
+        context = context._replace(columns=columns)
+        return create_view(context, host, ProposerRules(context, MoveChecks(context), {})).movable_tasks()
+
+    def record(name):
+        function = getattr(Snapshot, name)
+        monkeypatch.setattr(Snapshot, name, lambda view, key: listed.add(key) or function(view, key))
+
+    columns, before, listed = SchedulerColumns(), promise(DOCKER)(FIRST), set()
+    after = put_task("web.3", "web", "n0", 3)(before)._replace(now=before.now + api.MINUTE)
+    list_movable(before)
+    record("tasks_of")
+    record("tasks_on")
+    assert len(list_movable(after)) == len(TASKS) + 1
+    assert listed == {"web", "n0"}
+
+
+def test_the_rules_of_an_earlier_snapshot_keep_their_answers():
+    before = FIRST._replace(columns=SchedulerColumns())
+    earlier, later = SlotRules(before), SlotRules(promise(DOCKER)(before))
+    assert [rules.is_moved_by_docker("port") for rules in (earlier, later)] == [False, True]
 
 
 def test_the_facts_of_a_removed_object_are_dropped():

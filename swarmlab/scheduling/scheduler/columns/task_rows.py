@@ -1,4 +1,4 @@
-"""The active tasks as rows of numbers, which follow commits and branches at the cost of what has changed.
+"""The tasks on nodes as rows of numbers, which follow commits and branches at the cost of what has changed.
 
 A row is written once and never changes. So the tasks of a version or branch are only a list of row numbers, and
 earlier lists stay valid.
@@ -34,6 +34,7 @@ class RowField(IntEnum):
     CREATED_AT = 5
     RUNNING_SINCE = 6
     DECLARED_RUN_TIME = 7
+    IS_ACTIVE = 8
 
 
 class RowStore:
@@ -42,6 +43,8 @@ class RowStore:
     def __init__(self) -> None:
         #: The task of each row; empty for one that a branch has placed.
         self.ids: list[str] = []
+        #: The same as objects.
+        self.tasks: list[api.Task | None] = []
         #: One line for each `RowField`, and one column for each row.
         self.numbers = np.zeros((len(RowField), 64), np.int64)
         #: {service: its code}, in the order of the codes.
@@ -54,12 +57,13 @@ class RowStore:
         """Return a new row for a stored task on the node with this index."""
         size = self._encode(task.service_id, reservation_of(task.spec))
         declared = declared_run_time(task.service_annotations.labels)
-        return self._add(task.id, (node, *size, task.meta.created_at or 0, running_since(task) or 0, declared or 0))
+        times = task.meta.created_at or 0, running_since(task) or 0, declared or 0
+        return self._add(task, (node, *size, *times, is_active(task)))
 
     def add_placed(self, group: Group, node: int) -> int:
         """Return a new row for tasks of the group on the node with this index."""
         size = self._encode(group.service, group.reservation)
-        return self._add("", (node, *size, group.arrived, 0, declared_run_time(group.labels) or 0))
+        return self._add(None, (node, *size, group.arrived, 0, declared_run_time(group.labels) or 0, True))
 
     def encode_reservation(self, wanted: Reservation) -> int:
         """Return the code of a reservation."""
@@ -73,12 +77,13 @@ class RowStore:
         service_code = self.services.setdefault(service, len(self.services))
         return service_code, self.encode_reservation(wanted), wanted.nano_cpus, wanted.memory_bytes
 
-    def _add(self, task: str, numbers: tuple[int, ...]) -> int:
+    def _add(self, task: api.Task | None, numbers: tuple[int, ...]) -> int:
         row = len(self.ids)
         if row == self.numbers.shape[1]:
             self.numbers = np.concatenate([self.numbers, np.zeros_like(self.numbers)], axis=1)
         self.numbers[:, row] = numbers
-        self.ids.append(task)
+        self.ids.append(task.id if task else "")
+        self.tasks.append(task)
         return row
 
 
@@ -93,6 +98,12 @@ class TaskRows:
     def copy(self) -> TaskRows:
         """Return equal rows that may be changed."""
         return TaskRows(self.store, self._stored, self._placed)
+
+    def copy_active(self) -> TaskRows:
+        """Return the rows of the stored tasks that are not shutting down."""
+        rows, active = self.to_indexes(), TaskRows(self.store)
+        active._stored.frombytes(rows.compress(self.store.numbers[RowField.IS_ACTIVE].take(rows)).tobytes())
+        return active
 
     def to_indexes(self) -> Ints:
         """Return the row numbers as an array."""
@@ -155,7 +166,7 @@ class TaskRowTracker:
         self._version = version
 
     def read(self, snapshot: Snapshot, nodes: NodeRows) -> TaskRows:
-        """Return the active tasks on these nodes, including those that newer ones replace."""
+        """Return the tasks from ASSIGNED to RUNNING on these nodes."""
         is_wasteful = len(self._rows.store.ids) > self._max_rows
         is_followed = snapshot.version == self._version and nodes is self._nodes
         tasks: Iterable[api.Task]
@@ -167,7 +178,7 @@ class TaskRowTracker:
             for name in self.touched:
                 rows.remove_task(name)
         for task in tasks:
-            if occupies_node(task) and is_active(task) and task.node_id in nodes.index:
+            if occupies_node(task) and task.node_id in nodes.index:
                 rows.add_task(task, nodes.index[task.node_id])
         self._rows, self._nodes, self._version, self.touched = rows, nodes, snapshot.version, {}
         return rows

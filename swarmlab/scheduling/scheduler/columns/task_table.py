@@ -85,14 +85,14 @@ class BranchTaskTable(TaskTable):
 
     @cached_property
     def by_service(self) -> tuple[Ints, tuple[api.ServiceId, ...]]:
-        return _to_distinct(self._read(RowField.SERVICE), [*self._store.services])
+        return to_distinct(self._read(RowField.SERVICE), [*self._store.services])
 
     @cached_property
     def by_reservation(self) -> tuple[Ints, tuple[Reservation, ...]]:
-        return _to_distinct(self._read(RowField.RESERVATION), self._store.reservations)
+        return to_distinct(self._read(RowField.RESERVATION), self._store.reservations)
 
 
-def _to_distinct[T](codes: Ints, values: Sequence[T]) -> tuple[Ints, tuple[T, ...]]:
+def to_distinct[T](codes: Ints, values: Sequence[T]) -> tuple[Ints, tuple[T, ...]]:
     """Return an index for each code, and the values in use. The order of the codes depends on earlier versions.
 
     So the values are in the order of their first use.
@@ -109,11 +109,9 @@ class TaskTables:
     """Creates the tables of one view's branches. `rows`: the result of `TaskRowTracker.read`."""
 
     def __init__(self, base: BaseColumns, rows: TaskRows) -> None:
-        self._base, self._root = base, rows
-        if base.replaced:
-            self._root = rows.copy()
-            for task in base.replaced:
-                self._root.remove_task(task)
+        self._base, self._root = base, rows.copy_active()
+        for task in base.replaced:
+            self._root.remove_task(task)
         self._root_table = BranchTaskTable(base, self._root)
         #: {last change of a branch: its rows}, the least recently used first.
         self._branches: dict[TaskChange, TaskRows] = {}

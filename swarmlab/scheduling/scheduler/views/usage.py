@@ -1,9 +1,10 @@
 """Measured usage of the nodes: percentiles of samples, and the tasks that came after them."""
 
+from array import array
 from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from itertools import compress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -22,10 +23,12 @@ from swarmlab.plugin import (
     Usage,
     read_only,
 )
-from swarmlab.plugin.hosting.usage_history import UsageHistory, to_slots
+from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.plugin.nodes import INTERVALS
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
+from swarmlab.scheduling.scheduler.columns.task_rows import RowField, RowStore, TaskRows
+from swarmlab.scheduling.scheduler.columns.task_table import to_distinct
 
 #: If no task was ever measured, one task counts as this part (1/100) of a mean node.
 UNKNOWN = 100
@@ -113,20 +116,39 @@ def measure_usage(
     return found
 
 
-class TaskColumns:
-    """What `add_up_usage` reads of the tasks that are on these nodes."""
+class RowKeys:
+    """The keys under which the usage of each row of one `RowStore` is counted."""
 
-    def __init__(self, placed: Sequence[api.Task], table: NodeTable) -> None:
-        places, names = {node: place for place, node in enumerate(table.ids)}, dict[str, int]()
-        tasks = self.tasks = [task for task in placed if task.node_id in places]
-        self.ids, self.slots = [task.id for task in tasks], to_slots(tasks)
-        self.nodes = np.array([places[task.node_id] for task in tasks], np.int64)
-        self.is_running = np.array([task.status.state is api.TaskState.RUNNING for task in tasks], np.bool_)
+    def __init__(self) -> None:
+        #: For each row: its `slot_key`, and the code of the name of its service.
+        self.slots: list[bytes] = []
+        self.services = array("q")
+        self.is_running = array("b")
+        #: {name of a service: its code}, in the order of the codes.
+        self.names: dict[str, int] = {}
+
+    def add_new_rows(self, store: RowStore) -> None:
+        """Add the rows that the store has got since the last call."""
+        for task in store.tasks[len(self.slots) :]:
+            name = task.service_annotations.name if task else ""
+            self.slots.append(slot_key(task).encode() if task else b"")
+            self.services.append(self.names.setdefault(name, len(self.names)))
+            self.is_running.append(task is not None and task.status.state is api.TaskState.RUNNING)
+
+
+class TaskColumns:
+    """What `add_up_usage` reads of the stored tasks on nodes."""
+
+    def __init__(self, rows: TaskRows, keys: RowKeys) -> None:
+        store, indexes = rows.store, rows.to_indexes()
+        keys.add_new_rows(store)
+        self.tasks: list[Any] = [*map(store.tasks.__getitem__, indexes.tolist())]
+        self.ids: list[Any] = [*map(store.ids.__getitem__, indexes.tolist())]
+        self.slots = np.array([*map(keys.slots.__getitem__, indexes.tolist())], np.bytes_)
+        self.nodes = store.numbers[RowField.NODE].take(indexes)
+        self.is_running = np.array(keys.is_running, np.bool_)[indexes]
         #: The number of each task's service among `names`.
-        self.services = np.array(
-            [names.setdefault(task.service_annotations.name, len(names)) for task in tasks], np.int64
-        )
-        self.names = [*names]
+        self.services, self.names = to_distinct(np.array(keys.services, np.int64)[indexes], [*keys.names])
 
 
 def add_up_usage(
@@ -201,10 +223,8 @@ type PlacementChain = tuple[PlacementChain, Group, Placement] | None
 class BranchUsage:
     """Computes the usage on the branches of one view from that at its root."""
 
-    def __init__(
-        self, measured: MeasuredUsage, table: NodeTable, snapshot: Snapshot, placed: Sequence[api.Task]
-    ) -> None:
-        self._measured, self._table, self._snapshot, self._placed = measured, table, snapshot, placed
+    def __init__(self, measured: MeasuredUsage, table: NodeTable, snapshot: Snapshot) -> None:
+        self._measured, self._table, self._snapshot = measured, table, snapshot
         self._at_root = np.array([measured.nano_cpus, measured.memory_bytes])
         #: Cache of the last branch, which the next one usually continues.
         self._last: tuple[PlacementChain, Ints] = None, self._at_root
@@ -216,7 +236,7 @@ class BranchUsage:
         return {
             task.id: measured.tasks.get(task.id)
             or TaskUsage(*_expected_usage(measured, task.service_annotations.name, reservations(task.spec)))
-            for task in self._placed
+            for task in filter(occupies_node, self._snapshot.tasks())
         }
 
     def compute(self, group: Group | None, placed: PlacementChain, moved: Mapping[api.TaskId, api.NodeId]) -> Usage:

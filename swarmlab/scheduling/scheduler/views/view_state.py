@@ -26,7 +26,7 @@ from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists
 from swarmlab.scheduling.scheduler.columns.task_counts import TaskCounts
-from swarmlab.scheduling.scheduler.columns.task_rows import TaskRowTracker
+from swarmlab.scheduling.scheduler.columns.task_rows import TaskRows, TaskRowTracker
 from swarmlab.scheduling.scheduler.columns.task_table import TaskTables
 from swarmlab.scheduling.scheduler.rules.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.rules.tied_groups import FollowingGroup
@@ -34,7 +34,7 @@ from swarmlab.scheduling.scheduler.rules.unchecked_tasks import list_unchecked
 from swarmlab.scheduling.scheduler.views.branches import BranchCache, NumberedBranch
 from swarmlab.scheduling.scheduler.views.object_views import ServiceViewCache, TaskViewCache
 from swarmlab.scheduling.scheduler.views.run_times import load_run_times
-from swarmlab.scheduling.scheduler.views.usage import BranchUsage, TaskColumns, add_up_usage, measure_usage
+from swarmlab.scheduling.scheduler.views.usage import BranchUsage, RowKeys, TaskColumns, add_up_usage, measure_usage
 
 _SERIALS = itertools.count(1)
 
@@ -61,13 +61,13 @@ class SharedViewState[View: NumberedBranch]:
         rng: random.Random,
         host: Host,
         affinity_index: AffinityIndex,
-        task_rows: TaskRowTracker,
+        row_tracker: TaskRowTracker,
     ) -> None:
         self.base, self.serial = base, next(_SERIALS)
         self.rng = rng
         self.host = host
         self.affinity_index = affinity_index
-        self._task_rows = task_rows
+        self._row_tracker = row_tracker
         #: {group id: group} of all requested groups.
         self.groups: dict[str, Group] = {}
         #: {group id: the group of one of its tasks} of the groups that are placed one by one.
@@ -115,8 +115,12 @@ class SharedViewState[View: NumberedBranch]:
         return self.base.cached(TaskCounts, lambda: TaskCounts(self.base.node_rows.index))
 
     @cached_property
+    def task_rows(self) -> TaskRows:
+        return self._row_tracker.read(self.base.view, self.base.node_rows)
+
+    @cached_property
     def task_tables(self) -> TaskTables:
-        return TaskTables(self.base, self._task_rows.read(self.base.view, self.base.node_rows))
+        return TaskTables(self.base, self.task_rows)
 
     @property
     def snapshot(self) -> Snapshot:
@@ -187,6 +191,10 @@ class SharedViewState[View: NumberedBranch]:
         hooks = self.host.hooks
         return list_unchecked(self.base.view) if (hooks.filters or hooks.limits) and not self.host.caller.strict else []
 
+    def _read_usage_columns(self) -> TaskColumns:
+        rows = self.task_rows
+        return TaskColumns(rows, self.base.facts.get("usage keys", RowKeys, rows.store))
+
     def read_usage(self, percentile: float, window: api.Duration) -> BranchUsage | None:
         """Return the usage by the samples of plugins, or else of the cluster; None without samples."""
         host, snapshot, now = self.host, self.base.view, self.base.now
@@ -195,11 +203,11 @@ class SharedViewState[View: NumberedBranch]:
             if not percentile <= 1:
                 raise api.InvalidSpec(f"percentile is {percentile:g}, wanted: at most 1, such as 0.5 for the median")
             if not host.hooks.usages and host.usage_history is not None:
-                columns = self.base.facts.get("usage", lambda: TaskColumns(self.placed_tasks, self.table), snapshot)
+                columns = self.base.facts.get("usage", self._read_usage_columns, snapshot)
                 measured = add_up_usage(host.usage_history, self.table, columns, now, percentile, window)
             elif (samples := host.usage(now)) is not None:
                 measured = measure_usage(samples, self.table, snapshot, now, percentile, window)
             else:
                 return None
-            self.measured[percentile, window] = BranchUsage(measured, self.table, snapshot, self.placed_tasks)
+            self.measured[percentile, window] = BranchUsage(measured, self.table, snapshot)
         return self.measured.get((percentile, window))

@@ -14,7 +14,10 @@ from swarmlab import api
 from swarmlab.api import MINUTE, SECOND, Node, Service, Task, TaskState
 from swarmlab.plugin import Host, Move, Placement, Trigger
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns import task_rows
+from swarmlab.scheduling.scheduler.views import usage as usage_module
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 ORACLE = Path(__file__).with_name("task_table_oracle.py")
@@ -131,6 +134,26 @@ def test_the_columns_equal_the_lists_in_the_plugin_process(seed, process):
             assert host.rebalance(cluster.harness.seen(seed=step), Trigger("manual")).imbalance_before == 5
 
 
+@pytest.mark.search(3)
+@with_tiny(SHORTCUTS)
+def test_the_usage_from_followed_rows_equals_that_from_new_ones(seed):
+    def read_usage(view):
+        usage = view.usage(view.group_of(WEB.id))
+        return usage.nano_cpus.tolist(), usage.known.tolist(), usage.need_nano_cpus, view.task_usage()
+
+    host, rng = Host.load("spread", strict=True), random.Random(seed)
+    cluster, host.usage_history = ChangingCluster(rng, host), UsageHistory()
+    harness = cluster.harness
+    for _ in range(40):
+        cluster.change()
+        slots = sorted({slot_key(task) for task in harness.view.tasks() if rng.random() < 0.6})
+        host.usage_history.add(harness.now, slots, [[rng.randint(1, 999) for _ in slots]] * 2)
+        view, columns = harness.seen(), SchedulerColumns()
+        len(view.after(Placement.of(view.group_of(WEB.id).id, np.ones(len(view.nodes), np.int64))).tasks)
+        columns.reset(harness.view)
+        assert read_usage(view) == read_usage(columns.cluster_view(harness.view, harness.now, rng, host))
+
+
 def running(name):
     return a_task(name, node="n", state=TaskState.RUNNING, cpus=1)
 
@@ -158,6 +181,17 @@ def test_only_changed_tasks_are_read_and_only_for_a_reader(converted):
     harness.change(Node, "o", status=api.NodeStatus(state=api.NodeState.DOWN))
     assert len(harness.seen().tasks) == 20
     assert converted[20:] == ["new"]
+
+
+def test_usage_reads_only_the_changed_tasks(monkeypatch):
+    harness, read = SchedulerHarness([a_node("n", cpus=99)], [running(f"old{number}") for number in range(20)]), []
+    harness.host.usage_history = UsageHistory()
+    harness.host.usage_history.add(harness.now, ["old1"], [[5], [7]])
+    harness.seen().usage()
+    monkeypatch.setattr(usage_module, "slot_key", lambda task: read.append(task.id) or slot_key(task))
+    harness.create(running("new"))
+    assert harness.seen().usage().nano_cpus.tolist() == [20 * 10**9 + 5]
+    assert read == ["new"]
 
 
 def test_a_branch_continues_the_rows_of_the_one_before(converted):
