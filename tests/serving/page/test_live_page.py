@@ -133,7 +133,7 @@ def test_text_for_other_clients(url: str) -> None:
 
 
 def test_page_stays_small(url: str) -> None:
-    """A browser receives the document, with all modules and the style sheet, in less than 90 KB."""
+    """A browser receives the document, with all modules and the style sheet, in less than 100 KB."""
     headers = {"Accept": "text/html", "Accept-Encoding": "gzip"}
     compressed = urlopen(Request(url, headers=headers), timeout=PATIENCE_SECONDS).read()
     assert b'"page/main.js": "data:' in gzip.decompress(compressed)
