@@ -219,6 +219,8 @@ class RunScene(api.Value, frozen=True, kw_only=True):
     series: Mapping[str, tuple[tuple[float, float], ...]] = field(default_factory=dict)
     #: The scene shows the cluster of this second at its start.
     opening: float = 0.0
+    #: The name that the placing strategy declares; empty in results from before 0.14.0.
+    strategy: str = ""
     #: Why there is no scene; empty if there is one.
     refusal: str = ""
 
@@ -608,8 +610,10 @@ def name_arms(
     )
 
 
-def name_runs(runs: Sequence[Run]) -> list[str]:
+def name_runs(results: Sequence[RunResult]) -> list[str]:
     """Return the names that these runs would have as candidates against the first one's strategy without plugins."""
+    runs = [result.run for result in results]
+    declared = {result.run.strategy: result.scene.strategy for result in results if result.scene}
     arms = [
         Arm(
             strategy=run.strategy,
@@ -621,7 +625,7 @@ def name_runs(runs: Sequence[Run]) -> list[str]:
         for run in runs
     ]
     bare = Arm(strategy=runs[0].strategy, parameters=runs[0].parameters)
-    return [arm.label for arm in name_arms([*arms, bare])[:-1]]
+    return [arm.label for arm in name_arms([*arms, bare], declared=declared)[:-1]]
 
 
 def _list_names(

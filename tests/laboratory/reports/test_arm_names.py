@@ -63,10 +63,10 @@ def test_each_strategy_of_a_scenario_has_the_plugin() -> None:
 
 
 def test_stored_runs_have_their_plugins_and_equal_arms_their_directories() -> None:
-    for folder, *flags in ("plain",), ("again",), ("other", "--plugin=./calm.py"):
+    for folder, *flags in ("plain",), ("again",), ("other", "--plugin=./calm.py"), ("own", "--strategy=./own.py"):
         assert run_command(["sim", "run", *WORKLOAD, "--skip-estimates", f"--output={folder}", *flags]).code == 0
     assert list_arms("sim", "show", "other") == ["spread + calm"]
-    assert list_arms("sim", "show", "plain", "other") == ["spread", "spread + calm"]
+    assert list_arms("sim", "show", "plain", "other", "own") == ["spread", "spread + calm", "fancy"]
     assert list_arms("sim", "show", "plain", "again") == ["plain", "again"]
 
 

@@ -101,8 +101,8 @@ def _play(by_folder: Mapping[str, RunResult], options: argparse.Namespace) -> in
     repeated = {}
     for folder, (name, run) in zip(by_folder, runs.items(), strict=True):
         with enter_input_directory(Path(folder)):
-            repeated[name] = replace(run, scene=repeat_scene(name, run))
-    return show_page(record_runs(repeated), options)
+            repeated[folder] = replace(run, scene=repeat_scene(name, run))
+    return show_page(record_runs(_by_title(repeated)), options)
 
 
 def _can_draw(wanted: bool | None) -> bool:
@@ -164,7 +164,7 @@ def _by_title(runs: Mapping[str, RunResult]) -> Mapping[str, RunResult]:
 
     settings = [result.run for result in runs.values()]
     arms = {(run.strategies, run.queue, run.plugins, *sorted(run.parameters.items())) for run in settings}
-    labels = name_runs(settings) if len(arms) == len(runs) else [Path(name).name for name in runs]
+    labels = name_runs([*runs.values()]) if len(arms) == len(runs) else [Path(name).name for name in runs]
     if all(labels) and len(set(labels)) == len(runs):
         return dict(zip(labels, runs.values(), strict=True))
     return runs

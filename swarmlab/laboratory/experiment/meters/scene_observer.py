@@ -71,7 +71,8 @@ class SceneObserver(Meter):
         series = self._tasks.finish(self._end)
         try:
             scene = _limit_length(self._scene())
-            return RunScene(json=msgspec.json.encode(scene).decode(), series=series, opening=scene.start)
+            text, strategy = msgspec.json.encode(scene).decode(), self._cluster.host.strategy.name
+            return RunScene(json=text, series=series, opening=scene.start, strategy=strategy)
         except (api.TooLarge, api.StateError) as error:
             self._refuse(error)
             return RunScene(refusal=str(error))

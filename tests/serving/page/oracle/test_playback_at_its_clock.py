@@ -128,8 +128,9 @@ def run_workload(trace: Mapping[str, Any], strategies: Sequence[str], folder: Pa
         node_names = dict(csv.reader((folder / name / "node_ids.csv").read_text().splitlines()))
         # The log ends with the averages, which can be before a restart delay is over.
         end = json.loads((folder / name / "manifest.json").read_text())["ends"]["averages"]
-        timeline = follow_workload(trace, read_log(folder / name), node_names, name)
-        timelines[name] = [facts for facts in timeline if facts.at <= end]
+        title = name.replace("mine.py:Crowded", "crowded")
+        timeline = follow_workload(trace, read_log(folder / name), node_names, title)
+        timelines[title] = [facts for facts in timeline if facts.at <= end]
     return timelines
 
 
