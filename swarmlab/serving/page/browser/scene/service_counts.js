@@ -1,5 +1,6 @@
 // The services of a scene with their counts in each arm, for the chips below the headline and the list of services.
 
+import { required } from "page/basics/lookup.js";
 import { countOf, formatNumber } from "page/basics/text.js";
 import { compareTroubles } from "page/scene/troubles.js";
 
@@ -25,9 +26,12 @@ export function listServices(view) {
       return { strategy: census.arm.strategy, running: runs, tasks: slots.size, isTroubled: troubled.has(name) };
     });
     if (!counts.some(({ tasks, isTroubled }) => tasks || isTroubled)) return [];
-    const differs =
-      new Set(counts.map(({ running, tasks, isTroubled }) => [running, tasks, isTroubled].join())).size > 1;
-    return { name, counts: differs ? counts : counts.slice(0, 1) };
+    const first = required(counts[0]);
+    const differs = counts.some(
+      (count) =>
+        count.running !== first.running || count.tasks !== first.tasks || count.isTroubled !== first.isTroubled,
+    );
+    return { name, counts: differs ? counts : [first] };
   });
 }
 

@@ -73,17 +73,16 @@ export function compareTroubles(one, other) {
 }
 
 /**
- * Return the first task that the scheduler cannot place, if such tasks are most of those that do not run.
+ * Return the tasks that the scheduler cannot place, if they are most of those that do not run; else none.
  * @param {Census} census
  * @param {string} service
  */
-function findBlockedTask(census, service) {
+function listBlockedTasks(census, service) {
   const { slots, waits, failed, starting } = census.ofService(service);
-  if (!waits) return undefined;
+  if (!waits) return [];
   const tasks = [...slots].map((slot) => required(census.tasks.get(slot)));
   const blocked = tasks.filter(({ kind, why }) => kind === "waits" && !PASSING_WAIT.test(why));
-  if (2 * blocked.length <= waits + failed + starting) return undefined;
-  return blocked.reduce((first, task) => (compareNaturally(task.slot, first.slot) < 0 ? task : first));
+  return 2 * blocked.length > waits + failed + starting ? blocked : [];
 }
 
 /**
@@ -94,7 +93,7 @@ function findBlockedTask(census, service) {
 function nameCause(census, { service, say, slots }) {
   const pause = PAUSES.get(census.service(service)?.update);
   if (pause) return pause;
-  const blocked = findBlockedTask(census, service);
+  const [blocked] = listBlockedTasks(census, service);
   if (blocked) return blocked.why.startsWith("no suitable node") ? "no node fits" : "tasks pending";
   return CAUSES.find(([words]) => words.test(say))?.[1] ?? (slots.length ? "tasks failed" : "tasks missing");
 }
@@ -104,7 +103,7 @@ function nameCause(census, { service, say, slots }) {
  * @param {Census} census
  * @param {Trouble} trouble
  */
-export const isFailing = (census, { service, failures }) => failures > 0 && !findBlockedTask(census, service);
+export const isFailing = (census, { service, failures }) => failures > 0 && !listBlockedTasks(census, service).length;
 
 /**
  * Return what is wrong with a service now, without its name.
@@ -114,7 +113,7 @@ export const isFailing = (census, { service, failures }) => failures > 0 && !fin
  */
 export function describeTrouble(scene, census, { service, say, wanted }) {
   if (wanted === undefined) return say;
-  const blocked = findBlockedTask(census, service);
+  const [blocked] = listBlockedTasks(census, service).sort((a, b) => compareNaturally(a.slot, b.slot));
   const cause = blocked ? `${blocked.slot} is pending: ${describeWait(scene, [blocked])}` : say;
   return `${census.ofService(service).runs} of ${wanted} tasks running; ${cause}`;
 }
