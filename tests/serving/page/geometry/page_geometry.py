@@ -46,6 +46,7 @@ _HELPERS = """
             ...all(".arm").flatMap(findMisplacedTasks),
             ...controls.filter(query => !isVisible(find(query))).map(query => `a control is out of view: ${query}`),
         ]
+        if (!find("#present").hidden && !isVisible(find("#present"))) faults.push("a control is out of view: #present")
         if (boxOf(find("#find")).width < 100) faults.push("the search field is too narrow")
         if (document.documentElement.scrollWidth > innerWidth) faults.push("the page is wider than the window")
         // The clock grows with its digits, in one direction or both.
