@@ -125,7 +125,7 @@ def test_pending_tasks_of_the_map_can_be_opened(browser: Any, tmp_path: Path) ->
     scenario = "nodes: [{name: w, count: 151}]\nservices: {gpu: {replicas: 62, constraints: [node.labels.gpu==yes]}}"
     with open_scenario(browser, tmp_path, scenario) as page:
         page.click(".note button")
-        assert page.inner_text("#details h4").startswith("gpu: no suitable node (")
+        assert page.inner_text("#details h4").startswith("Service gpu: no suitable node (")
         assert page.locator("#details .links > *").all_inner_texts()[-2:] == ["gpu.60", "and 2 more"]
         page.click("#details :text-is('gpu.7')")
         assert (page.inner_text("#details h3"), section(page, "State").inner_text()) == ("gpu.7", "State\n\nPending")

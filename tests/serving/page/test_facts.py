@@ -59,6 +59,20 @@ def test_a_verdict_lasts_as_long_as_its_facts(page: Any, tmp_path: Path) -> None
     ]
 
 
+@pytest.mark.parametrize(("state", "outlines"), [("drained", ["had\ndb.1"]), ("back", [])])
+def test_an_empty_node_has_the_outlines_of_its_last_outage_alone(
+    page: Any, tmp_path: Path, state: str, outlines: list[str]
+) -> None:
+    """A node loses two tasks, gets a label and returns. One task comes back and leaves again, by a drain or a move."""
+    lost = replace(W1, at=10, state="lost")
+    nodes = [W1, W2, lost, replace(lost, at=15, labels={"disk": "new"}), replace(W1, at=20, state="back")]
+    changes = [SlotChange(at=10, slot=slot) for slot in ("db.1", "db.2")]
+    changes += SlotChange(at=30, slot="db.1", to="w1"), SlotChange(at=40, slot="db.1", to="w2")
+    panel = replace(PANEL, start={"w1": ["db.1", "db.2"]}, changes=changes)
+    show(page, tmp_path, Scene(panels=[replace(panel, nodes=[*nodes, replace(W1, at=40, state=state)])], end=60))
+    assert [sorted(read(page, at, ".ghost")) for at in (29, 39, 59)] == [["had\ndb.1", "had\ndb.2"], [], outlines]
+
+
 def test_the_history_of_a_task_has_each_reason_with_its_own_time(page: Any, tmp_path: Path) -> None:
     """A reason of less than a second is left out, and one that only repeats the last."""
     changes = [

@@ -10,7 +10,6 @@ import { CrateLayout, LABELLED_SIDE, NARROW_WIDTH } from "page/pictures/crate_la
 import { createRouteElements, PathRouter } from "page/pictures/crate_paths.js";
 import { progressAt, thinPaths } from "page/pictures/motion.js";
 import { TASK_VERBS } from "page/scene/census.js";
-import { isDown } from "page/scene/scene_view.js";
 import { describeWaitingTasks } from "page/scene/sentences.js";
 import { DROP_SECONDS } from "page/scene/time_scale.js";
 
@@ -267,17 +266,13 @@ export class CratePicture {
   }
 
   /**
-   * Return the spots of the tasks that nodes lost when they last went down, while these nodes are empty.
+   * Return the spots of the tasks that nodes lost when they last went down or were drained, while these nodes are empty.
    * @param {PileSizes} piles
    */
   #lostSpots(piles) {
-    const { isPast } = this.#view;
-    const { arm } = this.#census;
-    const spots = arm.vacated.filter((spot) => {
-      if (!spot.node || !isPast(spot) || piles.get(spot.node) || !this.#census.showsNode(spot.node)) return false;
-      const loss = arm.nodes.get(spot.node)?.findLast((fact) => isPast(fact) && isDown(fact.state));
-      return loss && spot.position >= loss.position;
-    });
+    const census = this.#census;
+    const empty = this.#view.scene.nodes.filter(({ id }) => !piles.get(id) && census.showsNode(id));
+    const spots = empty.flatMap(({ id }) => census.listVacatedSpots(id));
     return [...new Map(spots.map((spot) => [`${spot.node} ${spot.place}`, spot])).values()];
   }
 

@@ -97,8 +97,8 @@ export class Arm {
   changes = [];
   /** @type {Map<Moment, Arrival[]>} The tasks that got a node, or restarted after a failure. */
   arrivals = new Map();
-  /** @type {(Spot & {position: number, slot: string})[]} The spots that tasks left in order to wait. */
-  vacated = [];
+  /** @type {Map<string, (Spot & {position: number, slot: string})[]>} By node: the spots that tasks have left. */
+  vacated = new Map();
   /** @type {{position: number, at: number}[]} When a slot got its first node or was removed. */
   resizes = [];
   /** @type {Map<string, Trouble[]>} By service. */
@@ -206,7 +206,7 @@ export class Arm {
     const track = getOrCreate(this.tracks, slot, () => []);
     const previous = track.at(-1);
     const existed = previous !== undefined && !previous.gone;
-    if (existed) this.#leavePile(previous, position, !node && !gone);
+    if (existed) this.#leavePile(previous, position);
     const pile = gone || !this.#piles ? [] : getOrCreate(this.#piles, node, () => []);
     // A slot that was gone and is used again comes from nowhere.
     const from = track.findLast((stop) => stop.node || stop.gone)?.node ?? null;
@@ -281,13 +281,12 @@ export class Arm {
    * Take a task from its pile, and let those above it drop into the gap.
    * @param {Stop} stop
    * @param {number} position
-   * @param {boolean} willWait
    */
-  #leavePile({ slot, node }, position, willWait) {
+  #leavePile({ slot, node }, position) {
     const pile = this.#piles?.get(node);
     if (!pile) return;
     pile.splice(pile.indexOf(slot), 1);
-    if (willWait && node) this.vacated.push({ position, slot, node, place: pile.length });
+    if (node) getOrCreate(this.vacated, node, () => []).push({ position, slot, node, place: pile.length });
     pile.forEach((other, place) => {
       const track = required(this.tracks.get(other));
       const stop = required(track.at(-1));

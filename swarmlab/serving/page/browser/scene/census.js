@@ -35,6 +35,9 @@ export const TASK_VERBS = Object.freeze({
  * @property {string} [searchText] Set by the first search.
  */
 
+/** The states in which a node gives up its tasks. */
+const EVICTING_STATES = ["lost", "stopped", "drained"];
+
 /** The tasks of a node, a service or a cluster: their slots, their reservations, and how many are of each kind. */
 class Tally {
   /** @type {Set<string>} */
@@ -155,6 +158,23 @@ export class Census {
     while (!withSilence && events[index]?.kind === "silent") index--;
     const event = events[index];
     return event && { ...event, nodes: event.facts.filter(this.#isPast).map((fact) => fact.id) };
+  }
+
+  /**
+   * Return the spots of the tasks that left an empty node when it last went down or was drained. There are none once it
+   * has had a task again.
+   * @param {string} id
+   */
+  listVacatedSpots(id) {
+    const facts = (this.arm.nodes.get(id) ?? []).filter(this.#isPast);
+    const last = facts.findLastIndex(({ state }) => EVICTING_STATES.includes(state));
+    if (last < 0) return [];
+    const lastInUse = facts.findLastIndex(({ state }, index) => index < last && !EVICTING_STATES.includes(state));
+    const begin = required(facts[lastInUse + 1]).position;
+    const end = facts[last + 1]?.position ?? Infinity;
+    const all = this.arm.vacated.get(id) ?? [];
+    const spots = all.slice(bisect(all, ({ position }) => position < begin) + 1, bisect(all, this.#isPast) + 1);
+    return spots.every(({ position }) => position <= end) ? spots : [];
   }
 
   /** @param {string | null} node */
