@@ -12,6 +12,7 @@ from swarmlab.scheduling.facts.node_availability import BOOTING, NOT_ADDED, SWIT
 from swarmlab.scheduling.facts.service_health import is_pod
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON
 from swarmlab.scheduling.rebalancer.state import find_move_of
+from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 
 FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
 #: With more nodes, the reason of a placement does not compare the node with all others.
@@ -29,6 +30,17 @@ _MACHINE_STATES = {SWITCHED_OFF: "asleep", BOOTING: "booting", NOT_ADDED: "absen
 _DOT = "\N{MIDDLE DOT}"
 
 
+class OtherTask(api.Value, frozen=True, kw_only=True):
+    """A further task of a slot that has a node, such as the new one of a move. It reserves there, as in the metrics."""
+
+    node: api.NodeId
+    #: Its reservation, in nano-CPUs and bytes.
+    cpus: int = 0
+    memory: int = 0
+    #: It is to take over. The metrics that count tasks have it in place of the slot's present one.
+    is_next: bool = False
+
+
 class SlotPlace(NamedTuple):
     """The place of a slot."""
 
@@ -42,6 +54,9 @@ class SlotPlace(NamedTuple):
     state: str = ""
     #: The nano-CPUs and bytes that its task reserves.
     reserved: tuple[int, int] = (0, 0)
+    #: As in `SlotChange`.
+    held: str = ""
+    others: tuple[OtherTask, ...] = ()
 
 
 class PlacementChange(NamedTuple):
@@ -93,8 +108,9 @@ class PlacementHistory:
     """Follows the places of all slots of a cluster.
 
     A slot is served by its running task, otherwise by the task that is about to run. While a move is under way, both
-    tasks run for a moment, and the newer one counts. A slot whose task has ended stays in its place until the next task
-    has one. The cost of a commit grows with its changes.
+    tasks run for a moment, and the newer one counts. A slot whose task has failed or stops stays in its place until
+    the next task starts. Each task that the metrics count on a node is there once: for its slot, or among the slot's
+    `others`. The cost of a commit grows with its changes.
 
     Args:
         view: The cluster at the start.
@@ -138,6 +154,9 @@ class PlacementHistory:
                         nodes.append(node.id)
         for node_id in nodes:
             changed |= self._on_node.get(node_id, {})
+            # The tasks of a node that returns reserve there until it reports their end.
+            tasks = self.view.tasks_on(node_id)
+            changed |= {self._slot_names[task.id]: None for task in tasks if task.id in self._slot_names}
         return list(self._settle(changed))
 
     def _update_node(self, node: api.Node, removed: bool) -> bool:
@@ -204,7 +223,7 @@ class PlacementHistory:
             elif (
                 before is None
                 or (before.node, before.state) != (serving.node, serving.state)
-                or before.reserved != self._reservation(slot, serving)
+                or before != self._with_tasks(before, slot, serving)
                 or (not before.node and self._waiting_reason(slot) != before.why)
             ):
                 changes.append((slot, before, serving))
@@ -212,7 +231,7 @@ class PlacementHistory:
         for slot, before, serving in changes:
             place = None
             if serving is not None:
-                place = self._place(slot, before, serving)._replace(reserved=self._reservation(slot, serving))
+                place = self._with_tasks(self._place(slot, before, serving), slot, serving)
             self._move(slot, before, place)
             yield PlacementChange(slot, place, before)
 
@@ -228,7 +247,8 @@ class PlacementHistory:
             return
         self.places[slot] = place
         if place.node:
-            self._exited.pop(slot, None)
+            if not place.held:
+                self._exited.pop(slot, None)
             self._on_node.setdefault(place.node, {})[slot] = None
             self._count[service, place.node] += 1
 
@@ -239,9 +259,7 @@ class PlacementHistory:
         ranked = [
             (task.status.state == api.TaskState.RUNNING, task.meta.created_at or 0, task.id, task)
             for task in wanted or tasks
-            if task.desired_state >= api.TaskState.RUNNING
-            and task.status.state >= api.TaskState.ASSIGNED
-            and self.states.get(task.node_id, "lost") not in ("lost", "stopped")
+            if task.desired_state >= api.TaskState.RUNNING and self._has_node(task)
         ]
         if ranked:
             runs, *_, task = max(ranked)
@@ -255,11 +273,11 @@ class PlacementHistory:
         if before is not None and self.states.get(before.node) == "ready" and not any(t.status.err for t in wanted):
             if before.state == "failed":
                 return _Serving(None, before.node, before.state)
-            if len(tasks) > len(wanted):
-                return _Serving(None, before.node, "stopping")
-            successor = wanted[-1]
-            if before.state in ("stopping", "starting") and successor.status.state >= api.TaskState.ASSIGNED:
-                return _Serving(successor, successor.node_id, "starting")
+            for task in tasks:
+                if task.node_id == before.node and not is_active(task):
+                    return _Serving(task, before.node, "stopping")
+        if self._has_node(successor := wanted[-1]):
+            return _Serving(successor, successor.node_id, "starting")
         return _Serving(None, api.NodeId(""), "")
 
     def _place(self, slot: str, before: SlotPlace | None, serving: _Serving) -> SlotPlace:
@@ -274,12 +292,19 @@ class PlacementHistory:
             return SlotPlace(node, move.reason, moved=True, state=state)
         return SlotPlace(node, self._choice_reason(slot.rpartition(".")[0], node), state=state)
 
-    def _reservation(self, slot: str, serving: _Serving) -> tuple[int, int]:
-        """Return what a slot reserves on its node, or requests while it waits. An ended task reserves nothing."""
-        if serving.task is not None and serving.state != "failed":
-            return read_reservation(serving.task.spec)
-        tasks = reversed(self._tasks.get(slot, {}).values())
-        return next((read_reservation(task.spec) for task in tasks if serving.node in ("", task.node_id)), (0, 0))
+    def _has_node(self, task: api.Task) -> bool:
+        """Return whether a task reserves resources on a node that is not down."""
+        return occupies_node(task) and self.states.get(task.node_id, "lost") not in ("lost", "stopped")
+
+    def _with_tasks(self, place: SlotPlace, slot: str, serving: _Serving) -> SlotPlace:
+        """Return a place with what the slot's tasks reserve, or request while it waits. A failed one has nothing."""
+        tasks = self._tasks.get(slot, {}).values()
+        own = serving.task if serving.node else next(reversed(tasks))
+        reserved = (0, 0) if own is None or serving.state == "failed" else read_reservation(own.spec)
+        is_held = own is not None and serving.state == "starting" and own.desired_state == api.TaskState.READY
+        placed = (task for task in tasks if task is not serving.task and self._has_node(task))
+        others = tuple(_to_other_task(task, serving.task) for task in placed)
+        return place._replace(reserved=reserved, held=self._waiting_reason(slot) if is_held else "", others=others)
 
     def _waiting_reason(self, slot: str) -> str:
         """Return why a slot waits, in the words of `swarmlab explain`."""
@@ -312,6 +337,12 @@ class _Serving(NamedTuple):
     node: api.NodeId
     #: As in `SlotPlace`.
     state: str
+
+
+def _to_other_task(task: api.Task, present: api.Task | None) -> OtherTask:
+    cpus, memory = read_reservation(task.spec)
+    is_next = is_active(task) and (present is None or not _is_older(task, present))
+    return OtherTask(node=task.node_id, cpus=cpus, memory=memory, is_next=is_next)
 
 
 def _is_live(task: api.Task) -> bool:

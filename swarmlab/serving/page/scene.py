@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.serving.page.network_notices import NetworkNotices
+from swarmlab.serving.page.placement_history import OtherTask
 from swarmlab.serving.page.service_troubles import ServiceTrouble
 from swarmlab.serving.page.waiting_moves import WaitingMoves
 
@@ -83,7 +84,10 @@ class SlotChange(api.Value, frozen=True, kw_only=True):
     #: The reservation of its task, in nano-CPUs and bytes.
     cpus: int = 0
     memory: int = 0
-    #: It keeps its place; only its state, its reservation or the reason why it waits is another one.
+    #: Why its task has a node, but may not start yet.
+    held: str = ""
+    others: tuple[OtherTask, ...] = ()
+    #: It keeps its place, and only its tasks or the reason why it waits differ.
     stays: bool = False
     #: Its last task has failed, and the next one takes over.
     restarts: bool = False
@@ -247,7 +251,7 @@ def forget_before(panel: StrategyPanel, first: float) -> StrategyPanel:
 
 
 def with_start(panel: StrategyPanel, places: Iterable[SlotChange], first: float) -> StrategyPanel:
-    """Return a panel that begins at second `first` with these places. A slot without a node becomes a change."""
+    """Return a panel that begins at second `first` with these places. What else a slot has becomes a change."""
     start: dict[api.NodeId, list[str]] = {}
     states: dict[str, list[str]] = {}
     reservations, waiting = {}, []
@@ -260,6 +264,8 @@ def with_start(panel: StrategyPanel, places: Iterable[SlotChange], first: float)
             states.setdefault(place.state, []).append(place.slot)
         if place.cpus or place.memory:
             reservations[place.slot] = place.cpus, place.memory
+        if place.held or place.others:
+            waiting.append(replace(place, at=first, stays=True, restarts=False))
     return replace(panel, start=start, states=states, reservations=reservations, changes=(*waiting, *panel.changes))
 
 

@@ -314,6 +314,8 @@ def _to_change(at: float, change: PlacementChange) -> SlotChange:
         state=place.state,
         cpus=place.reserved[0],
         memory=place.reserved[1],
+        held=place.held,
+        others=place.others,
         stays=change.stays,
         restarts=had_failed and not (change.stays and place.state == "failed"),
     )

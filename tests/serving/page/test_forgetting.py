@@ -37,7 +37,7 @@ def test_the_end_stays_the_same(name: str) -> None:
     for first in sorted({change.at for change in panel.changes}):
         later = forget_before(panel, first)
         assert _end(later) == end
-        assert all(change.at > first or change.to is None for change in later.changes)
+        assert all(change.at > first or change.to is None or change.held or change.others for change in later.changes)
 
 
 def test_the_half_that_is_kept_counts_for_the_length(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -68,6 +68,7 @@ def test_a_node_stops_and_starts(cluster: LiveCluster, url: str) -> None:
         cluster.ok("node", "stop", "w3")
         page.wait_for_selector("h1:text-is('Node w3 was stopped.')")
         wait_until(lambda: node_of(page, "rebalance", lost) in ("w1", "w2"), lambda: page.inner_text("main"))
+        page.wait_for_selector(f"[aria-label='strategy rebalance'] [data-task='{lost}'][data-kind=runs]")
         cluster.ok("node", "start", "w3")
         page.wait_for_selector("h2:has-text('1 task has moved back.')")
         # The shadow strategy has a cluster of its own, with the same nodes. It moves nothing.

@@ -102,12 +102,11 @@ def test_squares(story, browser, tmp_path):
         verdicts = [page.inner_text(f'[aria-label="strategy {strategy}"] h2') for strategy in STORY_STRATEGIES]
     assert [verdict.split("\n")[-1] for verdict in verdicts] == ["It stays empty.", "2 tasks have moved back."]
     at_home = dict.fromkeys(MOVED, "w4")
-    waiting = dict.fromkeys(MOVED, "")
     elsewhere = {"web.4": "w2", "api.2": "w3", "api.6": "w1"}
     assert seen == [
         ["10 tasks running on 4 nodes.", at_home, at_home],
         ["Node w4 stops answering.", at_home, at_home],
-        ["Node w4 is lost.", waiting, waiting],
+        ["Node w4 is lost.", elsewhere, elsewhere],  # They have their nodes during the restart delay.
         ["Node w4 is lost.", elsewhere, elsewhere],
         ["Node w4 died and came back.", elsewhere, elsewhere],
         ["Node w4 died and came back.", elsewhere, {**elsewhere, "web.4": "w4", "api.6": "w4"}],

@@ -81,6 +81,8 @@ class _WorkloadRun:
         self._stopped_at: dict[str, int] = {}
         #: {node: the tasks that it had accepted when it stopped}
         self._interrupted: dict[str, list[_Task]] = {}
+        #: {node: the reservations of the tasks that were lost with it}. They hold until it reports again.
+        self._unreported: dict[str, list[Resources]] = defaultdict(list)
         self._failures: dict[str, tuple[tuple[str, str], ...]] = {}
         self._reservations = {kind["name"]: Resources(kind["cpus"], kind["memory"]) for kind in trace["kinds"]}
         first_events = {event["machine"]: event["event"] for event in reversed(trace["events"])}
@@ -134,6 +136,7 @@ class _WorkloadRun:
 
     def _report(self, node: str, unnoticed: list[_Task]) -> None:
         """The tasks that ran have failed. After a short outage, they are replaced only now, and new ones start."""
+        self._unreported.pop(node, None)
         for task in self._interrupted.pop(node, []):
             self._failures[task.service] = (*self._failures.get(task.service, ()), ("", "the machine stopped"))
         self._displace([task for task in self._tasks_on(node) if task in unnoticed], failed_on=node)
@@ -152,6 +155,8 @@ class _WorkloadRun:
     def _displace(self, tasks: list[_Task], failed_on: str = "", lost_on: str = "") -> None:
         """The lifetime of a replica goes on. Any other task runs again for the rest of it."""
         for task in tasks:
+            if lost_on:
+                self._unreported[lost_on].append(task.reservation)
             if task.has_ended:
                 self._tasks.remove(task)
                 continue
@@ -240,5 +245,7 @@ class _WorkloadRun:
             reserved[task.node].append(task.reservation)
         for service, node in self._moves.values():
             reserved[node].append(self._reservations[service])
+        for node, reservations in self._unreported.items():
+            reserved[node] += reservations if self._nodes[node].status == "ready" else []
         nodes, failures = dict(self._nodes), dict(self._failures)
         return TrueFacts(self._now, self._strategy, nodes, tuple(slots), dict(reserved), failures)

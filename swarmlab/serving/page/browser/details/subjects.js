@@ -152,7 +152,9 @@ function describeTaskState(scene, task) {
   if (!task.stop.node) return "Pending";
   const node = scene.nodeName(task.stop.node);
   if (task.kind === "unknown") return `Unknown: ${node} does not answer`;
-  return `${capitalize(TASK_VERBS[task.kind])} on ${node}`;
+  const state = `${capitalize(TASK_VERBS[task.kind])} on ${node}${task.held && `: ${task.held}`}`;
+  const nodes = task.others.map((other) => scene.nodeName(other.node));
+  return nodes.length ? `${state}; another of its tasks reserves resources on ${nodes.join(" and ")}` : state;
 }
 
 /**

@@ -9,6 +9,7 @@ import { Crate, Square, SquareLabels } from "page/pictures/crate_elements.js";
 import { CrateLayout, LABELLED_SIDE, NARROW_WIDTH } from "page/pictures/crate_layout.js";
 import { createRouteElements, PathRouter } from "page/pictures/crate_paths.js";
 import { progressAt, thinPaths } from "page/pictures/motion.js";
+import { listNextNodes } from "page/scene/arm.js";
 import { TASK_VERBS } from "page/scene/census.js";
 import { describeWaitingTasks } from "page/scene/sentences.js";
 import { DROP_SECONDS } from "page/scene/time_scale.js";
@@ -34,6 +35,7 @@ import { DROP_SECONDS } from "page/scene/time_scale.js";
  */
 /**
  * @typedef {object} Ghost The outline of a square.
+ * @property {string} [nextOf] The slot whose next task it is.
  * @property {Spot} spot
  * @property {string} text
  * @property {string} [service] That of a task that a forecast adds.
@@ -253,7 +255,9 @@ export class CratePicture {
   #findGhosts({ layout, piles, preview }, tasks) {
     const labels = required(this.#labels);
     const leaving = tasks.filter(({ slot }) => preview?.spots.has(slot));
-    const lost = layout.grid.side < LABELLED_SIDE ? [] : this.#lostSpots(piles);
+    const next = preview ? [] : this.#findNextTasks(piles, tasks);
+    const vacated = layout.grid.side < LABELLED_SIDE ? [] : this.#lostSpots(piles);
+    const lost = vacated.filter(({ node }) => !next.some(({ spot }) => spot.node === node));
     return [
       ...leaving.map(({ slot }) => ({
         spot: this.#lastStops(slot).current,
@@ -262,11 +266,30 @@ export class CratePicture {
       })),
       ...lost.map((spot) => ({ spot, text: `had\n${labels.ofGhost(spot.slot)}` })),
       ...(preview?.added ?? []).map((spot) => ({ spot, text: "+1", service: spot.service })),
+      ...next,
     ];
   }
 
   /**
-   * Return the spots of the tasks that nodes lost when they last went down or were drained, while these nodes are empty.
+   * Return an outline on top of a pile for each task that is to take over a slot, as after a failure or in a move.
+   * @param {PileSizes} piles
+   * @param {Task[]} tasks
+   * @returns {Ghost[]}
+   */
+  #findNextTasks(piles, tasks) {
+    const labels = required(this.#labels);
+    const heights = new Map(piles);
+    return tasks.flatMap(({ slot, others }) =>
+      listNextNodes(others).map((node) => {
+        const place = heights.get(node) ?? 0;
+        heights.set(node, place + 1);
+        return { spot: { node, place }, text: `next\n${labels.ofGhost(slot)}`, nextOf: slot };
+      }),
+    );
+  }
+
+  /**
+   * Return the spots of the tasks that nodes lost in their last outage or drain, while these nodes are empty.
    * @param {PileSizes} piles
    */
   #lostSpots(piles) {
@@ -281,15 +304,17 @@ export class CratePicture {
    * @param {Ghost[]} ghosts
    */
   #drawGhosts({ layout, piles }, ghosts) {
-    const looks = ghosts.map(({ spot, text, service = "", leaving }) => ({
+    const looks = ghosts.map(({ spot, text, service = "", leaving, nextOf }) => ({
       className: service ? "ghost new" : "ghost",
       style: `transform:${toTranslation(layout.cornerOf(spot, piles))};${this.#view.scene.styleOf(service)}`,
       text: service || layout.grid.side >= LABELLED_SIDE ? text : "",
       leaving,
+      nextOf,
     }));
     this.#ghosts.update(looks, () =>
-      looks.map(({ text, leaving, ...properties }) => {
+      looks.map(({ text, leaving, nextOf, ...properties }) => {
         const ghost = createElement("div", properties, text && createElement("span", {}, text));
+        if (nextOf) ghost.dataset.next = nextOf;
         if (leaving) this.#standInFor(leaving, ghost);
         return ghost;
       }),

@@ -8,7 +8,7 @@ import { describeControlChange, describeTurn, describeUpdate, kindOfChange } fro
 import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scale.js";
 
 /** @import { ControlStatus, PageNode, PageService, ServiceTrouble } from "page/scene/messages.js" */
-/** @import { SlotChange, SlotState } from "page/scene/messages.js" */
+/** @import { OtherTask, SlotChange, SlotState } from "page/scene/messages.js" */
 /** @import { Moment } from "page/scene/time_scale.js" */
 
 /**
@@ -40,6 +40,8 @@ import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scal
  * @property {number | null} foundAt The second of a reason that is not kept up to date.
  * @property {number} cpus
  * @property {number} memory
+ * @property {string} held Why the task has a node, but may not start yet.
+ * @property {OtherTask[]} others
  */
 /** @typedef {Spot & Journey & Condition} Stop */
 /** @typedef {Partial<Stop> & {slot: string, position: number, restarts?: boolean}} Arrival */
@@ -68,15 +70,16 @@ const MOST_DROPS = 200_000;
 export const serviceOf = (slot) => slot.slice(0, slot.lastIndexOf("."));
 
 /** @type {(change: SlotChange, position: number) => Condition} */
-const toCondition = ({ at, state = "", why = "", is_dated = false, cpus = 0, memory = 0 }, position) => ({
-  at,
-  position,
-  state,
-  why,
-  foundAt: is_dated ? at : null,
-  cpus,
-  memory,
-});
+const toCondition = (change, position) => {
+  const { at, state = "", why = "", is_dated = false, cpus = 0, memory = 0, held = "", others = [] } = change;
+  return { at, position, state, why, foundAt: is_dated ? at : null, cpus, memory, held, others };
+};
+
+/**
+ * Return the nodes of the tasks that are to take over a slot.
+ * @param {OtherTask[]} others
+ */
+export const listNextNodes = (others) => others.filter((other) => other.is_next).map((other) => other.node);
 
 export class Arm {
   /** @type {Map<string, Stop[]>} By slot. */
@@ -116,6 +119,8 @@ export class Arm {
   /** @type {string[]} */
   #changedSlots = [];
   #drops = 0;
+  /** @type {Map<string, string[]>} By slot: `listNextNodes` at the end, unless it is empty. */
+  #nextNodes = new Map();
   #mostDrops;
   /** @type {Map<string | null, string[]> | null} The slots on each node at the end. A map draws no piles. */
   #piles;
@@ -234,7 +239,7 @@ export class Arm {
     this.longestDelay = Math.max(this.longestDelay, delay);
     this.largestSize = Math.max(this.largestSize, this.size);
     if (existed && previous.node) getOrCreate(this.departures, previous.node, () => []).push(stop);
-    if (node) this.highestPile = Math.max(this.highestPile, pile.length);
+    this.#makeRoom(change);
     this.#changedSlots.push(slot);
     if (position >= 0) {
       if ((isFirst && node) || gone) this.resizes.push({ position, at });
@@ -251,6 +256,7 @@ export class Arm {
   addCondition(change, position) {
     const { slot } = change;
     required(this.tracks.get(slot)?.at(-1)).conditions.push(toCondition(change, position));
+    this.#makeRoom(change);
     this.#changedSlots.push(slot);
     this.#insertChange({ position, slot });
   }
@@ -270,6 +276,22 @@ export class Arm {
     troubles.push(trouble);
     this.#addFactPosition(position);
     if (Boolean(previous?.say) !== Boolean(say)) this.events.push({ position, at, ...describeTurn(trouble, removed) });
+  }
+
+  /**
+   * Raise `highestPile` for the tasks of a slot. Its next task lies on top of a pile.
+   * @param {SlotChange} change
+   */
+  #makeRoom({ slot, to, others = [] }) {
+    if (!this.#piles) return;
+    const nodes = listNextNodes(others);
+    if (nodes.length) this.#nextNodes.set(slot, nodes);
+    else this.#nextNodes.delete(slot);
+    const allNodes = [...this.#nextNodes.values()].flat();
+    for (const node of to ? [to, ...nodes] : nodes) {
+      const onTop = allNodes.filter((other) => other === node).length;
+      this.highestPile = Math.max(this.highestPile, (this.#piles.get(node)?.length ?? 0) + onTop);
+    }
   }
 
   /** @param {number} position */

@@ -30,6 +30,8 @@ export const TASK_VERBS = Object.freeze({
  * @property {Stop["foundAt"]} foundAt
  * @property {number} cpus
  * @property {number} memory
+ * @property {Stop["held"]} held
+ * @property {Stop["others"]} others They reserve on their nodes too.
  * @property {keyof typeof TASK_VERBS} kind
  * @property {boolean} matches Whether the filter selects it; false without a filter.
  * @property {string} [searchText] Set by the first search.
@@ -275,12 +277,24 @@ export class Census {
       this.tasks.delete(slot);
       return;
     }
-    const { state, why, foundAt, cpus, memory } = this.#findCurrent(stop.conditions) ?? stop;
+    const { state, why, foundAt, cpus, memory, held, others } = this.#findCurrent(stop.conditions) ?? stop;
     const lastKnown = stop.node ? state || "runs" : "waits";
     const kind = this.#isSilent(stop.node) ? "unknown" : lastKnown;
     const service = this.#scene.service(serviceOf(slot));
     /** @type {Task} */
-    const task = { slot, stop, service, why: stop.node ? stop.why : why, foundAt, cpus, memory, kind, matches: false };
+    const task = {
+      slot,
+      stop,
+      service,
+      why: stop.node ? stop.why : why,
+      foundAt,
+      cpus,
+      memory,
+      held,
+      others,
+      kind,
+      matches: false,
+    };
     task.matches = Boolean(this.#filter?.(task, this));
     this.tasks.set(slot, task);
     this.#addToTallies(task, 1);
@@ -298,6 +312,11 @@ export class Census {
       tally.memory += sign * task.memory;
       tally[task.kind] += sign;
       if (task.matches) tally.matching += sign;
+    }
+    for (const { node, cpus = 0, memory = 0 } of task.others) {
+      const tally = getOrCreate(this.byNode, node, () => new Tally());
+      tally.cpus += sign * cpus;
+      tally.memory += sign * memory;
     }
     if (!this.ofService(task.service.name).slots.size) this.#byService.delete(task.service.name);
   }

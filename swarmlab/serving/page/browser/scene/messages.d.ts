@@ -36,6 +36,14 @@ export interface ControlStatus {
 /** The state of a slot's task; empty: it runs. */
 export type SlotState = "" | "starting" | "stopping" | "failed";
 
+/** A further task of a slot that has a node. */
+export interface OtherTask {
+  node: string;
+  cpus?: number;
+  memory?: number;
+  is_next?: boolean;
+}
+
 export interface SlotChange {
   at: number;
   slot: string;
@@ -46,6 +54,8 @@ export interface SlotChange {
   state?: SlotState;
   cpus?: number;
   memory?: number;
+  held?: string;
+  others?: OtherTask[];
   stays?: boolean;
   restarts?: boolean;
   gone?: boolean;
