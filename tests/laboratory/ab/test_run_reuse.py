@@ -189,6 +189,18 @@ def test_another_machine_reuses_only_confirmed_runs(source, monkeypatch):
     assert start_process([1, 2, 3]).reused == 2
 
 
+def test_a_run_is_confirmed_while_the_next_one_runs(source, monkeypatch):
+    first, shares = start_process([1]), []
+    first.on_progress = shares.append
+    monkeypatch.setattr(run_reuse, "MIN_CHECK_SECONDS", 0)
+    first._backend.on_progress(0.25)
+    with monkeypatch.context() as patch:
+        patch.setattr(run_reuse, "is_installation_unchanged", lambda: pytest.fail("no run needs a check"))
+        first._backend.on_progress(0.5)
+    monkeypatch.setattr("platform.node", lambda: "another")
+    assert (start_process([1]).reused, shares) == (1, [0.25, 0.5])
+
+
 def test_the_source_files_are_checked_at_the_start_and_the_end(source, monkeypatch):
     checked = []
     monkeypatch.setattr(run_keys, "has_changed_since_import", checked.append)

@@ -69,7 +69,7 @@ class ReusingBackend[R](Backend[R]):
         self._own = RunStore(settings.directory / OWN_STORE, settings.say, stamp=stamp) if settings.directory else None
         self._cleanup = ExitStack()
         self._backend = create_backend()
-        self._backend.on_progress = lambda shares: self.on_progress(shares)
+        self._backend.on_progress = self._forward_progress
         self._backend.on_finish = self._save
         try:
             self._set_earlier_runs_aside()
@@ -135,7 +135,7 @@ class ReusingBackend[R](Backend[R]):
     def close(self) -> None:
         with self._cleanup:
             self._backend.close()
-        if any(store.unconfirmed for store in self._list_stores()):
+        if self._has_unconfirmed_runs():
             self._check_installation()
         if self._cache is not None:
             self._cache.trim()
@@ -152,6 +152,18 @@ class ReusingBackend[R](Backend[R]):
 
     def _list_stores(self) -> list[RunStore]:
         return [store for store in (self._own, self._cache) if store is not None]
+
+    def _has_unconfirmed_runs(self) -> bool:
+        return any(store.unconfirmed for store in self._list_stores())
+
+    def _forward_progress(self, shares: float) -> None:
+        # The next run may end hours later. After a kill, only this machine would find the unconfirmed runs.
+        self._confirm_if_due()
+        self.on_progress(shares)
+
+    def _confirm_if_due(self) -> None:
+        if self._has_unconfirmed_runs() and time.monotonic() - self._checked_at >= MIN_CHECK_SECONDS:
+            self._check_installation()
 
     def _check_installation(self) -> None:
         """Confirm the new runs in the stores; or discard them and stop storing, if swarmlab's files have changed."""
@@ -194,8 +206,7 @@ class ReusingBackend[R](Backend[R]):
         self._save_own(key, result)
         if self._cache and self._is_cacheable(job):
             self._cache.save(key, result)
-        if time.monotonic() - self._checked_at >= MIN_CHECK_SECONDS:
-            self._check_installation()
+        self._confirm_if_due()
 
     def _save_own(self, key: str, result: R) -> None:
         if self._own is not None:
