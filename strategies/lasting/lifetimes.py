@@ -54,7 +54,7 @@ class _TaskClasses(NamedTuple):
 
 
 class _AgeCounts:
-    """What is known of each size, or of each service. The last row is for one without any tasks."""
+    """Tasks by age class, with a row for each size or each service. The last row is for one without any tasks."""
 
     def __init__(self, keys: Iterable[Hashable], history: Mapping[Any, RunTimes]) -> None:
         #: {size or name of a service: its row}

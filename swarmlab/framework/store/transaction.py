@@ -417,9 +417,11 @@ def diff_snapshots(before: Snapshot, after: Snapshot) -> tuple[api.Change, ...]:
         if old is new:
             continue
         old, new = old.content(), new.content()
-        # Snapshots share most objects. These are skipped without a step of Python for each.
-        others = compress(new, map(is_not, map(old.get, new), new.values()))
-        for key in sorted(chain(others, filterfalse(new.__contains__, old))):
+        # Snapshots share most objects. These iterators skip them in C, which is faster than a loop.
+        is_written = map(is_not, map(old.get, new), new.values())
+        written = compress(new, is_written)
+        removed = filterfalse(new.__contains__, old)
+        for key in sorted(chain(written, removed)):
             was, now = old.get(key), new.get(key)
             if was is None:
                 changes.append(api.Change(api.ChangeKind.CREATED, now))

@@ -19,7 +19,7 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_nod
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeRows
 from swarmlab.scheduling.scheduler.columns.task_counts import MOST_TOUCHED
 
-#: All rows are written anew, which drops the unused ones, when they exceed twice the tasks of last time by so many.
+#: A `RowStore` may grow to twice the number of tasks at its creation, plus so many rows. Then it is rebuilt.
 MAX_SPARE_ROWS = 1000
 
 
@@ -144,7 +144,7 @@ class TaskRows:
 
 
 class TaskRowTracker:
-    """Keeps the rows of the latest version that a view has read. Until then, it does nothing."""
+    """Caches the rows of the version that a view has read last. It follows commits only after a first read."""
 
     def __init__(self) -> None:
         #: The tasks that have changed since the last read; None if the next read needs all tasks.

@@ -93,9 +93,9 @@ class BranchTaskTable(TaskTable):
 
 
 def to_distinct[T](codes: Ints, values: Sequence[T]) -> tuple[Ints, tuple[T, ...]]:
-    """Return an index for each code, and the values in use. The order of the codes depends on earlier versions.
+    """Return the index of each code's value among the distinct values, and those values, in the order of first use.
 
-    So the values are in the order of their first use.
+    The codes themselves depend on which earlier versions were read, so no result may follow their order.
     """
     first = np.full(len(values), len(codes))
     np.minimum.at(first, codes, np.arange(len(codes)))
@@ -131,17 +131,17 @@ class TaskTables:
         if last is None:
             return self._root_table
         changes: list[TaskChange] = []
-        known: TaskChange | None = last
-        while known is not None and known not in self._branches:
-            changes.append(known)
-            known = known.before
-        rows = self._root if known is None else self._remember(known, self._branches.pop(known))
+        ancestor: TaskChange | None = last
+        while ancestor is not None and ancestor not in self._branches:
+            changes.append(ancestor)
+            ancestor = ancestor.before
+        rows = self._root if ancestor is None else self._cache_rows(ancestor, self._branches.pop(ancestor))
         rows = rows.copy()
         for change in reversed(changes):
             self._apply(rows, change)
-        return BranchTaskTable(self._base, self._remember(last, rows))
+        return BranchTaskTable(self._base, self._cache_rows(last, rows))
 
-    def _remember(self, last: TaskChange, rows: TaskRows) -> TaskRows:
+    def _cache_rows(self, last: TaskChange, rows: TaskRows) -> TaskRows:
         self._branches[last] = rows
         if len(self._branches) > MAX_BRANCHES:
             del self._branches[next(iter(self._branches))]
