@@ -189,9 +189,12 @@ class LocalSearch:
                 swaps = self._pair_extremes(heights(state.load), rng)
             else:
                 swaps = listed or self._sample_swaps(*self._draw_nodes(size, rng, bool(heights)), rng, only_moves)
-            swaps, prices, _ = self._price(swaps, starts_first)
+            # Few swaps gain, so only those are checked against the hard rules.
+            swaps, prices, _ = self._price(swaps, starts_first, checks_hard_rules=False)
             # A sample always finds some tiny gain for a task that moves anyway.
             order = (prices < (-state.problem.price / 2 if heights and not listed else 0)).nonzero()[0]
+            if state.rules:
+                order = order[np.isfinite(state.rules.price_swaps(swaps.select(order))[0])]
             order = order[prices[order].argsort(kind="stable")]
             if refused:
                 order = order[[tuple(each) not in refused for each in np.transpose(swaps.select(order)).tolist()]]
@@ -492,7 +495,9 @@ class LocalSearch:
         targets[::2] = draw_places(self._draw_tasks(draw_places(sent[::2]), rng))
         return TaskSwaps(sources, sent, targets, self._draw_tasks(targets, rng, 2.0))
 
-    def _price(self, swaps: TaskSwaps, starts_first: bool = False) -> tuple[TaskSwaps, Floats, Floats]:
+    def _price(
+        self, swaps: TaskSwaps, starts_first: bool = False, *, checks_hard_rules: bool = True
+    ) -> tuple[TaskSwaps, Floats, Floats]:
         """Return the swaps that fit, what each adds to the cost, and the new costs of its source and its target."""
         state, left = self.state, self.state.free - self.state.used
         self.steps -= 1 + len(swaps.source) / STEP
@@ -503,7 +508,7 @@ class LocalSearch:
             fits &= (sent <= there).all(axis=0) | (returned <= here).all(axis=0)
         swaps = swaps.select((fits & state.allows(swaps)).nonzero()[0])
         self._pay_rules(swaps)
-        above, prices = state.price_swaps(swaps)
+        above, prices = state.price_swaps(swaps, checks_hard_rules=checks_hard_rules)
         nodes = np.concatenate((swaps.source, swaps.target))
         costs = state.costs_after(
             nodes, np.concatenate((swaps.sent, swaps.returned)), np.concatenate((swaps.returned, swaps.sent))

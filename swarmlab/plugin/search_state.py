@@ -88,6 +88,21 @@ def _join_tiers(costs: Mapping[int, Floats]) -> list[tuple[int, Floats]]:
     return [(int(tier <= _OBJECTIVE), _with_column(each * max(_to_factors(tier)))) for tier, each in costs.items()]
 
 
+class _RulesByGroup:
+    """The rules of each group, from a matrix with a row for each group and a column for each rule."""
+
+    def __init__(self, applies: Flags) -> None:
+        groups, self._rules = applies.nonzero()
+        #: Number of rules of each group.
+        self.degree = np.bincount(groups, minlength=len(applies))
+        self._first = self.degree.cumsum() - self.degree
+
+    def find(self, groups: Ints) -> tuple[Ints, Ints]:
+        """Return the index in `groups`, and the rule, for each rule of each of these groups."""
+        which, entries = expand_ranges(self._first[groups], self.degree[groups])
+        return which, self._rules[entries]
+
+
 class RuleCounters:
     """The counters of all `DomainRule`s, in one array."""
 
@@ -111,26 +126,26 @@ class RuleCounters:
         for at, (rule, span) in enumerate(zip(rules, self._spans, strict=True)):
             self.counters[0, span], self.counters[1, span] = rule.bound_base, rule.counted_base
             adds[0, list(rule.bound), at] = adds[1, list(rule.counted), at] = 1
-        groups, self._rules_of = np.nonzero(adds[0] | adds[1])
         self._adds = adds.reshape(2, -1)
+        self._is_hard = np.array([rule.tier is None for rule in rules], np.bool_)
+        applies = (adds[0] | adds[1]) > 0
+        self._all_rules = _RulesByGroup(applies)
+        self._soft_rules = _RulesByGroup(applies & ~self._is_hard)
         #: Number of rules of each group.
-        self.degree = np.bincount(groups, minlength=width)
-        self._first = self.degree.cumsum() - self.degree
+        self.degree = self._all_rules.degree
         for rule in rules:
             if rule.form not in _FORMULAS:
                 raise ValueError(f"a rule has the form {rule.form!r}, wanted one of {', '.join(_FORMULAS)}")
         forms = np.array([rule.form for rule in rules])
         #: {form that some rule has: which rules have it}
         self._forms = {form: forms == form for form in _FORMULAS if form in forms}
-        self._is_hard = np.array([rule.tier is None for rule in rules], np.bool_)
-        self._factors = np.array([np.multiply(_to_factors(rule.tier), rule.weight) for rule in rules]).T
+        self._factors = np.array([_to_factors(rule.tier) for rule in rules]).T * [rule.weight for rule in rules]
         #: Whether a rule joins several nodes.
         self.is_wide = len(tables) > 1
 
     def find(self, nodes: Ints, groups: Ints) -> tuple[Ints, Ints, Ints]:
         """Return the index of the task, the rule and the counter, for each rule of each of these tasks."""
-        which, entries = expand_ranges(self._first[groups], self.degree[groups])
-        rules = self._rules_of[entries]
+        which, rules = self._all_rules.find(groups)
         return which, rules, self._to_counters(rules, nodes[which])
 
     def add(self, nodes: Ints, groups: Ints, sign: int) -> None:
@@ -145,12 +160,16 @@ class RuleCounters:
         changes = self._change(rules, self._read(at), self._to_amounts(groups[which], rules))
         return self._to_sums(which, rules, changes, len(nodes))
 
-    def price_swaps(self, swaps: TaskSwaps) -> Floats:
-        """Return the same for swaps."""
+    def price_swaps(self, swaps: TaskSwaps, *, checks_hard_rules: bool = True) -> Floats:
+        """Return the same for swaps. Without `checks_hard_rules`, no sum is infinite."""
         count = len(swaps.source)
-        which, rules, here = self.find(np.tile(swaps.source, 2), np.concatenate((swaps.sent, swaps.returned)))
+        by_group = self._all_rules if checks_hard_rules else self._soft_rules
+        which, rules = by_group.find(np.concatenate((swaps.sent, swaps.returned)))
+        if not len(rules):
+            return np.zeros((2, count))
         is_second, which = which >= count, which % count
-        there, sent = self._to_counters(rules, swaps.target[which]), self._to_amounts(swaps.sent[which], rules)
+        here, there = self._to_counters(rules, swaps.source[which]), self._to_counters(rules, swaps.target[which])
+        sent = self._to_amounts(swaps.sent[which], rules)
         # A rule of both groups counts once.
         applies = (here != there) & ~(is_second & sent.any(axis=0))
         amounts = (sent - self._to_amounts(swaps.returned[which], rules)) * applies
@@ -332,9 +351,14 @@ class LocalSearchState:
                 allowed &= (self._scores[1].take(new) >= self._scores[0].take(old)) | levels
         return allowed
 
-    def price_swaps(self, swaps: TaskSwaps) -> Floats:
-        """Return what each swap adds above the objective, and up to it, without the costs of the nodes."""
-        sums = self.rules.price_swaps(swaps) if self.rules else np.zeros((2, len(swaps.source)))
+    def price_swaps(self, swaps: TaskSwaps, *, checks_hard_rules: bool = True) -> Floats:
+        """Return what each swap adds above the objective, and up to it, without the costs of the nodes.
+
+        With `checks_hard_rules`, the first is infinite if the swap breaks a hard rule.
+        """
+        sums = np.zeros((2, len(swaps.source)))
+        if self.rules:
+            sums += self.rules.price_swaps(swaps, checks_hard_rules=checks_hard_rules)
         for group, old, new in self._to_moves(swaps):
             here, there = self.counts.take(old), self.counts.take(new)
             for row, costs in self._linear:

@@ -43,6 +43,29 @@ def test_a_callback_always_gets_a_task_to_send(seed):
     assert search.best.sum(axis=1).tolist() == [0, 0] + [3] * 10
 
 
+def test_a_descent_checks_hard_rules_only_for_swaps_that_gain(monkeypatch):
+    """The task on n0 costs least on n1, which a hard rule forbids. Of the other nodes, only n2 is a gain."""
+    view = SchedulerHarness([a_node(f"n{at}") for at in range(6)], a_service("web", 1)).seen()
+    problem = SearchProblem.of([view.group_of("web", 1)], view)
+    problem.linear[SearchProblem.OBJECTIVE] = np.array([[3.0], [1.0], [2.0], [4.0], [4.0], [4.0]])
+    problem.rules.append(DomainRule("over", None, [], [0], 1, np.array([-1, 0, -1, -1, -1, -1])))
+    search = LocalSearch(problem, np.eye(6, 1, dtype=np.int32), steps=100)
+    price_swaps, checked = search.state.rules.price_swaps, set()
+
+    def record(swaps, *, checks_hard_rules=True):
+        sums = price_swaps(swaps, checks_hard_rules=checks_hard_rules)
+        if checks_hard_rules:
+            checked.update(swaps.target.tolist())
+        else:
+            assert np.isfinite(sums).all()
+        return sums
+
+    monkeypatch.setattr(search.state.rules, "price_swaps", record)
+    search.finish(search.descend())
+    assert search.best[:, 0].tolist() == [0, 0, 1, 0, 0, 0]
+    assert checked == {1, 2}
+
+
 def test_a_rule_with_an_unknown_form_is_refused():
     with pytest.raises(ValueError, match="the form 'squared', wanted one of over, beside, few, square, together"):
         RuleCounters([DomainRule("squared", None, [], [0], 0, 0)], nodes=2, width=2)
