@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Counts, Flags, Floats, Ints, Trigger
+from swarmlab.plugin import ClusterView, Counts, Flags, Floats, Group, Ints, Trigger
 
 from .guest_load import GuestLoad, list_node_bound, shrink_sizes
 from .leveling import list_domain_codes
@@ -50,7 +50,7 @@ class _MovableTasks(NamedTuple):
 
 
 class _Heights(NamedTuple):
-    """The load of each node after one task has left it, and after one has arrived."""
+    """The load of each node after one task has left it, and after one has arrived. Each service is a row."""
 
     as_source: Floats
     as_target: Floats
@@ -132,39 +132,57 @@ def _find_movable(view: ClusterView, load: _ComparedLoad, targets: LoadTargets, 
     needs = np.array([load.model.need(group) for group in groups])
     counts = np.array([nodes.tasks_of(service) * nodes.ready for service in accepting])
     gains = np.zeros(counts.shape, np.bool_)
-    for row, group in enumerate(groups):
-        heights = _find_heights(needs[row], shares, load.sizes, part)
-        for inside, sources in _list_sources(list_domain_codes(group, view), counts[row]):
-            gains[row] |= inside & _find_gains(heights, counts[row], sources)
+    for rows in _group_by_preferences(groups, view):
+        heights = _find_heights(needs[rows], shares, load.sizes, part)
+        for inside, sources in _list_sources(list_domain_codes(groups[rows[0]], view), counts[rows]):
+            gains[rows] |= inside & _find_gains(heights, counts[rows], sources)
     return _MovableTasks(needs, counts, (gains & [*accepting.values()]) * counts.sum(axis=1, keepdims=True))
 
 
+def _group_by_preferences(groups: Sequence[Group], view: ClusterView) -> list[list[int]]:
+    """Return the indices of the groups, in one list for all that have the same spread preferences."""
+    found: dict[tuple[str, ...], list[int]] = {}
+    for at, group in enumerate(groups):
+        found.setdefault(view.spread_preferences(group), []).append(at)
+    return [*found.values()]
+
+
 def _list_sources(domains: Sequence[Ints], counts: Counts) -> Iterator[tuple[Flags, Flags]]:
-    """Yield the nodes of each innermost domain, and those whose tasks can move there and leave the domains as even."""
-    leaves = domains[-1] if domains else np.zeros(len(counts), np.int64)
-    levels = [(codes, np.bincount(codes, counts)[codes]) for codes in reversed(domains)]
+    """Yield the nodes of each innermost domain, and those whose tasks can move there and leave the domains as even.
+
+    `counts` and the second array have a row for each service.
+    """
+    leaves = domains[-1] if domains else np.zeros(counts.shape[1], np.int64)
+    levels = [(codes, _count_in_domains(counts, codes)) for codes in reversed(domains)]
     for at in np.unique(leaves, return_index=True)[1].tolist():
-        allowed = np.ones(len(counts), np.bool_)
+        allowed = np.ones(counts.shape, np.bool_)
         for codes, held in levels:
-            allowed = np.where(codes == codes[at], allowed, held > held[at])
+            allowed = np.where(codes == codes[at], allowed, held > held[:, [at]])
         yield leaves == leaves[at], allowed & (counts > 0)
 
 
-def _find_heights(need: Floats, shares: Floats, sizes: Floats, part: float) -> _Heights:
-    """Return the loads around the move of a task that takes `need`."""
-    weights = need / sizes.sum(axis=1).clip(1)
-    heights, steps = weights @ shares, weights * need @ (1 / sizes.clip(1))
+def _count_in_domains(counts: Counts, codes: Ints) -> Floats:
+    """Return the tasks of each service in the domain of each node."""
+    return np.array([np.bincount(codes, row)[codes] for row in counts])
+
+
+def _find_heights(needs: Floats, shares: Floats, sizes: Floats, part: float) -> _Heights:
+    """Return the loads around the move of a task, with a row for each row of `needs`."""
+    weights = needs / sizes.sum(axis=1).clip(1)
+    heights = np.einsum("sr,rn->sn", weights, shares)
+    steps = np.einsum("sr,rn->sn", weights * needs, 1 / sizes.clip(1))
     # A move may reverse the difference of two nodes, but only up to `part` of it. Otherwise it just swaps their loads.
     steps /= 1 + part
     return _Heights(as_source=heights - steps, as_target=(heights + steps) * (1 + NOTHING))
 
 
 def _find_gains(heights: _Heights, counts: Counts, sources: Flags) -> Flags:
-    """Return the nodes to which a task could move so that the loads get more even, and its service no less level."""
-    highest = np.full(counts.max() + 2, -np.inf)  # By the number of tasks that a source has at least.
-    np.maximum.at(highest, counts[sources], heights.as_source[sources])
-    highest = np.maximum.accumulate(highest[::-1])[::-1]
-    return np.asarray(highest[counts + 1] > heights.as_target)
+    """Return for each service the nodes to which a move makes the loads more even, and the service no less level."""
+    highest = np.full((len(counts), counts.max() + 2), -np.inf)  # By the number of tasks that a source has at least.
+    services = sources.nonzero()[0]
+    np.maximum.at(highest, (services, counts[sources]), heights.as_source[sources])
+    highest = np.maximum.accumulate(highest[:, ::-1], axis=1)[:, ::-1]
+    return np.asarray(np.take_along_axis(highest, counts + 1, axis=1) > heights.as_target)
 
 
 def _bound_targets(load: _ComparedLoad, targets: LoadTargets, movable: _MovableTasks) -> Floats:

@@ -255,3 +255,12 @@ def test_only_moves_that_keep_the_zones_even_make_a_node_underloaded(keys, count
     preferences = [f"node.labels.{key}" for key in keys.split()]
     services = (running(f"s{number}", on(*counts), preferences=preferences) for number in range(4))
     assert list(find(nodes, *services)) == found
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["preference first", "preference last"])
+def test_each_service_has_its_own_spread_preferences(order):
+    """The zones are as even as they can be, so only the services without a preference have a move."""
+    nodes = [a_node(f"n{at}", labels={"zone": zone}) for at, zone in enumerate("abb")]
+    keys = [["node.labels.zone"], []][::order]
+    services = (running(f"s{number}", on(2, 1, 1), preferences=keys[number // 4]) for number in range(8))
+    assert list(find(nodes, *services)) == [1, 2]
