@@ -134,14 +134,15 @@ class LocalSearch:
         state, before, refused = self.state, self.state.cells, dict[tuple[int, ...], list[int]]()
         sets = tied.list_sets((heights(state.load) if heights else state.node_costs()).round(DIGITS))
 
-        def find_best(batch: Sequence[tuple[int, ...]]) -> Iterator[tuple[float, int]]:
-            """Yield the lowest price of each set, and the node that has it."""
-            above, prices = state.price_sets(batch)
-            prices = np.where(self.open[:, None], above * self._above + prices.round(DIGITS), np.inf)
-            for cells, own in zip(batch, prices.T, strict=True):
-                self.steps -= 1 + len(state.nodes) / STEP
-                own[refused.get(cells, [])] = np.inf
-                yield float(own.min()), int(own.argmin())
+        def choose_node(cells: tuple[int, ...], sums: Floats) -> tuple[float, int]:
+            """Return the lowest price of a set, and the node that has it."""
+            self.steps -= 1 + len(state.nodes) / STEP
+            prices = np.where(self.open, sums[0] * self._above + sums[1].round(DIGITS), np.inf)
+            prices[refused.get(cells, [])] = np.inf
+            return float(prices.min()), int(prices.argmin())
+
+        def find_best(cells: tuple[int, ...]) -> tuple[float, int]:
+            return choose_node(cells, state.price_set(np.array(cells)))
 
         least = state.problem.price / 2 if heights else 0.0
         if heights and self._is_even_enough():
@@ -150,13 +151,15 @@ class LocalSearch:
             gaining = []
             turn = islice(sets, SETS if self.steps > 0 else 0)
             for batch in batched(turn, 1 + MOST // len(state.nodes), strict=False):
-                for cells, (price, _) in zip(batch, find_best(batch), strict=True):
+                sums = state.price_sets(batch)
+                for at, cells in enumerate(batch):
+                    price, _ = choose_node(cells, sums[:, :, at])
                     if price < -least:
                         gaining.append((price, cells))
                     yield
             for first, cells in sorted(gaining):
                 # Earlier moves change the price. A set that has lost most of its gain waits for the next turn.
-                while (best := next(find_best([cells])))[0] < (-least if state.cells is before else first / 2):
+                while (best := find_best(cells))[0] < (-least if state.cells is before else first / 2):
                     if not accepts or accepts([(cell % state.width, cell // state.width, best[1]) for cell in cells]):
                         state.remove(np.array(cells))
                         state.add(np.array(cells) % state.width + best[1] * state.width)

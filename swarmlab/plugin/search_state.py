@@ -370,6 +370,10 @@ class LocalSearchState:
                 sums[1] += self.problem.price * self._price_factors.take(group) * moved
         return sums
 
+    def price_set(self, cells: Ints) -> Floats:
+        """Return `price_sets` for one set: both sums for each node."""
+        return self.price_sets([cells.tolist()])[:, :, 0]
+
     def price_sets(self, cells: Sequence[Sequence[int]]) -> Floats:
         """Return both sums for each node and each set of cells, if its tasks go there, with the costs of the nodes.
 
