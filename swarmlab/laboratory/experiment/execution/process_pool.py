@@ -63,7 +63,7 @@ class ProcessPool:
     @property
     def progress(self) -> float:
         """The sum of what its processes have passed to `add_progress`."""
-        return self._progress.get_obj().value  # Without the lock, which a killed process may hold.
+        return float(self._progress.get_obj().value)  # Without the lock, which a killed process may hold.
 
     def submit[A, R](self, function: Callable[[A], R], argument: A) -> Future[R]:
         """Call the function in a process, after all earlier calls have begun.

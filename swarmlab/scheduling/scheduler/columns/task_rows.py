@@ -42,7 +42,7 @@ class RowStore:
 
     def __init__(self) -> None:
         #: The task of each row; empty for one that a branch has placed.
-        self.ids: list[str] = []
+        self.ids: list[api.TaskId] = []
         #: The same as objects.
         self.tasks: list[api.Task | None] = []
         #: One line for each `RowField`, and one column for each row.
@@ -82,7 +82,7 @@ class RowStore:
         if row == self.numbers.shape[1]:
             self.numbers = np.concatenate([self.numbers, np.zeros_like(self.numbers)], axis=1)
         self.numbers[:, row] = numbers
-        self.ids.append(task.id if task else "")
+        self.ids.append(task.id if task else api.TaskId(""))
         self.tasks.append(task)
         return row
 

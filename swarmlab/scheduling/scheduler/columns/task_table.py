@@ -25,7 +25,8 @@ class BranchTaskTable(TaskTable):
         self._base, self._store, self._rows = base, rows.store, rows.to_indexes()
 
     def _read(self, field: RowField) -> Ints:
-        return read_only(self._store.numbers[field].take(self._rows))
+        column: Ints = self._store.numbers[field].take(self._rows)
+        return read_only(column)
 
     def _measure_since(self, field: RowField) -> Ints:
         instants = self._read(field)
