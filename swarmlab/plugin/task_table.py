@@ -1,10 +1,16 @@
 """The active tasks of a view as columns."""
 
 from abc import ABC, abstractmethod
+from typing import NoReturn
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Flags, Ints, Texts
 from swarmlab.plugin.groups import Reservation
+
+_NO_ROWS = (
+    "the task table has columns, not rows; use a column, as in view.tasks.age[mask], "
+    "or view.all_tasks() for tasks as objects"
+)
 
 
 class TaskTable(ABC):
@@ -18,6 +24,12 @@ class TaskTable(ABC):
 
     def __len__(self) -> int:
         return len(self.node)
+
+    def __iter__(self) -> NoReturn:
+        raise TypeError(_NO_ROWS)
+
+    def __getitem__(self, index: object) -> NoReturn:
+        raise TypeError(_NO_ROWS)
 
     def __repr__(self) -> str:
         return f"<table of {len(self)} tasks, with columns such as .node, .service and .age>"

@@ -4,6 +4,7 @@ import random
 import runpy
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -14,6 +15,7 @@ from swarmlab import api
 from swarmlab.api import MINUTE, SECOND, Node, Service, Task, TaskState
 from swarmlab.plugin import Host, Move, Placement, Trigger
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.processes.remote_objects import RemoteView
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns import task_rows
@@ -152,6 +154,15 @@ def test_the_usage_from_followed_rows_equals_that_from_new_ones(seed):
         len(view.after(Placement.of(view.group_of(WEB.id).id, np.ones(len(view.nodes), np.int64))).tasks)
         columns.reset(harness.view)
         assert read_usage(view) == read_usage(columns.cluster_view(harness.view, harness.now, rng, host))
+
+
+@pytest.mark.parametrize("mistake", [iter, lambda table: table[np.array([True])]], ids=["loop", "mask"])
+def test_the_error_for_a_row_names_the_columns_and_the_objects(mistake):
+    local = SchedulerHarness([a_node("n")], [running("web")]).seen().tasks
+    remote = RemoteView(SimpleNamespace(released=[]), 1).tasks
+    for table in local, remote:
+        with pytest.raises(TypeError, match=r"view\.tasks\.age\[mask\], or view\.all_tasks\(\)"):
+            mistake(table)
 
 
 def running(name):
