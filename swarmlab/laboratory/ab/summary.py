@@ -360,10 +360,12 @@ def mark_bound(text: str, effect: MetricChange, arm: str) -> str:
     return f">= {text}" if arm in effect.lower_bounds else text
 
 
-def describe_objective(comparison: Comparison) -> str:
-    """Return the largest change of the objective, or else of a metric with a threshold; empty without results."""
-    effects = [effect for effect in comparison.judged if effect.role == "aim"] or comparison.judged
-    return describe_change(min(effects, key=_order_by_change)) if effects else ""
+def describe_main_change(comparison: Comparison) -> str:
+    """Return the first change that the verdict quotes, or else the largest of the objective; empty without results."""
+    objective = [effect for effect in comparison.judged if effect.role == "aim"] or comparison.judged
+    changed = [effect for effect in objective if effect.difference]
+    effects = _select_changes(_list_first_changes(comparison) or changed or objective)
+    return describe_change(effects[0]) if effects else ""
 
 
 def describe_change(effect: MetricChange) -> str:

@@ -41,7 +41,7 @@ from swarmlab.laboratory.ab.site_replay import (
 )
 from swarmlab.laboratory.ab.summary import (
     describe_objection,
-    describe_objective,
+    describe_main_change,
     describe_possible_loss,
     describe_untested,
     verdict_sentence,
@@ -167,12 +167,12 @@ class Trial:
         return report
 
     def describe_interim_estimates(self) -> list[str]:
-        """Return a line for each candidate with its objective at the last interim analysis, for a progress bar."""
+        """Return a line for each candidate with its main change at the last interim analysis, for a progress bar."""
         if self._interim_report is None:
             return []
         lines = []
         for comparison in self._interim_report.comparisons:
-            if estimate := describe_objective(comparison):
+            if estimate := describe_main_change(comparison):
                 whose = f" of {self._arms[comparison.candidate].label}" if self.plan.pair_count > 1 else ""
                 whom = f" against {self._arms[comparison.baseline].label}" if self.plan.baseline_count > 1 else ""
                 lines.append(f"Interim estimate{whose}{whom}, {count_of(comparison.seeds, 'seed')}: {estimate}")

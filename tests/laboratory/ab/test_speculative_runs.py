@@ -17,6 +17,7 @@ from support.waiting import wait_until
 
 from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
+from swarmlab.laboratory.ab.summary import describe_main_change
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.execution import backends
 from swarmlab.laboratory.experiment.execution.backends import ProcessPoolBackend, RayBackend, RunJob, SerialBackend
@@ -252,6 +253,29 @@ def test_the_progress_shows_the_objective_of_the_last_interim_analysis():
     arms = (replace(PLAN.arms[0], name="third"), *PLAN.arms)
     assert "Interim estimate of new, 20 seeds: move count is 10.5" in list_lines(replace(PLAN, arms=arms))
     assert list_lines(replace(PLAN, arms=arms, baseline_count=2))[0].startswith("Interim estimate of new against ")
+
+
+@pytest.mark.parametrize(
+    ("factors", "verdict", "wanted"),
+    [
+        ({"restarts": 0.5}, "better", "restart count"),
+        ({"restarts": 0.5, "fragmentation_cpu": 1.2}, "worse", "CPU fragmentation"),
+        ({"restarts": 1.001}, "same", "restart count"),
+    ],
+)
+def test_the_interim_estimate_is_the_change_that_the_verdict_would_quote(factors, verdict, wanted):
+    class WithoutMoves(SyntheticBackend):
+        def take_result(self, job):
+            result = super().take_result(job)
+            return replace(result, metrics=result.metrics | {"moves": 0.0})
+
+    def change(_seed, metrics):
+        return metrics | {name: factor * metrics[name] for name, factor in factors.items()}
+
+    rules = ComparisonRules(measures=parse_measures(["moves", "restarts", "fragmentation_cpu"]))
+    [comparison] = Trial(a_plan(seeds=10, rules=rules)).run(WithoutMoves(change, noise=0)).comparisons
+    assert comparison.verdict == verdict
+    assert describe_main_change(comparison).startswith(f"{wanted} is ")
 
 
 def execute_in_pool(job):
