@@ -410,7 +410,7 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
         return []
     if not plan.has_intervals:
         return [
-            "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
+            "There are no intervals (?): all seeds drew on the same recording, which says nothing about another day. "
             + MORE_INSTANCES,
             f"The verdicts hold for these tasks alone. Their {sure} confidence covers only randomness within a run.",
         ][: 1 if is_short else None]

@@ -101,7 +101,7 @@ def test_recorded_tasks_give_no_interval(tmp_path: Path, capsys: pytest.CaptureF
     assert main([*PACKING, *words, *files]) == Exit.OK
     out = capsys.readouterr().out
     assert re.search(r"^packing .*% \(\?\) +passed$", out, re.MULTILINE)
-    assert "each seed ran the same recorded tasks" in out
+    assert "all seeds drew on the same recording" in out
     assert "intervals of all judged metrics are" not in out
     assert not re.search(r"\d\.\.", out + (tmp_path / "markdown").read_text() + (tmp_path / "junit").read_text())
     assert _report(tmp_path / "json")["plan"]["same_tasks"]

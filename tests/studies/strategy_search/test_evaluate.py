@@ -82,7 +82,7 @@ def test_recorded_tasks_give_no_interval(tmp_path):
     recorded = run_command([*words, str(tmp_path / "tasks.csv"), "--cluster", "4x4cpu/8GiB"]).lines
     generated = run_command([*words, f"{tmp_path / 'machines.json'} + poisson:tasks=5,cpu=1"]).lines
     assert (".." in recorded[0], ".." in generated[0]) == (False, True)
-    assert recorded[1].startswith("There is no interval: each seed ran the same recorded tasks")
+    assert recorded[1].startswith("There is no interval: all seeds drew on the same recording")
 
 
 def test_stages_and_refusals(evaluate, cache):

@@ -95,7 +95,7 @@ def _print(found: Evaluation, baseline: str, output: str) -> None:
         interval = "" if ends is None else " ({:.3f}..{:.3f})".format(*ends)
         print(f"score: {found.score.combined:.3f}{interval}; {EQUAL} is as good as {baseline}, and higher is better")
         if found.same_tasks:
-            print("There is no interval: each seed ran the same recorded tasks, which says nothing about others.")
+            print("There is no interval: all seeds drew on the same recording, which says nothing about others.")
         print()
         show(found.score.parts, PARTS, output=output)
         print()
