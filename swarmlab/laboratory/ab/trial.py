@@ -40,8 +40,8 @@ from swarmlab.laboratory.ab.site_replay import (
     to_metric_name,
 )
 from swarmlab.laboratory.ab.summary import (
-    describe_objection,
     describe_main_change,
+    describe_objection,
     describe_possible_loss,
     describe_untested,
     verdict_sentence,

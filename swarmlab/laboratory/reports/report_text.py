@@ -412,7 +412,7 @@ def _interval_notes(report: TrialReport, *, is_short: bool) -> list[str]:
         return [
             "There are no intervals (?): all seeds drew on the same recording, which says nothing about another day. "
             + MORE_INSTANCES,
-            f"The verdicts hold for these tasks alone. Their {sure} confidence covers only randomness within a run.",
+            f"The verdicts hold for this recording alone. Their {sure} confidence covers only randomness within a run.",
         ][: 1 if is_short else None]
     found = list(_confidence_notes(report, sure))
     if plan.window:

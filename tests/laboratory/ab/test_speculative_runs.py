@@ -261,6 +261,7 @@ def test_the_progress_shows_the_objective_of_the_last_interim_analysis():
         ({"restarts": 0.5}, "better", "restart count"),
         ({"restarts": 0.5, "fragmentation_cpu": 1.2}, "worse", "CPU fragmentation"),
         ({"restarts": 1.001}, "same", "restart count"),
+        ({}, "same", "move count"),
     ],
 )
 def test_the_interim_estimate_is_the_change_that_the_verdict_would_quote(factors, verdict, wanted):
