@@ -43,8 +43,8 @@ class PageService(api.Value, frozen=True, kw_only=True):
     image: str = ""
     #: The stack that it belongs to.
     stack: str = ""
-    #: Labels that users have set, without the values that may be credentials.
-    labels: Mapping[str, str] = {}
+    #: The names of its users' labels. Anyone may read a page, and a value may be a credential, as for a proxy.
+    label_names: tuple[str, ...] = ()
     cpus: int = 0
     memory: int = 0
     #: {kind of generic resource, such as gpu: units}

@@ -1,7 +1,6 @@
 """Records a scene from the commits of a cluster."""
 
-import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -33,13 +32,8 @@ STABLE = api.MINUTE
 AWAY = ("lost", "stopped", "gone")
 #: The outage of a cluster whose managers have no leader.
 NO_LEADER = "No manager leads: nothing can be changed, and lost tasks are not replaced"
-#: Anyone may read the page, and labels of services also configure proxies and backups. So the page gets only a value
-#: that is a short word, of a label whose name does not suggest a credential.
-_PLAIN_VALUE = re.compile(r"[A-Za-z][A-Za-z_-]{0,23}[0-9]{0,3}|[0-9]{0,5}")
-_CREDENTIAL_NAME = re.compile(
-    r"auth|cert|cookie|cred|header|key|login|pass|pin|pw|salt|secret|token|user", re.IGNORECASE
-)
-_HIDDEN_VALUE = "\N{HORIZONTAL ELLIPSIS}"
+#: Prefixes of the service labels that swarmlab itself reads or sets.
+_OWN_LABELS = ("swarmlab.", "com.docker.stack.")
 
 
 def page_nodes(view: Snapshot, nodes: Iterable[api.Node], key: str) -> dict[api.NodeId, PageNode]:
@@ -322,23 +316,15 @@ def _to_change(at: float, change: PlacementChange) -> SlotChange:
 
 
 def _page_service(service: api.Service) -> PageService:
+    labels = service.spec.annotations.labels
     status = service.update_status
     return replace(
         _describe_tasks(service.spec.annotations.name, service.spec.task),
-        stack=service.spec.annotations.labels.get(STACK_LABEL, ""),
-        labels=_public_labels(service.spec.annotations.labels),
+        stack=labels.get(STACK_LABEL, ""),
+        label_names=tuple(sorted(name for name in labels if not name.startswith(_OWN_LABELS))),
         replicas=service.spec.replicated.replicas if service.spec.replicated is not None else None,
         update=status.state.name.lower() if status is not None and status.state else "",
     )
-
-
-def _public_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the labels that users have set on a service, as the page may show them."""
-    return {
-        name: value if _PLAIN_VALUE.fullmatch(value) and not _CREDENTIAL_NAME.search(name) else _HIDDEN_VALUE
-        for name, value in labels.items()
-        if not name.startswith(("swarmlab.", "com.docker.stack."))
-    }
 
 
 def _describe_tasks(name: str, task: api.TaskSpec) -> PageService:

@@ -16,7 +16,7 @@ NO_ROOM = "no suitable node (insufficient resources on 2 nodes)"
 LEFT = StrategyPanel(
     strategy="spread",
     nodes=[PageNode(id=name, name=name) for name in ("w1", "w2")],
-    services=[PageService(name="web", labels={"team": "shop"}), PageService(name="train", generic={"gpu": 2})],
+    services=[PageService(name="web", label_names=("team",)), PageService(name="train", generic={"gpu": 2})],
     start={"w1": ["web.1", "web.2", "train.1"]},
 )
 RIGHT = replace(
@@ -53,7 +53,7 @@ def read_details(page: Any) -> dict[str, str]:
 
 
 def test_search_has_a_row_for_each_arm_where_they_differ(page: Any) -> None:
-    assert search(page, "team=shop") == [
+    assert search(page, "team") == [
         "service web ",
         "task web.1 on w1, running",
         "task web.2 on w1, running (spread)",
@@ -88,6 +88,11 @@ def test_a_trouble_of_the_right_arm_alone_is_first_among_the_chips(page: Any) ->
     )
     chip.click()
     assert read_details(page)["With binpack"] == f"0 of 1 tasks running; train.1 is pending: {NO_ROOM}"
+
+
+def test_the_details_of_a_service_have_the_names_of_its_labels(page: Any) -> None:
+    page.click("#services button:has-text('web')")
+    assert read_details(page)["Label names"] == "team"
 
 
 def test_the_details_of_a_node_and_of_pending_tasks_have_the_other_arm(page: Any) -> None:

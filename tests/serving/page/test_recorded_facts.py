@@ -171,20 +171,26 @@ def test_a_trouble_lasts_until_the_tasks_run_although_the_service_changes(is_liv
     ]
 
 
-def test_a_service_has_its_generic_resources_and_the_labels_that_are_no_credentials():
-    shown = {"team": "shop", "tier": "eu-west-1", "port": "8080", "canary": ""}
-    hidden = {
-        "traefik.http.middlewares.login.basicauth.users": "admin:$apr1$H6uskkkW",
-        "backup.password": "letmein",
-        "backup.target": "s3://name:word@host",
-        "deploy": "a81b7c02d9e4",
-        "upstream": "10.0.0.7",
-    }
-    labels = shown | hidden | {STRATEGY_LABEL: "binpack", "com.docker.stack.namespace": "shop"}
+def test_a_service_has_its_generic_resources():
     reserved = api.ResourceRequirements(reservations=api.Resources(generic=parse_generic_resources("gpu=2")))
-    annotations, task = replace(WEB.spec.annotations, labels=labels), replace(WEB.spec.task, resources=reserved)
-    [service] = a_recorder(replace(WEB, spec=replace(WEB.spec, annotations=annotations, task=task))).services
-    assert (service.labels, service.generic) == (shown | dict.fromkeys(hidden, "…"), {"gpu": 2})
+    task = replace(WEB.spec.task, resources=reserved)
+    [service] = a_recorder(replace(WEB, spec=replace(WEB.spec, task=task))).services
+    assert service.generic == {"gpu": 2}
+
+
+def test_a_scene_has_the_names_of_service_labels_and_none_of_their_values():
+    """Neither its name nor its form tells whether a value is a password."""
+    first, later = {"team": "swordfish", "db": "hunter2"}, {"door": "73914"}
+    own = {STRATEGY_LABEL: "binpack", "com.docker.stack.namespace": "shop"}
+
+    def with_labels(labels):
+        return replace(WEB.spec, annotations=replace(WEB.spec.annotations, labels=labels | own))
+
+    recorder = a_recorder(replace(WEB, spec=with_labels(first)), RUNNING)
+    update(recorder, 5, api.Service, "web", spec=with_labels(later))
+    assert [service.label_names for service in recorder.services] == [("db", "team"), ("door",)]
+    text = msgspec.json.encode(recorder.scene("", at(10))).decode()
+    assert [value for value in (first | later).values() if value in text] == []
 
 
 def test_an_exit_explains_only_the_next_wait_of_its_slot():

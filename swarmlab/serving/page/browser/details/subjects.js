@@ -374,7 +374,7 @@ export function describeService(view, { census, name }, serverSections, forecast
     textSection("Image", image),
     ...view.censuses.map((each, armIndex) => ({ ...placesOfService(scene, each, name), armIndex })),
     ...forecasts,
-    rowsSection("Labels", Object.entries(service?.labels ?? {})),
+    textSection("Label names", service?.label_names?.join(", ") ?? ""),
     ...(isLogFirst ? [] : log),
     commandsSection("Commands", scene.isLive ? commands : []),
   ];

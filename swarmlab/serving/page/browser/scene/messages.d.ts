@@ -17,7 +17,7 @@ export interface PageService {
   name: string;
   image?: string;
   stack?: string;
-  labels?: Record<string, string>;
+  label_names?: string[];
   cpus?: number;
   memory?: number;
   generic?: Record<string, number>;

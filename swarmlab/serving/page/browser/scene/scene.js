@@ -39,11 +39,11 @@ export function readScene(packed, isLive) {
 
 /**
  * Return all words by which a search finds a node or a service.
- * @param {{name: string, image?: string, stack?: string, group?: string, labels?: Record<string, string>}} object
+ * @param {{name: string} & Partial<messages.PageNode & messages.PageService>} object
  */
-function toSearchText({ name, image = "", stack = "", group = "", labels = {} }) {
+function toSearchText({ name, image = "", stack = "", group = "", labels = {}, label_names = [] }) {
   const pairs = Object.entries(labels).map((pair) => pair.join("="));
-  return [name, image, stack, group, ...pairs].join(" ").toLowerCase();
+  return [name, image, stack, group, ...pairs, ...label_names].join(" ").toLowerCase();
 }
 
 export class Scene {
