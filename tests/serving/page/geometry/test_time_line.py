@@ -5,11 +5,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from page_geometry import look_at_rest
+from page_geometry import find_layout_faults, look_at_rest, play_and_pause
 from simulated_feed import SimulatedFeed
 from support.browser import open_page, start_browser
 
-from swarmlab.serving.page import page_html
+from swarmlab.serving.page import Scene, StrategyPanel, page_html
+from swarmlab.serving.page.scene import PageNode, PageService, SlotChange
 from swarmlab.sim.scenarios.scenes import STORY, record_scene
 
 SCENARIO = {
@@ -86,6 +87,19 @@ def test_the_first_of_many_outages_is_marked(browser: Any, tmp_path: Path) -> No
         page.set_viewport_size({"width": 320, "height": 568})
         page.wait_for_function("document.querySelectorAll('.top i').length < 60")
         assert page.locator(".outage").count() < 30
+
+
+def test_a_pause_closes_the_gap_below_a_task_that_has_not_set_out(browser: Any, tmp_path: Path) -> None:
+    """Many tasks set out for w1, one after the other. The task at its bottom leaves, and one more arrives."""
+    changes = [SlotChange(at=5, slot=f"web.{number}", to="w1") for number in range(2, 12)]
+    changes += SlotChange(at=5.01, slot="web.1", to="w2"), SlotChange(at=5.02, slot="web.12", to="w1")
+    nodes, services = [PageNode(id=name, name=name) for name in ("w1", "w2")], [PageService(name="web")]
+    panel = StrategyPanel(strategy="spread", nodes=nodes, services=services, start={"w1": ["web.1"]}, changes=changes)
+    (tmp_path / "page.html").write_text(page_html(Scene(panels=[panel], end=10)))
+    with open_page(browser, reduced_motion="no-preference") as page:
+        page.goto((tmp_path / "page.html").as_uri())
+        page.wait_for_selector(".arm")
+        assert find_layout_faults(play_and_pause(page, [share / 30 for share in range(15)])) == []
 
 
 def test_the_demo_says_that_it_cannot_be_loaded(browser: Any, tmp_path: Path) -> None:

@@ -12,7 +12,6 @@ import { progressAt, thinPaths } from "page/pictures/motion.js";
 import { listNextNodes } from "page/scene/arm.js";
 import { TASK_VERBS } from "page/scene/census.js";
 import { describeWaitingTasks } from "page/scene/sentences.js";
-import { DROP_SECONDS } from "page/scene/time_scale.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { Point } from "page/basics/numbers.js" */
@@ -201,12 +200,8 @@ export class CratePicture {
   #lastStops(slot) {
     const track = required(this.#census.arm.tracks.get(slot));
     const { isPast, isSettled } = this.#view;
-    let index = track.findLastIndex(isPast);
-    // A drop begins a little after the task below has left. A settled picture has no gap.
-    for (const stop of isSettled ? track.slice(index + 1) : []) {
-      if (!stop.isDrop || !isPast({ position: stop.position - DROP_SECONDS })) break;
-      index++;
-    }
+    // A settled picture has no gap, even if the drop into it is still to begin.
+    const index = track.findLastIndex((stop) => isPast(isSettled ? { position: stop.causePosition } : stop));
     return { previous: track[index - 1], current: required(track[index]) };
   }
 

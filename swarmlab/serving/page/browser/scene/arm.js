@@ -21,6 +21,7 @@ import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scal
  * @property {string} slot
  * @property {number} at
  * @property {number} position
+ * @property {number} causePosition That of the change that it follows from. A drop begins a little after that.
  * @property {number} delay Seconds of playback until its square sets out. It counts at the stop before that.
  * @property {number} duration Seconds of playback from then until the square has arrived.
  * @property {string | null} from The last node that the slot had before.
@@ -222,6 +223,7 @@ export class Arm {
       slot,
       ...toCondition(change, position),
       conditions: [],
+      causePosition: position,
       delay,
       duration: position < 0 || gone ? 0 : travelSeconds,
       node,
@@ -314,7 +316,8 @@ export class Arm {
       const stop = required(track.at(-1));
       if (stop.place === place) return;
       const dropPosition = Math.max(stop.position + stop.delay, position + DROP_SECONDS);
-      track.push({ ...stop, position: dropPosition, delay: 0, duration: DROP_SECONDS, place, isDrop: true });
+      const times = { position: dropPosition, causePosition: position, delay: 0, duration: DROP_SECONDS };
+      track.push({ ...stop, ...times, place, isDrop: true });
       this.#drops++;
     });
     if (this.#drops > this.#mostDrops) this.#piles = null;
