@@ -107,12 +107,12 @@ def test_a_day(tmp_path: Path) -> None:
             check(loop, "huge.1")
             assert early.inner_text(".note").startswith("1 task of service huge is pending: no suitable node (")
             cluster.ok("service", "rm", "broken", "huge")
-            wait_until(lambda: "broken was removed" in early.evaluate(MARKS), lambda: early.evaluate(MARKS))
+            wait_until(lambda: "service broken was removed" in early.evaluate(MARKS), lambda: early.evaluate(MARKS))
             check("Node w3 is drained.", "web.3")
             with open_live_page(browser, cluster, imports=True) as late:
                 wait_until(lambda: late.evaluate(HISTORY) == early.evaluate(HISTORY), lambda: late.evaluate(HISTORY))
                 assert late.evaluate(SHOWN) == early.evaluate(SHOWN)
-                marks = ["broken fails", "w2 stopped", "w2 back", "w3 drained", "broken was removed"]
+                marks = ["service broken fails", "w2 stopped", "w2 back", "w3 drained", "service broken was removed"]
                 assert [mark for mark in late.evaluate(MARKS) if mark in marks] == marks
                 late.click("text=History")
                 late.click("#details li:has-text('Node w2 was stopped.') button")

@@ -66,7 +66,7 @@ export function describeNodeEvent(kind, names, group, maxNames = 3) {
  */
 export function describeUpdate({ name, update = "" }) {
   const words = UPDATE_WORDS[update];
-  return words && { mark: `${name} ${words[0]}`, say: `Service ${name} ${words[1]}.` };
+  return words && { mark: `service ${name} ${words[0]}`, say: `Service ${name} ${words[1]}.` };
 }
 
 /**
@@ -75,9 +75,11 @@ export function describeUpdate({ name, update = "" }) {
  * @returns {EventTexts}
  */
 export function describeTurn({ service, say, slots }, isRemoved) {
-  if (say) return { mark: `${service} ${slots.length ? "fails" : "degraded"}`, say: `Service ${service}: ${say}` };
-  if (isRemoved) return { mark: `${service} was removed`, say: `Service ${service} was removed.` };
-  return { mark: `${service} recovers`, say: `Service ${service} is no longer degraded.` };
+  /** @param {string} predicate */
+  const toMark = (predicate) => `service ${service} ${predicate}`;
+  if (say) return { mark: toMark(slots.length ? "fails" : "degraded"), say: `Service ${service}: ${say}` };
+  if (isRemoved) return { mark: toMark("was removed"), say: `Service ${service} was removed.` };
+  return { mark: toMark("recovers"), say: `Service ${service} is no longer degraded.` };
 }
 
 /**
