@@ -294,10 +294,14 @@ class _Claims:
             slots = [slot for slot, place in self._pairs if place and place.node]
         fitting = Counter(map(_key_of, slots))
         others = Counter(map(_key_of, self._facts.slots)) - self._count_former_tasks(all)
-        # After an exit with code 0, a slot has a task that was never on the node.
-        certain = Counter(_key_of(slot) for slot in slots if not self._facts.completions.get(slot.service))
+        # A task that has exited with code 0 since the event is done. The next one in its slot was never on the node.
+        certain = Counter(_key_of(slot) for slot in slots if not self._has_exited_since_event(slot.service))
         least, most = (certain - others).total(), (fitting & self._count_former_tasks(any)).total()
         return self._is_former_total(int(total)) and least <= int(share or total) <= most
+
+    def _has_exited_since_event(self, service: str) -> bool:
+        earlier = (self._since_event(node)[0].completions.get(service, 0) for node in self._subjects)
+        return self._facts.completions.get(service, 0) > min(earlier)
 
     def _has_true_tense(self, count: int, verb: str, nodes: Collection[str]) -> bool:
         """Tasks that have arrived on these nodes run. In the present tense, one of them still starts."""
