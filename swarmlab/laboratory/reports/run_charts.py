@@ -36,7 +36,7 @@ _WAITS = {0: "0", 10: "10 s", 60: "1 min", 600: "10 min", 3600: "1 h", 86_400: "
 #: {kind of a series: its value in an empty cluster}. The others, such as sums so far, keep their last value.
 _WITHOUT_TASKS = {
     **dict.fromkeys(("waiting", "tasks", "nodes", "allocation", "imbalance"), 0.0),
-    **dict.fromkeys(("overloaded", "unserved", "broken"), 0.0),
+    **dict.fromkeys(("overloaded", "unserved", "broken", "exposed", "hard"), 0.0),
     **DEFAULTS,
     "packing": math.nan,
 }

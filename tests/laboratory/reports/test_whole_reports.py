@@ -60,7 +60,16 @@ def test_a_seed_that_ends_with_tasks_keeps_its_final_state() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "mean"), [("waiting", 2), ("imbalance_cpu", 200), ("peak_cpu", 2.5), ("moves", 3), ("stranded_cpu", 300)]
+    ("name", "mean"),
+    [
+        ("waiting", 2),
+        ("imbalance_cpu", 200),
+        ("exposed_node", 200),
+        ("hard_violations", 2),
+        ("peak_cpu", 2.5),
+        ("moves", 3),
+        ("stranded_cpu", 300),
+    ],
 )
 def test_each_series_has_its_value_in_an_empty_cluster(name: str, mean: float) -> None:
     runs = [replace(a_result(5, **{name: (2, 2)}), ends_empty=True), a_result(10, **{name: (4, 4)})]
