@@ -301,7 +301,7 @@ class _Claims:
 
     def _has_exited_since_event(self, service: str) -> bool:
         earlier = (self._since_event(node)[0].completions.get(service, 0) for node in self._subjects)
-        return self._facts.completions.get(service, 0) > min(earlier)
+        return any(count < self._facts.completions.get(service, 0) for count in earlier)
 
     def _has_true_tense(self, count: int, verb: str, nodes: Collection[str]) -> bool:
         """Tasks that have arrived on these nodes run. In the present tense, one of them still starts."""
