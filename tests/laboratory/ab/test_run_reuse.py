@@ -225,6 +225,17 @@ def test_which_store_serves_which_run(monkeypatch):
     assert [count(), count(**resumed)] == [0, 0]
 
 
+def test_the_cache_serves_no_job_that_may_not_use_it():
+    def count_reused_runs(*, is_cacheable):
+        inner, settings = SerialBackend(lambda _: "result"), ReuseSettings(lambda _: None)
+        backend = ReusingBackend(lambda: inner, str, settings, is_cacheable=lambda _: is_cacheable)
+        take_results(backend, [1])
+        backend.close()
+        return backend.reused
+
+    assert [count_reused_runs(is_cacheable=each) for each in (True, True, False)] == [0, 1, 0]
+
+
 def test_starting_over_never_deletes_earlier_runs():
     def refuse():
         raise api.Unsupported("no backend")

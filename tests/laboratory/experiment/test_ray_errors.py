@@ -53,6 +53,7 @@ def test_a_failed_connection_is_no_verdict(ray: Mock, monkeypatch: pytest.Monkey
     [
         (FakeRayTaskError("ray::_run_in() (pid=7)\n  File 'a.py'\nKeyError: 'rack'\n"), "KeyError: 'rack'"),
         (FakeRayError("The worker died.\nSee its log."), "The worker died."),
+        (FakeRayError(), "FakeRayError"),
     ],
 )
 def test_a_failed_task_names_its_cause(ray: Mock, error: Exception, cause: str) -> None:

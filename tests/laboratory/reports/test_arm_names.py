@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -15,6 +16,7 @@ from support.waiting import wait_until
 from swarmlab.control_plane.virtual.simulation import load_simulation_host
 from swarmlab.laboratory.ab import reasons
 from swarmlab.laboratory.experiment.meters.reason_recorder import RecordedPlacement
+from swarmlab.laboratory.experiment.runs import Arm, name_arms
 from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
 
 REJOIN = str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml")
@@ -68,6 +70,13 @@ def test_stored_runs_have_their_plugins_and_equal_arms_their_directories() -> No
     assert list_arms("sim", "show", "other") == ["spread + calm"]
     assert list_arms("sim", "show", "plain", "other", "own") == ["spread", "spread + calm", "fancy"]
     assert list_arms("sim", "show", "plain", "again") == ["plain", "again"]
+    shutil.copytree("plain", "copy/plain")
+    assert list_arms("sim", "show", "plain", "copy/plain") == ["plain", "copy/plain"]
+
+
+def test_only_an_arm_with_its_own_cluster_names_it() -> None:
+    arms = name_arms([Arm(strategy="spread"), Arm(strategy="spread", cluster="3x8cpu/32GiB")])
+    assert [arm.label for arm in arms] == ["spread", "spread on 3x8cpu/32GiB"]
 
 
 def test_a_live_cluster_its_shadow_and_its_recording_have_the_plugin(tmp_path: Path) -> None:
@@ -83,7 +92,9 @@ def test_a_live_cluster_its_shadow_and_its_recording_have_the_plugin(tmp_path: P
             try:
                 wait_until(lambda: read_live_arms() == ["spread + calm", "binpack + calm"], read_live_arms)
                 wait_until(lambda: Path("day.rec").exists() and Path("day.rec").stat().st_size, lambda: "no recording")
+                size = Path("day.rec").stat().st_size
                 cluster.ok("plugin", "disable", "calm")
+                wait_until(lambda: Path("day.rec").stat().st_size > size, lambda: "the change is not recorded")
                 wait_until(lambda: read_live_arms()[:2] == ["spread + calm", "spread"], read_live_arms)
             finally:
                 recorder.send_signal(signal.SIGINT)

@@ -42,6 +42,14 @@ def test_a_resource_without_samples_has_an_estimate():
     assert [used[task.id] for task in tasks] == [TaskUsage(*one, 1) for one in ((1, 10), (2, 10), (9, 99), (4, 50))]
 
 
+@pytest.mark.parametrize(("seconds", "wanted"), [(0, [3]), (1, [3]), (15, [2, 3]), (60, [1, 2, 3])])
+def test_a_window_has_at_least_the_newest_sample(seconds, wanted):
+    history, task = UsageHistory(), a_task("web")
+    for amount in 1, 2, 3:
+        history.add(10 * amount * api.SECOND, [slot_key(task)], [[amount], [0]])
+    assert history.read([task], 32 * api.SECOND, seconds * api.SECOND)[:, 0, 0].tolist() == wanted
+
+
 def to_percentile(values, share):
     return sorted(values)[math.ceil(share * len(values)) - 1]
 

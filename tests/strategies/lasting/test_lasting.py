@@ -91,6 +91,13 @@ def test_counted_run_times_correct_a_declared_one() -> None:
     assert chance_after_an_hour(*short) < 0.03
 
 
+@pytest.mark.parametrize("labels", [{}, {"swarmlab.runtime": "10h"}])
+def test_a_declared_run_time_of_a_running_task_informs_other_groups(labels: dict[str, str]) -> None:
+    other = a_service("other", cpus=1, labels=labels)
+    view = cluster(other, running(other, "n1")).seen()
+    assert LifetimeForecast(view).is_informative(view.group_of(LINT.id)) == bool(labels)
+
+
 def test_running_tasks_count_for_the_ages_that_they_have_passed() -> None:
     """Ten tasks ended after a minute, and thirty have run for an hour."""
     history = a_history((a_task("old", BUILD), [MINUTE] * 10))

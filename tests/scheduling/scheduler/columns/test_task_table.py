@@ -231,3 +231,21 @@ def test_a_placed_task_is_as_old_as_its_group():
     assert after.tasks.age.tolist() == [3 * SECOND] * 2
     assert after.tasks.expected_end.tolist() == [view.now + 60 * MINUTE] * 2
     assert len(after.stored_tasks) == 0
+
+
+def test_a_missing_time_of_creation_is_stored_as_zero():
+    store = task_rows.RowStore()
+    row = store.add_task(replace(running("web"), meta=api.Meta()), 0)
+    assert store.numbers[task_rows.RowField.CREATED_AT, row] == 0
+
+
+def test_a_replaced_task_stays_out_after_a_move():
+    harness = SchedulerHarness([a_node("n"), a_node("o"), WEB])
+    for version, name in enumerate(["old", "new"], 1):
+        harness.pass_time(SECOND)
+        task = a_task(name, WEB, node="n", slot=1, state=TaskState.RUNNING)
+        harness.create(replace(task, spec_version=api.Version(version)))
+    view = harness.seen()
+    assert view.task("old").replaced
+    after = view.after(Move("old", "o", ""))
+    assert after.tasks.ids.tolist() == after.stored_tasks.ids.tolist() == ["new"]
