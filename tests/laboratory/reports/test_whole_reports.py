@@ -15,6 +15,7 @@ from PIL import Image
 from support.browser import open_browser, start_browser
 from support.command_line import run_command
 
+from swarmlab.api import HOUR
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.runs import FailedRun, Run, RunResult
 from swarmlab.laboratory.experiment.simulate import simulate
@@ -50,6 +51,15 @@ def test_a_seed_whose_jobs_are_done_counts_with_an_empty_cluster(cluster: str) -
     band, mean = draw(runs, "allocation_cpu").marks
     assert mean.y[-1] == pytest.approx(100 * longest.series["allocation_cpu"][-1] / 3)
     assert band.y[len(mean.y) - 1] == 0
+
+
+@pytest.mark.parametrize("cluster", ["4x1cpu/4GiB", "1x4cpu/16GiB"], ids=["nodes", "pool"])
+def test_a_seed_whose_jobs_only_wait_does_not_end_empty(cluster: str, tmp_path: Path) -> None:
+    queue = tmp_path / "idle.py"
+    queue.write_text("from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_schedule(turn):\n    pass\n")
+    run = simulate(Run(workload=JOBS, cluster=cluster, strategy="spread", queue=str(queue), horizon=HOUR))
+    assert run.series["waiting"][-1] > 0
+    assert not run.ends_empty
 
 
 def test_a_seed_that_ends_with_tasks_keeps_its_final_state() -> None:
