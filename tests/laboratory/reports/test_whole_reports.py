@@ -26,6 +26,8 @@ from swarmlab.laboratory.reports.markdown import markdown_of
 from swarmlab.laboratory.reports.placement_charts import OUTAGE_COLOUR, placement_charts
 
 JOBS = "poisson:rate=30/h,tasks=30,batch=choice:1:2:4,lifetime=exponential:10m,cpu=1 | jobs:request=uniform:1:3"
+#: Only jobs of one task are played as a pool.
+SINGLE_JOBS = "poisson:rate=30/h,tasks=30,lifetime=exponential:10m,cpu=1 | jobs:request=uniform:1:3"
 SERVICES = "services:count=3,replicas=3,cpu=choice:1:2"
 AB = ("ab", "-q", "--seeds=2", "--jobs=1", "--no-cache", "--skip-estimates")
 REJOIN = str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml")
@@ -43,9 +45,11 @@ def draw(runs: list[RunResult], name: str):
 # Means over seeds
 
 
-@pytest.mark.parametrize("cluster", ["4x1cpu/4GiB", "1x4cpu/16GiB"], ids=["nodes", "pool"])
-def test_a_seed_whose_jobs_are_done_counts_with_an_empty_cluster(cluster: str) -> None:
-    runs = [simulate(Run(workload=JOBS, cluster=cluster, strategy="spread", queue="fcfs", seed=s)) for s in range(3)]
+@pytest.mark.parametrize(
+    ("jobs", "cluster"), [(JOBS, "4x1cpu/4GiB"), (SINGLE_JOBS, "1x4cpu/16GiB")], ids=["nodes", "pool"]
+)
+def test_a_seed_whose_jobs_are_done_counts_with_an_empty_cluster(jobs: str, cluster: str) -> None:
+    runs = [simulate(Run(workload=jobs, cluster=cluster, strategy="spread", queue="fcfs", seed=s)) for s in range(3)]
     *shorter, longest = sorted(runs, key=lambda run: run.at[-1])
     assert any(run.series["allocation_cpu"][-1] for run in shorter), "their last samples have jobs"
     band, mean = draw(runs, "allocation_cpu").marks
@@ -57,7 +61,7 @@ def test_a_seed_whose_jobs_are_done_counts_with_an_empty_cluster(cluster: str) -
 def test_a_seed_whose_jobs_only_wait_does_not_end_empty(cluster: str, tmp_path: Path) -> None:
     queue = tmp_path / "idle.py"
     queue.write_text("from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_schedule(turn):\n    pass\n")
-    run = simulate(Run(workload=JOBS, cluster=cluster, strategy="spread", queue=str(queue), horizon=HOUR))
+    run = simulate(Run(workload=SINGLE_JOBS, cluster=cluster, strategy="spread", queue=str(queue), horizon=HOUR))
     assert run.series["waiting"][-1] > 0
     assert not run.ends_empty
 
