@@ -76,7 +76,7 @@ pre { background: var(--card); border-radius: .5rem; padding: .75rem; white-spac
 .plot .keys svg { display: inline; width: 24px; min-width: 0; margin-right: .25rem; }
 .gantt canvas { display: block; width: 100%; cursor: crosshair; touch-action: pan-y; }
 .gantt .bar { display: flex; flex-wrap: wrap; gap: .4rem; align-items: center; font-size: 13px; }
-.gantt .bar span span { margin-left: .6rem; padding-left: .25rem; border-left: .9rem solid; white-space: nowrap; }
+.gantt .bar span span { display: inline-block; margin-left: .6rem; padding-left: .25rem; border-left: .9rem solid; }
 .gantt .title { margin: .75rem 0 .25rem; white-space: nowrap; overflow: hidden; text-overflow: ellipsis; }
 .gantt output { margin-left: 1rem; }
 .table { --ground: var(--paper); overflow-x: auto; margin: 0 0 1.25rem; }

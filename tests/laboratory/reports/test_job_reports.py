@@ -66,6 +66,9 @@ def test_the_page_finds_a_job_in_both_arms_and_keeps_names_as_text(table, tmp_pa
         assert point(0.9) == ["", ""]
         page.get_by_text("Zoom in", exact=True).click()
         assert point(0.9)[1].startswith("job 2 of user b")
+        page.set_viewport_size({"width": 360, "height": 720})
+        legend = page.locator(".gantt .bar > span").bounding_box()
+        assert legend["x"] + legend["width"] <= 360
 
 
 def test_a_gantt_chart_has_dark_labels_on_paper(table, tmp_path):

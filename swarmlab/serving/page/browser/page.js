@@ -12,6 +12,7 @@ import { ArmPanel } from "page/pictures/arm_panel.js";
 import { SceneView } from "page/scene/scene_view.js";
 import { listTimeLimits } from "page/scene/sentences.js";
 import { SearchBox } from "page/search_box.js";
+import { layOutServices } from "page/service_grid.js";
 import { installShortcuts } from "page/shortcuts.js";
 import { Playback } from "page/time_line/playback.js";
 import { TimeLine } from "page/time_line/time_line.js";
@@ -94,10 +95,11 @@ export class Page {
     const historyButton = findElement("#history", HTMLElement);
     historyButton.onclick = () => this.openNamed("list", "history", historyButton);
     this.#theme.button.onclick = () => {
-      this.#theme.set(this.#theme.isDark ? "light" : "dark");
+      this.#theme.toggle();
       this.#address.writeTheme(this.#theme.name);
       this.#draw();
     };
+    this.#theme.followSystem(() => this.#draw());
     window.onhashchange = () => this.#followAddress();
     window.onresize = () => this.#layOut();
     window.onbeforeprint = () => this.#preparePrint();
@@ -141,6 +143,7 @@ export class Page {
     if (growth.hasNewNodes) {
       this.#build();
     } else if (scene.isMap && !growth.hasChangedNodes) {
+      layOutServices(scene);
       this.#timeLine.rebuildLanes();
       this.#draw();
     } else {
@@ -315,6 +318,7 @@ export class Page {
 
   /** The pictures get the room that the sentences and the line of time leave, so those come first. */
   #layOut() {
+    layOutServices(this.view.scene);
     this.#timeLine.layOut();
     this.#drawTexts();
     for (const panel of this.#panels) panel.layOut();

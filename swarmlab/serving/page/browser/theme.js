@@ -8,10 +8,35 @@ export class Theme {
   button = findElement("#theme", HTMLElement);
   /** @type {Map<string, string>} */
   #colours = new Map();
+  #prefersDark = matchMedia("(prefers-color-scheme: dark)");
+  #isChosen;
 
   /** @param {string | null} name Null: the one that the system prefers. */
   constructor(name) {
-    this.set(name ?? (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light"));
+    this.#isChosen = name !== null;
+    this.set(name ?? this.#systemName);
+  }
+
+  get #systemName() {
+    return this.#prefersDark.matches ? "dark" : "light";
+  }
+
+  /**
+   * Follow the changes of the system's theme, until the user chooses one.
+   * @param {() => void} onChange
+   */
+  followSystem(onChange) {
+    this.#prefersDark.onchange = () => {
+      if (this.#isChosen) return;
+      this.set(this.#systemName);
+      onChange();
+    };
+  }
+
+  /** Choose the other theme. */
+  toggle() {
+    this.#isChosen = true;
+    this.set(this.isDark ? "light" : "dark");
   }
 
   get isDark() {

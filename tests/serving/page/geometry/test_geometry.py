@@ -119,6 +119,17 @@ def test_report(browser: Any, report: Path, seed: int) -> None:
     assert_no_faults(faults, window)
 
 
+def test_report_on_a_laptop(browser: Any, report: Path) -> None:
+    with open_page(browser, 1280, 720) as page:
+        page.goto(report.as_uri())
+        frame = page.locator("iframe.scene").element_handle().content_frame()
+        frame.wait_for_selector(".arm")
+        assert {"node-1 lost", "node-2 lost"} <= set(frame.locator(".mark").all_inner_texts())
+        assert frame.locator(".task").first.bounding_box()["width"] >= 17
+        assert set(frame.locator(".task b").all_inner_texts()) == {f"{number:02}" for number in range(1, 13)}
+        assert frame.evaluate("document.documentElement.scrollHeight - innerHeight") == 0
+
+
 def test_real_cluster(browser: Any, tmp_path: Path) -> None:
     """Tasks are processes, and the page moves at its own speed."""
     flags = ("--strategy", "spread", "--executor", "process", "--metrics", "127.0.0.1:0")

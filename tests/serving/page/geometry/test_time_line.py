@@ -1,6 +1,7 @@
 """Steps, marks and the pointer, on small scenes."""
 
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -76,6 +77,67 @@ def test_a_reload_keeps_the_theme(story: Any) -> None:
     story.reload()
     story.wait_for_selector(".arm")
     assert story.get_attribute("html", "data-theme") == "dark"
+
+
+def test_the_theme_is_that_of_the_system_until_one_is_chosen(browser: Any, tmp_path: Path) -> None:
+    with open_page(browser) as page:
+        SimulatedFeed(SCENARIO, tmp_path, 0).open(page)
+        page.emulate_media(color_scheme="dark")
+        page.wait_for_selector("html[data-theme=dark]")
+        page.click("#theme")
+        for scheme in ("light", "dark"):
+            page.emulate_media(color_scheme=scheme)
+            page.evaluate("new Promise(requestAnimationFrame)")
+        assert page.get_attribute("html", "data-theme") == "light"
+
+
+@pytest.mark.parametrize(
+    ("events", "label"),
+    [
+        ([{"kill": "w1"}, {"drain": "w2"}], "w1 lost"),
+        ([{"drain": "w2"}, {"update": {"web": {"replicas": 2, "image": "new"}}}], "w2 drained"),
+    ],
+)
+def test_the_gravest_event_gets_the_label(browser: Any, tmp_path: Path, events: list[Any], label: str) -> None:
+    timed = [{"at": f"{minute}m", **event} for minute, event in enumerate(events, 1)]
+    with open_page(browser, 320, 568) as page:
+        SimulatedFeed(SCENARIO | {"events": timed, "until": "3m"}, tmp_path, 0).open(page, at_the_end=True)
+        page.add_style_tag(content="footer { --names: 130px }")
+        page.evaluate("dispatchEvent(new Event('resize'))")
+        assert page.locator(".mark").all_inner_texts() == [label]
+
+
+def test_the_picture_stays_in_place_while_services_fail_and_vanish(browser: Any, tmp_path: Path) -> None:
+    services = {f"service-number-{number}": {"replicas": 1} for number in range(9)}
+    events = [{"at": "1m", "stop": "w1"}, {"at": "2m", "stop": "w2"}]
+    events += [{"at": "3m", "scale": dict.fromkeys(services, 0)}]
+    with open_page(browser, 1280, 720) as page:
+        scenario = SCENARIO | {"services": services, "events": events, "until": "4m"}
+        SimulatedFeed(scenario, tmp_path, 0).open(page, at_the_end=True)
+        tops = [page.locator(".stage").bounding_box()["y"]]
+        while page.get_attribute("#back", "aria-disabled") == "false":
+            page.click("#back")
+            tops.append(page.locator(".stage").bounding_box()["y"])
+    assert len(tops) > 3
+    assert len(set(tops)) == 1
+
+
+def test_a_phone_shows_the_time_line_above_its_controls(browser: Any, tmp_path: Path) -> None:
+    scenario = SCENARIO | {"nodes": [{"name": "w", "count": 4}], "services": {"web": {"replicas": 12}}}
+    with open_page(browser, 360, 720) as page:
+        events = [{"at": "5s", "drain": "w4"}]
+        SimulatedFeed(scenario | {"events": events}, tmp_path, 0).open(page, at_the_end=True)
+        time_line, controls = page.locator("#time").bounding_box(), page.locator("#controls").bounding_box()
+        assert time_line["y"] + time_line["height"] <= controls["y"]
+
+
+def test_pending_tasks_have_names_and_do_not_overlap(browser: Any, tmp_path: Path) -> None:
+    with open_page(browser, 1024, 650) as page:
+        scenario = SCENARIO | {"services": {"huge": {"replicas": 16, "cpus": 900}}}
+        SimulatedFeed(scenario, tmp_path, 0).open(page, at_the_end=True)
+        boxes = sorted((task.bounding_box() for task in page.locator(".task").all()), key=lambda box: box["x"])
+        assert page.locator(".task b:visible").all_inner_texts() == ["huge"] * 16
+        assert all(left["x"] + left["width"] <= right["x"] for left, right in pairwise(boxes))
 
 
 def test_the_first_of_many_outages_is_marked(browser: Any, tmp_path: Path) -> None:

@@ -200,7 +200,7 @@ function fitName(name, names, letters) {
 function largestFontSize(side) {
   if (side > 50) return 15;
   if (side > 40) return 12;
-  return side > 14 ? 10 : 9;
+  return side > 15 ? 10 : 9;
 }
 
 /** @param {SceneService} service */

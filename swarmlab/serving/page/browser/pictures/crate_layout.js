@@ -10,7 +10,7 @@ import { clamp, ease, range } from "page/basics/numbers.js";
 /** @import { Spot, Stop } from "page/scene/arm.js" */
 /** @import { Scene } from "page/scene/scene.js" */
 
-/** @typedef {ReturnType<typeof measureGrid>} Grid */
+/** @typedef {ReturnType<typeof measureGrids>[number]} Grid */
 /** @typedef {{width: number, height: number, nodes: number, pile: number, isLive: boolean}} Demand */
 /** @typedef {Map<string | null, number>} PileSizes The number of squares on each node, and under null on the shelf. */
 
@@ -22,10 +22,18 @@ export const LABELLED_SIDE = 34;
 export const NARROW_WIDTH = 500;
 /** The name and state of a node need this width. */
 const LEAST_PITCH = 56;
+const MIN_SHELF_WIDTH = 6;
 const MOST_ROWS = 32;
 const MOST_COLUMNS = 12;
 /** The crates of a live cluster hold one of these numbers of tasks, so that sizes do not change with each task. */
 const LIVE_PILES = [4, 6, 9, 12, 16, 24, 36, 48, 64, 96];
+
+/** The sizes in a crate, with the share of a square's side that counts when grids are compared. Wider looks calmer. */
+const SPACINGS = {
+  wide: { wall: 9, padding: 8, gap: 10, appeal: 1 },
+  medium: { wall: 6, padding: 3, gap: 5, appeal: 0.85 },
+  tight: { wall: 3, padding: 2, gap: 2, appeal: 0.75 },
+};
 
 /**
  * Return the side below which squares do not shrink. The page grows instead.
@@ -34,33 +42,37 @@ const LIVE_PILES = [4, 6, 9, 12, 16, 24, 36, 48, 64, 96];
 const leastSide = ({ nodes, pile }) => (nodes * pile <= 40 ? LABELLED_SIDE : 12);
 
 /**
+ * Return a grid for each spacing that suits the width of its crates.
  * @param {Demand} demand
  * @param {number} rows Rows of crates.
  * @param {number} columns Squares side by side in a crate.
  */
-function measureGrid(demand, rows, columns) {
+function measureGrids(demand, rows, columns) {
   const { width, height, nodes, pile, isLive } = demand;
   const cratesPerRow = Math.ceil(Math.max(nodes, 1) / rows);
   const layers = Math.ceil(pile / columns);
   const pitch = width / cratesPerRow;
   const isRoomy = nodes <= 8 && pitch > 104;
-  let spacing = { wall: 3, padding: 2, gap: 2 };
-  if (isRoomy) spacing = { wall: 9, padding: 8, gap: 10 };
-  else if (pitch > 70) spacing = { wall: 6, padding: 3, gap: 5 };
-  const { wall, padding, gap } = spacing;
+  const spacings = [SPACINGS.tight];
+  if (pitch > 70) spacings.push(SPACINGS.medium);
+  if (isRoomy) spacings.push(SPACINGS.wide);
   const labelHeight = isRoomy && pitch > 134 ? 54 : 42;
   const laneHeight = rows > 1 ? 14 : 8;
   const shelfHeight = width < NARROW_WIDTH ? 60 : 36;
-  const fixedHeight = LANES_HEIGHT + rows * (labelHeight + padding + layers * gap + laneHeight);
   const allLayers = rows * (layers + 0.2);
-  const sideByWidth = (pitch - 2 * (wall + padding) - 14 + gap) / columns - gap;
-  const free = height - fixedHeight;
-  const sideByHeight = Math.min(free / (1 + allLayers), (free - shelfHeight) / allLayers);
   const largestSide = nodes > 1 && isLive ? 96 : 120;
-  const side = Math.floor(Math.min(largestSide, sideByWidth, Math.max(leastSide(demand), sideByHeight)));
-  const missingHeight = Math.max(0, Math.ceil(fixedHeight + Math.max(shelfHeight, side) + allLayers * side - height));
   const counts = { rows, columns, cratesPerRow, layers };
-  return { ...counts, ...spacing, pitch, isRoomy, labelHeight, laneHeight, shelfHeight, side, missingHeight };
+  return spacings.map((spacing) => {
+    const { wall, padding, gap } = spacing;
+    const fixedHeight = rows * (labelHeight + padding + layers * gap + laneHeight);
+    const sideByWidth = (pitch - 2 * (wall + padding) - 14 + gap) / columns - gap;
+    const free = height - fixedHeight - LANES_HEIGHT;
+    const sideByHeight = Math.min(free / (1 + allLayers), (free - shelfHeight) / allLayers);
+    const side = Math.floor(Math.min(largestSide, sideByWidth, Math.max(leastSide(demand), sideByHeight)));
+    // Before the page grows, paths share their height with the shelf.
+    const missingHeight = Math.max(0, Math.ceil(fixedHeight + Math.max(shelfHeight, side) + allLayers * side - height));
+    return { ...counts, ...spacing, pitch, isRoomy, labelHeight, laneHeight, shelfHeight, side, missingHeight };
+  });
 }
 
 /**
@@ -71,7 +83,7 @@ function findBestGrid(demand) {
   const { nodes, pile, isLive } = demand;
   const mostColumns = pile > 6 || nodes > 12 || isLive ? MOST_COLUMNS : 1;
   const grids = range(clamp(nodes, 1, MOST_ROWS)).flatMap((row) =>
-    range(mostColumns).map((column) => measureGrid(demand, row + 1, column + 1)),
+    range(mostColumns).flatMap((column) => measureGrids(demand, row + 1, column + 1)),
   );
   /** @param {Grid} grid */
   const misfit = ({ side, pitch, missingHeight }) =>
@@ -80,7 +92,7 @@ function findBestGrid(demand) {
    * One row and one column are easier to read, so more of them must be clearly better.
    * @param {Grid} grid
    */
-  const worth = ({ side, rows, columns }) => side * (rows > 1 ? 0.8 : 1) * (columns > 1 ? 0.85 : 1);
+  const worth = ({ side, appeal, rows, columns }) => side * appeal * (rows > 1 ? 0.8 : 1) * (columns > 1 ? 0.85 : 1);
   return grids.reduce((best, grid) => ((misfit(best) - misfit(grid) || worth(grid) - worth(best)) > 0 ? grid : best));
 }
 
@@ -120,13 +132,21 @@ export class CrateLayout {
   }
 
   /**
-   * Return the distance from one waiting task to the next. They leave room for their reason, and overlap if needed.
+   * Return the distance from one waiting task to the next. They leave room for their reason.
    * @param {PileSizes} piles
    */
   shelfStep(piles) {
     const { side, gap } = this.grid;
     const room = Math.max(2 * side, 0.4 * this.width, this.width - 400);
     return Math.min(side + gap, (room - side) / Math.max(1, (piles.get(null) ?? 0) - 1));
+  }
+
+  /**
+   * Return the width of a waiting task. Many of them become narrower, and overlap only at the least width.
+   * @param {PileSizes} piles
+   */
+  widthOnShelf(piles) {
+    return clamp(this.shelfStep(piles) - SPACINGS.tight.gap, MIN_SHELF_WIDTH, this.grid.side);
   }
 
   /**

@@ -43,6 +43,8 @@ import { describeWaitingTasks } from "page/scene/sentences.js";
 
 /** The width of a tag beside the name of a node, as in page.css. */
 const TAG_WIDTH = 76;
+/** A narrower task has no room for its name, even if that is written downward. */
+const MIN_NAMED_WIDTH = 12;
 
 /** @param {Point} point */
 const toTranslation = ([x, y]) => `translate(${x.toFixed(1)}px,${y.toFixed(1)}px)`;
@@ -215,13 +217,17 @@ export class CratePicture {
     const { previous, current } = this.#lastStops(slot);
     const plannedSpot = preview?.spots.get(slot);
     const progress = progressOf(current);
+    const shelfWidth = layout.widthOnShelf(piles);
+    const isSqueezed = !(plannedSpot ?? stop).node && shelfWidth < layout.grid.side;
+    button.style.width = isSqueezed ? `${shelfWidth}px` : "";
     const classes = {
       task: true,
       moved: isRecentMove(stop),
       planned: plannedSpot,
       flies: !plannedSpot && progress < 1 && !current.isDrop,
       proposed: planned.some((move) => move.slot === slot),
-      covered: !(plannedSpot ?? stop).node && layout.shelfStep(piles) < 0.85 * layout.grid.side,
+      squeezed: isSqueezed,
+      nameless: isSqueezed && shelfWidth < MIN_NAMED_WIDTH,
       dim: (view.filter && !matches) || preview?.ended.has(slot),
       unsure: stop.node && (this.#census.control.outage || this.#census.node(stop.node).state === "silent"),
       open: view.selectedName("task", this.#census) === slot,

@@ -2,6 +2,11 @@
 
 import { required } from "page/basics/lookup.js";
 
+const MIN_LABEL_GAP = 10;
+
+/** @type {(left: {x: number, width: number}, right: {x: number}) => boolean} */
+const endsBefore = (left, right) => left.x + left.width + MIN_LABEL_GAP <= right.x;
+
 export class TimeAxis {
   width = 0;
   #length = 1;
@@ -27,7 +32,7 @@ export class TimeAxis {
   }
 
   /**
-   * Return the labels moved into the axis. Of two that would overlap, the later one stays.
+   * Return the labels moved into the axis, from left to right. Of two that would overlap, the later in the list stays.
    * @template {{x: number, width: number}} Label
    * @param {Label[]} labels
    */
@@ -35,10 +40,10 @@ export class TimeAxis {
     /** @type {Label[]} */
     const remaining = [];
     for (const label of labels.toReversed()) {
-      const x = Math.min(label.x, this.width - label.width);
-      const nextX = remaining[0]?.x ?? this.width + 12;
-      if (x + label.width + 10 <= nextX && x >= -40) remaining.unshift({ ...label, x });
+      const moved = { ...label, x: Math.min(label.x, this.width - label.width) };
+      const hasRoom = remaining.every((other) => endsBefore(moved, other) || endsBefore(other, moved));
+      if (hasRoom && moved.x >= -40) remaining.push(moved);
     }
-    return remaining;
+    return remaining.sort((a, b) => a.x - b.x);
   }
 }

@@ -48,6 +48,16 @@ const thinOut = (items, axis, pixels) => [
 ];
 
 /**
+ * Return three groups, the most important last: the events that are not of nodes, those of nodes, and losses of nodes.
+ * @param {ReturnType<Scene["markedEvents"]>} events
+ */
+const groupByImportance = (events) => [
+  events.filter(({ state }) => !state),
+  events.filter(({ state }) => state && !isDown(state)),
+  events.filter(({ state }) => state && isDown(state)),
+];
+
+/**
  * Return the lanes above the charts, the lane of the clock, and the labels of the clock with their middles.
  * @param {Scene} scene
  * @param {TimeAxis} axis
@@ -55,8 +65,9 @@ const thinOut = (items, axis, pixels) => [
 export function createLanes(scene, axis) {
   const events = scene.markedEvents();
   const names = [...scene.nodes.map((node) => node.name), ...scene.services.keys()];
+  const candidates = groupByImportance(events).flatMap((group) => thinOut(group, axis, LEAST_MARK_DISTANCE));
   const labels = axis.thinLabels(
-    thinOut(events, axis, LEAST_MARK_DISTANCE).map((event) => {
+    candidates.map((event) => {
       const text = shortenMark(event.mark, names);
       return { x: axis.toX(event.position), width: axis.textWidth(text) + 6, text, event };
     }),
