@@ -15,6 +15,8 @@ START = 60 * api.SECOND
 RECENT = 5 * 60 * api.SECOND
 #: Number of recent ends of one slot from which its tasks fail, or end, again and again.
 LOOP = 2
+#: The error of a simulated task whose machine has lost its power.
+MACHINE_STOPPED = "the machine stopped"
 _FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
 #: {state of an update that did not succeed: text}
 FAILED_UPDATES = {
@@ -79,6 +81,11 @@ def counts_completions(service: api.Service) -> bool:
 def place_of(task: api.Task) -> tuple[int, str]:
     """Return the slot of the task; for a global service 0 and its node."""
     return task.slot, "" if has_slot_number(task) else task.node_id
+
+
+def died_with_node(task: api.Task) -> bool:
+    """Return whether the task is known to have failed only because its node did."""
+    return task.status.err == MACHINE_STOPPED
 
 
 def newest_first(tasks: Sequence[api.Task]) -> list[api.Task]:
@@ -186,8 +193,8 @@ def _task_problems(
         complete = [found for place, found in by_place.items() if place not in wanted and _is_complete(found[0])]
         total = max(service.spec.replicated.replicas - len(complete), 0)
     # Failures on a node that is down are no sign of a fault in the service.
-    reachable = ([task for task in found if task.node_id not in lost] for found in wanted.values())
-    looping = [found for found in reachable if found and _ends_repeatedly(found, now, _FAILED)]
+    own = ([one for one in found if one.node_id not in lost and not died_with_node(one)] for found in wanted.values())
+    looping = [found for found in own if found and _ends_repeatedly(found, now, _FAILED)]
     broken = [found for place, found in wanted.items() if place not in running and _has_failed(found)]
     broken = broken if len(running) < total or mode.is_job else []
     late = now - (service.meta.updated_at or service.meta.created_at or now) > START and not mode.is_job
@@ -199,15 +206,17 @@ def _task_problems(
     remedy = f"'swarmlab service logs {name}' and 'swarmlab service ps {name}' show the cause"
     if looping or broken:
         failures = [next(task for task in found if task.status.state in _FAILED) for found in looping or broken]
-        failed = failures[0]
+        crashes = [task for task in failures if not died_with_node(task)]
+        failed = (crashes or failures)[0]
         has_limit = mode is api.Mode.REPLICATED and api.restart_policy(service.spec.task).max_attempts
         if has_limit and any(all(task.desired_state > api.TaskState.COMPLETE for task in slot) for slot in broken):
             remedy += f"; its restarts are used up: 'swarmlab service update --force {name}' replaces all of its tasks"
         remedy = f"'{logs_command(failed)}' shows the cause" if is_pod(failed) else remedy
         how = "its tasks fail repeatedly" if looping else "tasks failed"
         count = "" if mode.is_job else f"{len(running)} of {total} tasks running; "
-        text = f"{count}{how}, last {slot_name(failed)}: {_end(failed)}"
-        return [ServiceProblem(name, text, remedy, failed=tuple(failures))]
+        cause = f"{how}, last {slot_name(failed)}: {_end(failed)}"
+        cause = cause if crashes else f"{slot_name(failed)} has stopped with its node"
+        return [ServiceProblem(name, f"{count}{cause}", remedy, failed=tuple(crashes))]
     ending = [found for found in wanted.values() if _ends_repeatedly(found, now, (api.TaskState.COMPLETE,))]
     if ending and not mode.is_job:
         text = f"{len(running)} of {total} tasks running; its tasks exit repeatedly with code 0"

@@ -11,6 +11,7 @@ from swarmlab.scheduling.facts.service_health import (
     RECENT,
     START,
     ServiceProblem,
+    died_with_node,
     find_problems,
     place_of,
 )
@@ -42,7 +43,7 @@ class ServiceTrouble(api.Value, frozen=True, kw_only=True):
     severe: bool = False
     #: The slots whose tasks fail.
     slots: tuple[str, ...] = ()
-    #: How often its tasks have failed so far.
+    #: How often its tasks have failed so far, except with their node.
     failures: int = 0
     #: Whether the trouble has ended because the service was removed.
     removed: bool = False
@@ -65,7 +66,7 @@ class TroubleTracker:
         self._earliest = _NEVER
         #: {service with a trouble: its latest change}, if it has not been looked at since. Empty in a live cluster.
         self._changed_at: dict[api.ServiceId, api.Instant] = {}
-        self._failures = Counter(task.service_id for task in history.view.tasks() if task.status.state in FAILED)
+        self._failures = Counter(task.service_id for task in history.view.tasks() if _has_crashed(task))
         #: When the next services may be looked at.
         self._next = now
         #: {service: its trouble}
@@ -83,7 +84,7 @@ class TroubleTracker:
                 case api.Task() as task if task.service_id:
                     before = change.old.status.state if isinstance(change.old, api.Task) else api.TaskState.NEW
                     has_ended = before <= api.TaskState.RUNNING < task.status.state
-                    if change.kind is not api.ChangeKind.REMOVED and task.status.state in FAILED:
+                    if change.kind is not api.ChangeKind.REMOVED and _has_crashed(task):
                         self._failures[task.service_id] += before not in FAILED
                     if has_ended or task.service_id in self.present:
                         changed[task.service_id] = None
@@ -190,6 +191,10 @@ class TroubleTracker:
             slots=tuple(slot_label(task, self._history.view) for task in problem.failed),
             failures=self._failures[service] if problem.failed else 0,
         )
+
+
+def _has_crashed(task: api.Task) -> bool:
+    return task.status.state in FAILED and not died_with_node(task)
 
 
 def _has_started(service: api.Service, tasks: Sequence[api.Task]) -> bool:

@@ -11,7 +11,7 @@ from support.waiting import wait_until
 from swarmlab import api
 from swarmlab.api import Instant, Node, Service, Task, TaskState, UpdateState, UpdateStatus
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.scheduling.facts.service_health import find_problems
+from swarmlab.scheduling.facts.service_health import MACHINE_STOPPED, find_problems
 
 _SECOND = 10**9
 W1 = a_node("w1")
@@ -35,6 +35,7 @@ def _texts(*tasks: Task, service: Service = WEB, lost: frozenset[str] = frozense
 
 RUNS = [_task(slot, 300, TaskState.RUNNING) for slot in (1, 2)]
 FAILS = [_task(2, age, TaskState.FAILED, ENDED, "non-zero exit (3)") for age in (20, 40)]
+OUTAGES = [_task(2, age, TaskState.FAILED, ENDED, MACHINE_STOPPED) for age in (20, 40)]
 
 
 @pytest.mark.parametrize(
@@ -47,6 +48,13 @@ FAILS = [_task(2, age, TaskState.FAILED, ENDED, "non-zero exit (3)") for age in 
         # One failure whose replacement runs is no problem; one that the restart policy does not replace is.
         ([*RUNS, FAILS[0]], ""),
         ([RUNS[0], FAILS[0]], "web: 1 of 2 tasks running; tasks failed, last web.2: non-zero exit (3)"),
+        # Tasks that died with their node are no crash loop, and a crash goes before them.
+        ([RUNS[0], _task(2, 5, TaskState.RUNNING), *OUTAGES], ""),
+        ([RUNS[0], _task(2, 5, TaskState.READY), *OUTAGES], "web: 1 of 2 tasks running; web.2 has stopped with its"),
+        (
+            [OUTAGES[0], _task(1, 30, TaskState.FAILED, ENDED, "oom")],
+            "web: 0 of 2 tasks running; tasks failed, last web.1",
+        ),
         # The replacement has run for long.
         ([RUNS[0], _task(2, 100, TaskState.RUNNING), _task(2, 110, TaskState.FAILED, ENDED)], ""),
         # A program such as `echo`.

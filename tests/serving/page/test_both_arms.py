@@ -80,7 +80,7 @@ def test_a_result_of_the_right_arm_alone_opens_there(page: Any) -> None:
 
 def test_a_trouble_of_the_right_arm_alone_is_first_among_the_chips(page: Any) -> None:
     chip = page.locator("#services button").first
-    label = "service train, with spread: 1 of 1 task running; with binpack: 0 of 1 task running, degraded"
+    label = "service train, with spread: 1 of 1 task running; with binpack: 0 of 1 task running, down"
     assert (chip.get_attribute("title"), chip.get_attribute("class")) == (label, "trouble")
     assert (chip.inner_text().split()[1:], chip.locator("strong").inner_text()) == (
         ["\N{MULTIPLICATION SIGN}1", "|", "0/1"],
@@ -93,6 +93,22 @@ def test_a_trouble_of_the_right_arm_alone_is_first_among_the_chips(page: Any) ->
 def test_the_details_of_a_service_have_the_names_of_its_labels(page: Any) -> None:
     page.click("#services button:has-text('web')")
     assert read_details(page)["Label names"] == "team"
+
+
+def test_the_details_of_a_service_count_its_tasks_in_both_arms(page: Any) -> None:
+    page.click("#services button:has-text('train')")
+    assert read_details(page)["State"] == "1 of 1 task running"
+    page.click("#sections button:text-is('train.1') >> nth=1")
+    page.click("#sections button:text-is('train')")
+    shown = read_details(page)
+    assert (shown["Trouble"][:20], shown["With spread"]) == ("0 of 1 tasks running", "1 of 1 task running")
+    assert "State" not in shown
+
+
+def test_the_details_of_a_task_say_that_it_has_no_recorded_reason(page: Any) -> None:
+    search(page, "web.1")
+    page.click("#found button")
+    assert read_details(page)["Why on w1"] == "The reason is not recorded."
 
 
 def test_the_details_of_a_node_and_of_pending_tasks_have_the_other_arm(page: Any) -> None:
@@ -115,5 +131,5 @@ def test_the_status_has_what_the_verdicts_leave_out(page: Any) -> None:
     assert read_details(page) == {
         "With spread": "3 tasks running on 1 of 2 nodes.",
         "With binpack": f"2 tasks running on 2 nodes, 1 pending. 1 task of service train is pending: {NO_ROOM}",
-        "Degraded services": f"train 0 of 1 tasks running; train.1 is pending: {NO_ROOM}",
+        "Services that are down": f"train 0 of 1 tasks running; train.1 is pending: {NO_ROOM}",
     }

@@ -143,10 +143,10 @@ def test_tasks_of_a_silent_node_do_not_count_as_running(page: Any, tmp_path: Pat
     panel = replace(PANEL, nodes=nodes, start={"w1": ["db.1"], "w2": ["db.2", "db.3"]})
     show(page, tmp_path, Scene(panels=[panel], end=40))
     assert [read(page, at, "#services span") + read(page, at, "#also") for at in (15, 25, 35, 15)] == [
-        ["2/3", "2 tasks running on 1 of 2 nodes, 1 unknown. · w1 silent"],
-        ["0/3", "No tasks known to run, 3 unknown. · w1, w2 silent"],
+        ["2/3", "w1 silent · 2 tasks running on 1 of 2 nodes, 1 unknown."],
+        ["?/3", "w1, w2 silent · No tasks known to run, 3 unknown."],
         ["\N{MULTIPLICATION SIGN}3", "3 tasks running on 2 nodes."],
-        ["2/3", "2 tasks running on 1 of 2 nodes, 1 unknown. · w1 silent"],
+        ["2/3", "w1 silent · 2 tasks running on 1 of 2 nodes, 1 unknown."],
     ]
 
 

@@ -6,12 +6,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 from support.browser import PAGE_OBJECT, open_page, start_browser
 from test_facts import read, show
 from test_pictures import READ_AS_LIVE
 
+from swarmlab.laboratory.experiment.runs import Run
+from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.serving.page import NO_LEADER, Scene, StrategyPanel
 from swarmlab.serving.page.scene import ControlStatus, PageNode, PageService, SlotChange
 from swarmlab.serving.page.service_troubles import ServiceTrouble
@@ -193,11 +196,96 @@ def test_services_that_are_down_for_different_causes_get_none(page: Any, tmp_pat
     assert read(page, 15) == ["2 services are down.", "1 task waits."]
 
 
+def test_all_services_without_a_running_task_are_counted_as_down(page: Any, tmp_path: Path) -> None:
+    """The server has reported only gpu as down. The task of db is on a silent node, and job is not replicated."""
+    replicas = {"gpu": 1, "api": 1, "db": 1, "web": 2, "job": None, "old": 1}
+    panel = replace(
+        PANEL,
+        nodes=[W1, W2, replace(W1, at=3, state="silent")],
+        services=[PageService(name=name, replicas=count, removed=name == "old") for name, count in replicas.items()],
+        start={"w1": ["db.1"], "w2": ["web.1", "old.1"]},
+        states={"stopping": ["old.1"]},
+        changes=[SlotChange(at=1, slot=slot, why=NO_ROOM) for slot in ("gpu.1", "api.1", "web.2", "job.1")],
+        troubles=[a_wait("web", 2, 4), a_wait("gpu", 1, 10)],
+    )
+    show(page, tmp_path, Scene(panels=[panel], end=20))
+    assert read(page, 9, "h1, #services strong") == ["Service web is degraded: no node fits.", "1/2"]
+    headline, remarks, *counts = read(page, 20, "h1, #also, #services span")
+    assert (headline, counts[:4]) == ("2 services are down: no node fits.", ["0/1", "0/1", "1/2", "?/1"])
+    assert remarks.split(" · ") == [
+        f"Service gpu: 0 of 1 tasks running; gpu.1 is pending: {NO_ROOM}",
+        "w1 silent",
+        "1 task running on 1 of 2 nodes, 1 stopping, 4 pending, 1 unknown.",
+        "1 more service down",
+        "1 more service degraded",
+    ]
+    page.click("#status")
+    assert page.locator("#sections :is(h4, li button)").all_text_contents() == [
+        *("Services that are down", "gpu", "api"),
+        *("Degraded services", "web"),
+    ]
+    page.evaluate("() => { window.fetch = () => new Promise(() => {}) }")  # No server computes forecasts.
+    page.evaluate(READ_AS_LIVE)
+    page.evaluate(f"async () => {PAGE_OBJECT}.onConnection(false)")
+    assert page.title() == "2 services down · swarmlab"
+
+
+@pytest.mark.parametrize(
+    ("cpus", "memory", "ending"), [(4, 4, "."), (5, 4, ": no node fits."), (4, 5, ": no node fits.")]
+)
+def test_a_reason_from_before_a_change_of_nodes_is_not_the_cause(
+    page: Any, tmp_path: Path, cpus: int, memory: int, ending: str
+) -> None:
+    """The task keeps its first reason while the only node is lost and returns. The page sees whether it has room."""
+    node = replace(W1, cpus=4, memory=4)
+    panel = replace(
+        PANEL,
+        nodes=[node, replace(node, at=10, state="lost"), replace(node, at=20, state="back")],
+        start={},
+        changes=[SlotChange(at=1, slot="db.1", why=NO_ROOM, is_dated=True, cpus=cpus, memory=memory)],
+        troubles=[a_wait("db", 1)],
+    )
+    show(page, tmp_path, Scene(panels=[panel], end=30))
+    texts = [read(page, at, "h1, #also") for at in (9, 19, 29)]
+    pending = "Service db: 0 of 1 tasks running; db.1 is pending"
+    assert [(headline, remarks.split(" · ")[0]) for headline, remarks in texts] == [
+        ("Service db is down: no node fits.", f"{pending}: as of 0:01, {NO_ROOM}"),
+        ("Service db is down: no node available.", pending),
+        (f"Service db is down{ending}", pending),
+    ]
+
+
+def test_tasks_that_died_with_their_node_are_no_crash_loop(page: Any, tmp_path: Path) -> None:
+    """Outages come every few minutes, and some are too short to be noticed."""
+    workload = "services:count=2,replicas=1 | failures:mtbf=2m,mttr=20s,span=20m"
+    result = simulate(Run(workload=workload, cluster="2x4cpu/16GiB", strategy="spread", scene=True))
+    scene = msgspec.json.decode(result.scene.json, type=Scene)
+    troubles = [trouble for trouble in scene.panels[0].troubles if trouble.say]
+    assert [trouble for trouble in troubles if "fail" in trouble.say or trouble.failures] == []
+    show(page, tmp_path, scene)
+    headlines = {read(page, trouble.at, "h1")[0] for trouble in troubles}
+    assert "node failed." in {headline.partition(" down: ")[2] for headline in headlines}
+
+
+def test_pods_that_are_evicted_from_a_silent_node_get_a_sentence(page: Any, tmp_path: Path) -> None:
+    nodes = [W1, W2, replace(W1, at=5, state="silent"), replace(W2, at=40, state="silent")]
+    changes = [SlotChange(at=10, slot="db.1"), SlotChange(at=20, slot="db.1", to="w2")]
+    changes.append(SlotChange(at=30, slot="db.1", gone=True))
+    show(page, tmp_path, Scene(panels=[replace(PANEL, nodes=nodes, changes=changes)], end=50, kubernetes=True))
+    assert [read(page, at, "h2 > span")[0] for at in (9, 19, 29, 49)] == [
+        "The state of its 1 task is unknown.",
+        "Its 1 task waits.",
+        "Its 1 task has restarted on another node.",
+        "",
+    ]
+
+
 def test_a_paused_update_is_named_until_its_rollback_has_healed_the_service(page: Any, tmp_path: Path) -> None:
     (tmp_path / "bad.yml").write_text(BAD_UPDATE)
     scene = record_scene(tmp_path / "bad.yml")
     show(page, tmp_path, scene)
     assert read(page, 99, "h1") == ["Service web is degraded: update paused."]
+    assert "has a paused update" not in page.text_content("#also")
     for trouble in scene.panels[0].troubles:
         assert read(page, trouble.at, "#services span") == ["\N{MULTIPLICATION SIGN}4"] or trouble.say
     assert read(page, scene.end, "h1, #also, #services .trouble") == [

@@ -18,7 +18,7 @@ SHOWN = """() => {
     const text = (query, root = document) => root.querySelector(query).textContent
     return {
         tasks: all(".task:not([hidden])").map(task => task.ariaLabel).sort(),
-        services: all("#services button").map(button => button.ariaLabel.replace(", degraded", "")).sort(),
+        services: all("#services button").map(button => button.ariaLabel.replace(/, (down|degraded)$/, "")).sort(),
         nodes: Object.fromEntries(all(".node").map(node => [node.dataset.node, text("em", node)])),
         sentences: [text("h1"), ...text("#also").split(" · ").map(one => one.replace(/^Service /, ""))],
     }

@@ -5,6 +5,7 @@ import { shortenAmong } from "page/basics/names.js";
 import { capitalize, formatNumber } from "page/basics/text.js";
 import { summarize } from "page/scene/sentences.js";
 import { describeServiceCounts, listServices } from "page/scene/service_counts.js";
+import { nameEffect } from "page/scene/troubles.js";
 
 /** @import { PageActions } from "page/actions.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
@@ -19,12 +20,14 @@ const NAME_LENGTH = 26;
 const PHONE_WIDTH = 700;
 
 /**
- * Return "×3" for a service whose tasks all run, else "2/3". Only the count of an arm in trouble is marked.
+ * Return "×3" for a service whose tasks all run, else "2/3", or "?/3" if it is unknown whether any runs. Only the
+ * count of an arm in trouble is marked.
  * @param {ServiceCount} count
  */
-function createCount({ running, tasks, isTroubled }) {
-  const text = `${running < tasks ? `${formatNumber(running)}/` : "×"}${formatNumber(tasks)}`;
-  return isTroubled ? createElement("strong", {}, text) : text;
+function createCount({ running, unknown, tasks, effect }) {
+  const known = unknown && !running ? "?" : formatNumber(running);
+  const text = `${running < tasks ? `${known}/` : "×"}${formatNumber(tasks)}`;
+  return effect ? createElement("strong", {}, text) : text;
 }
 
 export class Headline {
@@ -70,7 +73,8 @@ export class Headline {
     if (this.#view.isFollowing && this.#view.censuses[0]?.control.outage) return "Outage · swarmlab";
     if (networkTrouble) return "Network problem · swarmlab";
     if (!first || !this.#view.isFollowing) return "swarmlab";
-    return `${severeTroubles.length > 1 ? `${severeTroubles.length} services` : first.service} degraded · swarmlab`;
+    const { length } = severeTroubles.filter(({ isDown }) => isDown === first.isDown);
+    return `${length > 1 ? `${length} services` : first.service} ${nameEffect(first)} · swarmlab`;
   }
 
   /** Write the first trouble of networks, with its remedy. */
@@ -106,7 +110,7 @@ export class Headline {
   /** @param {ReturnType<typeof listServices>[number] & {shortName: string}} service */
   #createServiceButton({ name, shortName, counts }) {
     const label = `service ${name}, ${describeServiceCounts(counts)}`;
-    const isTroubled = counts.some((count) => count.isTroubled);
+    const isTroubled = counts.some((count) => count.effect);
     const button = createElement(
       "button",
       { className: isTroubled ? "trouble" : "", ariaLabel: label, title: label },

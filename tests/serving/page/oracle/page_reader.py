@@ -71,7 +71,7 @@ _SEPARATOR = re.compile(r"\.? · |\. |\.$")
 _NODE = re.compile(r"node (\S+), ([^,]+), (\d+) tasks?(?:, \d+ failing)?, CPU (\d+) %, memory (\d+) %")
 _TASK = re.compile(r"(\S+)(?: on (\S+))?: (\w+)")
 _SERVICE = re.compile(r"service (\S+), (.+)")
-_COUNTS = re.compile(r"(?:with (.+): )?(\d+) of (\d+) tasks? running(, degraded)?")
+_COUNTS = re.compile(r"(?:with (.+): )?(\d+) of (\d+) tasks? running(?:, \d+ unknown)?(?:, (down|degraded))?")
 
 
 class ShownNode(NamedTuple):
@@ -86,7 +86,13 @@ class ShownNode(NamedTuple):
 class ShownService(NamedTuple):
     running: int
     tasks: int
-    is_degraded: bool
+    #: "down", "degraded", or "" without a trouble.
+    effect: str
+
+    @property
+    def is_degraded(self) -> bool:
+        """Whether it has a trouble. One that is down has, too."""
+        return bool(self.effect)
 
 
 class ShownArm(NamedTuple):
@@ -153,8 +159,8 @@ def _to_task(label: str, node_around: str | None) -> tuple[str, Place]:
 def _to_service(label: str, strategy: str) -> tuple[str, ShownService]:
     name, counts = _parse(_SERVICE, label)
     arms = [_parse(_COUNTS, text) for text in counts.split("; ")]
-    [(_, running, tasks, degraded)] = [arm for arm in arms if arm[0] in ("", strategy)]
-    return name, ShownService(int(running), int(tasks), bool(degraded))
+    [(_, running, tasks, effect)] = [arm for arm in arms if arm[0] in ("", strategy)]
+    return name, ShownService(int(running), int(tasks), effect)
 
 
 def _parse(form: re.Pattern[str], text: str) -> tuple[str, ...]:

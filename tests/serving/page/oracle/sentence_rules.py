@@ -21,6 +21,7 @@ UPDATE_WORDS = {
     "rollback-paused": "has a paused rollback",
     "rollback-completed": "was rolled back",
 }
+_MACHINE_STOPPED = "the machine stopped"
 _END_OF_RUN = r"Its run ended at ([\d:]+)"
 _AS_OF = r"(?:as of ([\d:]+(?: to [\d:]+)?), )?"
 _RESTARTS = r"(?:restarts?|ha(?:s|ve) restarted) on (?:an)?other nodes?"
@@ -165,10 +166,10 @@ class _Claims:
     def _update(self, service: str, words: str) -> bool:
         return UPDATE_WORDS.get(self._facts.updates.get(service, "")) == words
 
-    @_rule(r"Service (\S+) is (down|degraded): (.+)")
+    @_rule(r"Service (\S+) is (down|degraded)(?:: (.+))?")
     def _effect(self, service: str, effect: str, cause: str) -> bool:
         self._service = service
-        return (effect == "down") == self._is_down(service) and self._is_present_cause(service, cause)
+        return (effect == "down") == self._is_down(service) and (not cause or self._is_present_cause(service, cause))
 
     @_rule(r"(\d+) services are down(?:: (.+))?")
     def _several_down(self, count: str, cause: str) -> bool:
@@ -176,7 +177,8 @@ class _Claims:
         down = [name for name in named if self._is_down(name) and (not cause or self._is_present_cause(name, cause))]
         # Tasks that exit with code 0 are only a warning.
         certain = [name for name in down if not self._facts.completions.get(name)]
-        return len(certain) <= int(count) <= len(down)
+        marked = [name for name, service in self._arm.services.items() if service.effect == "down"]
+        return len(certain) <= int(count) <= len(down) and len(marked) <= int(count)
 
     def _is_down(self, service: str) -> bool:
         return not self._arm.count_tasks("running", service) + self._arm.count_tasks("unknown", service)
@@ -189,13 +191,23 @@ class _Claims:
             place for slot, place in self._pairs if slot.service == service and place and place.state != "running"
         ]
         has_no_room = bool(missing) and sum(len(slot.reasons) == 1 for slot in unplaceable) == len(missing)
-        failures, update = len(self._facts.failures.get(service, ())), self._facts.updates.get(service, "")
+        failures, update = len(self._list_crashes(service)), self._facts.updates.get(service, "")
         if update.endswith("paused"):
             return cause == {"paused": "update paused", "rollback-paused": "rollback paused"}[update]
         if cause == "no node fits":
             return bool(unplaceable)
+        if cause == "no node available":
+            return not any(node.state in ("ready", "back", "full", "flapping") for node in self._arm.nodes.values())
         is_true = {"crash loop": failures > 1, "tasks failed": failures > 0, "tasks missing": bool(missing)}
+        is_true["node failed"] = self._has_lost_a_task(service)
         return not has_no_room and is_true.get(cause, False)
+
+    def _list_crashes(self, service: str) -> list[tuple[str, str]]:
+        """Return the slot and the error of each failure that the node has not caused."""
+        return [(slot, error) for slot, error in self._facts.failures.get(service, ()) if error != _MACHINE_STOPPED]
+
+    def _has_lost_a_task(self, service: str) -> bool:
+        return any(error == _MACHINE_STOPPED for _, error in self._facts.failures.get(service, ()))
 
     @_rule(r"Service (\S+): (update|rollback) paused(?:: .+)?")
     def _paused(self, service: str, subject: str) -> bool:
@@ -209,14 +221,16 @@ class _Claims:
 
     def _is_true_cause(self, service: str, slots: list[TrueSlot], cause: str) -> bool:
         if match := re.fullmatch(r"(its tasks fail repeatedly|tasks failed), last (\S+): (.+)", cause):
-            failures = self._facts.failures.get(service, ())
+            failures = self._list_crashes(service)
             is_logged = any(slot in ("", match[2]) and error.endswith(match[3]) for slot, error in failures)
             return is_logged and len(failures) >= (2 if "repeatedly" in match[1] else 1)
         if match := re.fullmatch(rf"(\S+) is pending: {_AS_OF}(.+)", cause):
             name, period, reason = match.groups("")
             named = (slot for slot in slots if slot.name in ("", name) and _parse_reason(reason) in slot.reasons)
             return any(period == _to_period([] if slot.found_at is None else [slot.found_at]) for slot in named)
-        if cause == "the others have not started yet":
+        if re.fullmatch(r"\S+ has stopped with its node", cause):
+            return self._has_lost_a_task(service)
+        if cause in ("the others have not started yet", "none has started yet"):
             return any(place and place.state != "running" for slot in slots for place in slot.places)
         if re.fullmatch(r"\S+ is pending", cause):
             return any(slot.found_at is not None and slot.needs_node for slot in slots)
@@ -226,15 +240,15 @@ class _Claims:
 
     @_rule(r"Its tasks have failed (?:once|(\d+) times)")
     def _failures(self, count: str) -> bool:
-        return int(count or 1) == len(self._facts.failures.get(self._service, ()))
+        return int(count or 1) == len(self._list_crashes(self._service))
 
-    @_rule(r"(\d+) more services degraded")
-    def _more_degraded(self, count: str) -> bool:
+    @_rule(r"(\d+) more services? (down|degraded)")
+    def _more_troubles(self, count: str, effect: str) -> bool:
         """One more is named. A service with a task that does not run, or has ended, may be degraded."""
         idle = {service_of(task) for task, place in self._arm.tasks.items() if place.state != "running"}
         exited = {name for name, completions in self._facts.completions.items() if completions}
-        marked = sum(service.is_degraded for service in self._arm.services.values())
-        return marked - 2 <= int(count) < len(idle | exited | self._facts.failures.keys())
+        marked = sum(service.effect == effect for service in self._arm.services.values())
+        return marked - 1 <= int(count) < len(idle | exited | self._facts.failures.keys())
 
     # --- events of nodes
 

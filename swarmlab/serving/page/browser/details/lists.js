@@ -35,14 +35,16 @@ const describeStatus = (view) => {
   const { scene, censuses } = view;
   const sections = censuses.flatMap((census, armIndex) => {
     const arm = censuses.length > 1 ? nameArm(census) : "";
-    /** @type {Row[]} */
-    const troubles = view
-      .troubles(census)
-      .map((trouble) => [[{ kind: "service", name: trouble.service }], describeTrouble(scene, census, trouble)]);
-    return [
-      sentencesSection(arm, listStatus(view, census)),
-      { ...rowsSection("Degraded services", truncateRows(troubles, MOST_SERVICES)), armIndex },
-    ];
+    const groups = [...Map.groupBy(view.troubles(census), ({ isDown }) => isDown)].map(([isDown, troubles]) => {
+      /** @type {Row[]} */
+      const rows = troubles.map((each) => [
+        [{ kind: "service", name: each.service }],
+        describeTrouble(scene, census, each),
+      ]);
+      const heading = isDown ? "Services that are down" : "Degraded services";
+      return { ...rowsSection(heading, truncateRows(rows, MOST_SERVICES)), armIndex };
+    });
+    return [sentencesSection(arm, listStatus(view, census)), ...groups];
   });
   return [sentencesSection("", listSceneNotes(scene)), ...sections];
 };

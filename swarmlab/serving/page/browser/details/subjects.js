@@ -130,7 +130,7 @@ function pastOfTask({ scene, isPast }, { census, name }) {
 
 /**
  * Return the reason of a wait or a move, as `swarmlab explain` has it. That of another placement is not recorded, so
- * the section only says what the node had then.
+ * the section only says what the node had then. The scene of a long run has neither for a task on a node.
  * @param {Scene} scene
  * @param {Task} task
  * @param {string} node
@@ -139,8 +139,9 @@ function describeReason(scene, task, node) {
   const { stop } = task;
   const why = scene.began ? withLocalTimes(task.why) : describeWait(scene, [task]);
   if (!stop.node) return textSection("Why it is pending", why && toSentence(scene, why));
-  if (stop.moved) return textSection(`Why on ${node}`, why && `Because ${why}.`);
-  return textSection("When it was placed", why && `${why}.`);
+  if (!why) return textSection(`Why on ${node}`, "The reason is not recorded.");
+  if (stop.moved) return textSection(`Why on ${node}`, `Because ${why}.`);
+  return textSection("When it was placed", `${why}.`);
 }
 
 /**
@@ -323,6 +324,21 @@ function listTroubleTexts(view, census, name) {
 }
 
 /**
+ * Return how many tasks of a service run; "" if its trouble says that.
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {string} name
+ */
+function describeServiceState(view, census, name) {
+  const service = census.service(name);
+  if (!service || service.removed) return "It does not exist at this time.";
+  const trouble = view.troubles(census).find((each) => each.service === name);
+  if (trouble?.wanted !== undefined) return "";
+  const { runs, slots } = census.ofService(name);
+  return `${formatNumber(runs)} of ${countOf(slots.size, "task")} running`;
+}
+
+/**
  * Return the tasks, the trouble and the update of a service in an arm that is not the selected one.
  * @param {SceneView} view
  * @param {Census} census
@@ -330,12 +346,10 @@ function listTroubleTexts(view, census, name) {
  */
 function summarizeService(view, census, name) {
   const service = census.service(name);
-  if (!service || service.removed) return ["It does not exist at this time."];
-  const { runs, slots } = census.ofService(name);
-  const troubles = listTroubleTexts(view, census, name);
-  const counts = `${formatNumber(runs)} of ${countOf(slots.size, "task")} running`;
-  const update = describeUpdate(service);
-  return [...(troubles.length ? troubles : [counts]), ...(update ? [update.say] : [])];
+  const state = describeServiceState(view, census, name);
+  if (!service || service.removed) return [state];
+  const texts = [state, ...listTroubleTexts(view, census, name), describeUpdate(service)?.say];
+  return texts.flatMap((text) => text || []);
 }
 
 /**
@@ -366,7 +380,7 @@ export function describeService(view, { census, name }, serverSections, forecast
     commands.push(`swarmlab plan scale ${word}=${replicas + 1}`, `swarmlab service scale ${word}=${replicas + 1}`);
   }
   return [
-    textSection("State", exists ? "" : "It does not exist at this time."),
+    textSection("State", describeServiceState(view, census, name)),
     sentencesSection("Trouble", listTroubleTexts(view, census, name)),
     textSection("Update", (exists && describeUpdate(service)?.say) || ""),
     ...others,

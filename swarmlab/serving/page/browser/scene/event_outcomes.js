@@ -16,28 +16,39 @@ import { isAway } from "page/scene/scene_view.js";
 const EMPTY_SECONDS = 10;
 
 /**
- * Return what has become of the tasks of nodes that went away or are drained.
+ * Return the change by which a node that is away or drained has given up its tasks.
+ * @param {SceneView} view
+ * @param {Census} census
+ * @param {string} node
+ */
+function findLossOfTasks(view, census, node) {
+  // A node that is lost and then removed has lost its tasks at the first of these events.
+  const facts = required(census.arm.nodes.get(node)).filter(view.isPast);
+  // One that is only silent still has them.
+  const lastInUse = facts.findLastIndex(({ state }) => state === "silent" || !(isAway(state) || state === "drained"));
+  return required(facts[lastInUse + 1]);
+}
+
+/**
+ * Return what has become of the tasks of nodes that went away, do not answer or are drained.
  * @param {SceneView} view
  * @param {Census} census
  * @param {PastEvent} event
  */
-function describeDepartures(view, census, { nodes }) {
+function describeDepartures(view, census, event) {
+  const { nodes } = event;
   const [it, its, there] = nodes.length > 1 ? ["They", "Their", "them"] : ["It", "Its", "it"];
   /** @type {Map<string, Stop>} The tasks that have left since then, by slot. */
   const left = new Map();
   for (const node of nodes) {
-    // A node that is lost and then removed has lost its tasks at the first of these events.
-    const facts = required(census.arm.nodes.get(node)).filter(view.isPast);
-    // One that is only silent still has them.
-    const lastInUse = facts.findLastIndex(({ state }) => state === "silent" || !(isAway(state) || state === "drained"));
-    const { position } = required(facts[lastInUse + 1]);
+    const { position } = event.state === "silent" ? event : findLossOfTasks(view, census, node);
     const stops = census.arm.departures.get(node) ?? [];
     const first = bisect(stops, (stop) => stop.position < position) + 1;
     for (const stop of stops.slice(first, bisect(stops, view.isPast) + 1)) left.set(stop.slot, stop);
   }
   const staying = new Set(nodes.flatMap((node) => [...census.onNode(node).slots]));
   const total = new Set([...staying, ...left.keys()]).size;
-  if (!total) return `${it} had no tasks.`;
+  if (!total) return event.state === "silent" ? "" : `${it} had no tasks.`;
   // A slot that was removed and is used again has another task.
   const others = [...left.values()].flatMap(({ slot, position: leftAt }) => {
     const end = census.arm.tracks.get(slot)?.findLast((stop) => stop.gone && view.isPast(stop));
@@ -101,7 +112,8 @@ export function describeEventOutcome(view, census, event) {
   const isMany = nodes.length > 1;
   const count = sum(nodes.map((node) => census.onNode(node).slots.size));
   const theirTasks = `${isMany ? "Their" : "Its"} ${countOf(count, "task")}`;
-  if (state === "silent") return count ? `The state of ${theirTasks.toLowerCase()} is unknown.` : "";
+  // Kubernetes evicts the pods of a node while that is still silent.
+  if (state === "silent" && count) return `The state of ${theirTasks.toLowerCase()} is unknown.`;
   if (["asleep", "booting", "agentless"].includes(state) && !count) return "";
   if (isAway(state) || state === "drained") return describeDepartures(view, census, event);
   if (!count) {

@@ -77,9 +77,9 @@ export function describeUpdate({ name, update = "" }) {
 export function describeTurn({ service, say, slots }, isRemoved) {
   /** @param {string} predicate */
   const toMark = (predicate) => `service ${service} ${predicate}`;
-  if (say) return { mark: toMark(slots.length ? "fails" : "degraded"), say: `Service ${service}: ${say}` };
+  if (say) return { mark: toMark(slots.length ? "fails" : "in trouble"), say: `Service ${service}: ${say}` };
   if (isRemoved) return { mark: toMark("was removed"), say: `Service ${service} was removed.` };
-  return { mark: toMark("recovers"), say: `Service ${service} is no longer degraded.` };
+  return { mark: toMark("recovers"), say: `Service ${service} has recovered.` };
 }
 
 /**

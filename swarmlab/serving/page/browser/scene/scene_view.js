@@ -6,7 +6,7 @@ import { percent } from "page/basics/numbers.js";
 import { countOf } from "page/basics/text.js";
 import { Census } from "page/scene/census.js";
 import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
-import { compareTroubles, rankTrouble } from "page/scene/troubles.js";
+import { rankTroubles } from "page/scene/troubles.js";
 
 /** @import { Task } from "page/scene/census.js" */
 /** @import { Scene, SceneNode } from "page/scene/scene.js" */
@@ -126,10 +126,8 @@ export class SceneView {
   troubles(census = this.censuses[0]) {
     if (!census) return [];
     const current = [...census.arm.troubles.values()].flatMap((all) => all[bisect(all, this.isPast)] ?? []);
-    return current
-      .filter((trouble) => trouble.say)
-      .map((trouble) => rankTrouble(census, trouble))
-      .sort(compareTroubles);
+    const reported = current.filter((trouble) => trouble.say);
+    return rankTroubles(census, reported);
   }
 
   /** Return the troubles of networks, the severe ones first. Only those of the present are known. */

@@ -10,7 +10,14 @@ import { shortenAmong } from "page/basics/names.js";
 import { capitalize, countOf, formatNumber } from "page/basics/text.js";
 import { describeEventOutcome, isLongAfterEvent } from "page/scene/event_outcomes.js";
 import { describeNodeEvent, describeUpdate } from "page/scene/events.js";
-import { describeTrouble, describeWait, isFailing, toTroubleHeadline } from "page/scene/troubles.js";
+import {
+  describeTrouble,
+  describeWait,
+  isFailing,
+  nameEffect,
+  namesPause,
+  toTroubleHeadline,
+} from "page/scene/troubles.js";
 
 /** @import { Census, Task } from "page/scene/census.js" */
 /** @import { PastEvent } from "page/scene/event_outcomes.js" */
@@ -267,14 +274,12 @@ function describeSituation(view, census, troubles) {
 }
 
 /**
- * Return the remarks about some things. Of more than two, only the first is named.
- * @template Item
- * @param {Item[]} items
- * @param {(item: Item) => string} say
- * @param {(count: number) => string} sayOthers
+ * Return remarks like "14 more services down" and "1 more service degraded".
+ * @param {RankedTrouble[]} troubles The gravest first.
  */
-function abridge(items, say, sayOthers) {
-  return items.length > 2 ? [say(required(items[0])), sayOthers(items.length - 1)] : items.map(say);
+function countOtherTroubles(troubles) {
+  const groups = [...Map.groupBy(troubles, nameEffect)];
+  return groups.map(([effect, { length }]) => `${countOf(length, "more service")} ${effect}`);
 }
 
 /**
@@ -285,17 +290,20 @@ function abridge(items, say, sayOthers) {
 function describeArm(view, census) {
   const troubles = view.troubles(census);
   const situation = describeSituation(view, census, troubles);
-  /** @param {RankedTrouble} trouble */
-  const say = (trouble) => toRemark(view.scene, census, trouble);
-  const [first] = troubles;
-  const others = first && say(first) === situation.full ? troubles.slice(1) : troubles;
-  const updates = listUpdates(census).flatMap((service) => describeUpdate(service)?.say ?? []);
+  const [first, ...others] = troubles;
+  const gravest = first ? [toRemark(view.scene, census, first)] : [];
+  const namedUpdate = [situation.topic, ...gravest].some(namesPause) ? first?.service : undefined;
+  const updates = listUpdates(census)
+    .filter(({ name }) => name !== namedUpdate)
+    .flatMap((service) => describeUpdate(service)?.say ?? []);
+  // The line may be cut off, so the short remarks about nodes come early.
   const remarks = [
     situation.full,
-    describeCounts(census),
-    ...abridge(others, say, (count) => `${countOf(count, "more service")} degraded`),
-    ...abridge(updates, String, (count) => countOf(count, "more update")),
     ...describeNodeStates(view, census),
+    describeCounts(census),
+    ...gravest,
+    ...countOtherTroubles(others),
+    ...(updates.length > 2 ? [required(updates[0]), countOf(updates.length - 1, "more update")] : updates),
   ];
   return { census, ...situation, remarks: [...new Set(remarks)] };
 }
