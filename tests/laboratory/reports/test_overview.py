@@ -79,6 +79,14 @@ def test_the_mean_wait_has_one_row_also_if_only_one_candidate_has_the_waits_of_g
     assert (len(titles), "mean wait of all jobs" in titles) == (1, has_groups)
 
 
+@pytest.mark.parametrize(("accounts", "says"), [(3, False), (4, True)])
+def test_the_caption_says_if_some_accounts_of_one_candidate_have_no_row(accounts, says):
+    plain = judge("a", imbalance_cpu=0.1)
+    waits = tuple(replace(plain.effects[0], metric=f"account {number}") for number in range(accounts))
+    caption = to_overview(a_report(plain, replace(plain, candidate="b", waits=waits))).caption
+    assert ("only the 3 largest accounts" in caption) == says
+
+
 def test_thresholds_replace_the_objective():
     gates = ["packing >= +5%"]
     overview = to_overview(

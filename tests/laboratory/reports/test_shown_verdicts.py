@@ -10,7 +10,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import FailedSeed, TrialReport
 from swarmlab.laboratory.experiment.runs import FailedRun, Run, RunResult
 from swarmlab.laboratory.reports.html_report import html_report
-from swarmlab.laboratory.reports.report_text import describe_verdict, to_shown_verdict
+from swarmlab.laboratory.reports.report_text import describe_verdict, has_results, to_overall_verdict, to_shown_verdict
 from swarmlab.laboratory.reports.run_charts import seed_charts
 
 METRICS = {"pending_seconds_p99": 2.0, "packing": 0.5}
@@ -36,6 +36,18 @@ def test_a_candidate_fails_with_its_baseline_but_not_with_another_candidate(arm,
     comparison = compare_equal_arms()
     report = a_report(comparison, failures=(FailedSeed(arm=arm, seed=1, error="no"),))
     assert to_shown_verdict(report, comparison) == verdict
+
+
+@pytest.mark.parametrize(("verdict", "shown"), [("same", "failed"), ("worse", "worse")])
+def test_one_workload_with_a_failed_run_fails_all_unless_they_are_worse(verdict, shown):
+    sound = a_report(compare_equal_arms())
+    broken = replace(sound, failures=(FailedSeed(arm="new", seed=1, error="no"),))
+    assert (to_overall_verdict(verdict, sound, broken), to_overall_verdict(verdict, sound)) == (shown, verdict)
+
+
+def test_one_candidate_with_results_is_enough_for_intervals():
+    comparison = compare_equal_arms()
+    assert has_results(replace(a_report(comparison), comparisons=(comparison, replace(comparison, seeds=0))))
 
 
 def test_arms_without_a_common_seed_show_the_first_seed_of_the_baseline():

@@ -17,10 +17,10 @@ from support.command_line import run_command
 
 from swarmlab.api import HOUR
 from swarmlab.laboratory.ab.trial import Trial
-from swarmlab.laboratory.experiment.runs import FailedRun, Run, RunResult
+from swarmlab.laboratory.experiment.runs import FailedRun, MachineOutage, Run, RunResult
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports import html_report, run_charts
-from swarmlab.laboratory.reports.chart import ChartGrid
+from swarmlab.laboratory.reports.chart import ChartGrid, arm_colour, number_axis
 from swarmlab.laboratory.reports.chart_svg import to_html
 from swarmlab.laboratory.reports.markdown import markdown_of
 from swarmlab.laboratory.reports.placement_charts import OUTAGE_COLOUR, placement_charts
@@ -91,6 +91,13 @@ def test_each_series_has_its_value_in_an_empty_cluster(name: str, mean: float) -
     assert (chart.marks[-1].y[-1], "seeds" in chart.title) == (mean, False)
 
 
+def test_the_axis_of_a_chart_holds_the_lines_of_all_arms_each_in_its_colour() -> None:
+    arms = {"a": [a_result(10, regret=(-20, 10))], "b": [a_result(10, regret=(-10, 40))]}
+    [chart] = run_charts.over_time_charts(arms, [run_charts.Panel(title="", series=("regret",), share=False)]).charts
+    assert chart.y[:3] == number_axis(-21, 42)[:3]
+    assert [(mark.label, mark.colour) for mark in chart.marks] == [("a", arm_colour(0)), ("b", arm_colour(1))]
+
+
 def test_a_mean_without_some_seeds_says_so() -> None:
     """An empty cluster has no packing density."""
     runs = [replace(a_result(5, packing=(0.2, 0.2)), ends_empty=True), a_result(10, packing=(0.4, 0.4))]
@@ -139,6 +146,16 @@ def test_several_workloads_say_how_to_get_a_playback(workload: str, says: bool, 
     run_command([*AB, "--candidate=binpack", "--cluster=4x8cpu/64GiB", *workloads, f"--html={tmp_path}/page"])
     page = (tmp_path / "page").read_text()
     assert ("repeat the command with a single --workload" in page, "class=gantt" in page) == (says, not says)
+
+
+def test_one_workload_without_jobs_is_enough_to_say_how_to_get_a_playback(tmp_path: Path) -> None:
+    workloads = f"--workload={SERVICES}", f"--workload={JOBS}"
+    run_command([*AB, "--candidate=binpack", "--cluster=4x8cpu/64GiB", *workloads, f"--html={tmp_path}/page"])
+    assert "repeat the command with a single --workload" in (tmp_path / "page").read_text()
+
+
+def test_an_arm_without_jobs_does_not_hide_those_of_the_others(queue_runs) -> None:
+    assert html_report._has_jobs({**queue_runs, "idle": {1: a_result(10)}})
 
 
 def test_further_charts_are_in_the_details(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -227,6 +244,14 @@ def test_a_heat_map_has_the_failures_that_no_manager_notices(tmp_path: Path) -> 
     found = find_outages(simulate(Run(workload=str(tmp_path / "trace.json"), strategy="spread", samples=True)))
     # The last one ends with the run, so it is widened to the left.
     assert found == [(name, pytest.approx(at, abs=10)) for name, at in (("a", 100), ("a", 3560), ("b", 2000))]
+
+
+@pytest.mark.parametrize("has_outage", [False, True])
+def test_the_outage_of_a_single_arm_has_a_legend_and_a_note(has_outage: bool) -> None:
+    calm = replace(a_result(10), heat=((0, 1),), heat_nodes=("w1",))
+    other = replace(calm, outages=(MachineOutage("w1", 2, 3),)) if has_outage else calm
+    page = "".join(html_report._placements({"calm": calm, "other": other}, 1))
+    assert ("node is unavailable" in page, "drawn wider" in page) == (has_outage, has_outage)
 
 
 def test_a_scenario_has_its_outages_too() -> None:
