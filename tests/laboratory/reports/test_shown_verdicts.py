@@ -10,7 +10,13 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import FailedSeed, TrialReport
 from swarmlab.laboratory.experiment.runs import FailedRun, Run, RunResult
 from swarmlab.laboratory.reports.html_report import html_report
-from swarmlab.laboratory.reports.report_text import describe_verdict, has_results, to_overall_verdict, to_shown_verdict
+from swarmlab.laboratory.reports.report_text import (
+    describe_verdict,
+    has_results,
+    reader_notes,
+    to_overall_verdict,
+    to_shown_verdict,
+)
 from swarmlab.laboratory.reports.run_charts import seed_charts
 
 METRICS = {"pending_seconds_p99": 2.0, "packing": 0.5}
@@ -62,3 +68,9 @@ def test_the_seeds_have_one_chart_if_all_metrics_are_zero():
     runs = {1: RunResult(run=Run(workload="", strategy=""), metrics=metrics, log_sha256="")}
     [chart] = seed_charts(compare_equal_arms(metrics), {"old": runs, "new": runs}).charts
     assert chart.title in metrics
+
+
+@pytest.mark.parametrize("same_tasks", [False, True])
+def test_the_short_notes_say_why_there_are_no_intervals(same_tasks):
+    report = replace(a_report(compare_equal_arms()), plan=replace(a_plan(), same_tasks=same_tasks))
+    assert ("There are no intervals" in " ".join(reader_notes(report, is_short=True))) == same_tasks

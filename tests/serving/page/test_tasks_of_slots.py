@@ -56,3 +56,9 @@ def test_a_successor_on_the_same_node_starts_once_the_old_task_has_ended():
     commit(recorder, 1, api.Update(stopping), api.Create(successor))
     update(recorder, 2, api.Task, "old", status=api.TaskStatus(state=State.SHUTDOWN))
     assert [(change.at, change.state) for change in recorder.changes] == [(1, "stopping"), (2, "starting")]
+
+
+def test_a_scene_that_begins_during_a_move_has_both_tasks():
+    recorder = a_recorder(WEB, RUNNING, a_task("new", WEB, node="w2", state=State.ASSIGNED))
+    [panel] = recorder.scene("", at(1)).panels
+    assert [(change.to, other.node) for change in panel.changes for other in change.others] == [("w1", "w2")]
