@@ -84,7 +84,8 @@ def test_a_node_stops_and_starts(cluster: LiveCluster, url: str) -> None:
         page.click("#services button")
         page.wait_for_selector("#details :text('Last lines of its log')")
         titles = page.locator("#details h4").all_inner_texts()
-        assert titles[:4] == ["Strategy", "Image", "Tasks on each node, rebalance", "With the shadow strategy spread"]
+        assert titles[:3] == ["Strategy", "State", "Image"]
+        assert titles[3:5] == ["Tasks on each node, rebalance", "With the shadow strategy spread"]
 
 
 def test_what_the_page_refuses(url: str) -> None:
