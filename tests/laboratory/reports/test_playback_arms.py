@@ -122,9 +122,11 @@ def test_what_differs_between_arms_is_shown_for_each(browser: Any, tmp_path: Pat
         page.goto(f"file://{tmp_path}/page.html#open=service:web&arm=second")
         assert page.locator("h2 code span").all_text_contents() == [", now later", ""]
         assert page.inner_text("#services span") == "\N{MULTIPLICATION SIGN}1 | 1/2"
-        assert page.locator("#sections p").all_inner_texts() == ["second", "no room", "1 of 1 task running"]
+        details = page.locator("#sections p").all_inner_texts()
+        assert details == ["second", "1 of 2 tasks running", "no room", "1 of 1 task running"]
         page.click("#services button")
-        assert page.locator("#sections p").all_inner_texts() == ["later", "no room"]
+        details = page.locator("#sections p").all_inner_texts()
+        assert details == ["later", "1 of 1 task running", "1 of 2 tasks running", "no room"]
 
 
 def test_a_report_says_which_arms_it_cannot_play() -> None:
