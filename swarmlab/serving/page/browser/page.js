@@ -143,7 +143,7 @@ export class Page {
     if (growth.hasNewNodes) {
       this.#build();
     } else if (scene.isMap && !growth.hasChangedNodes) {
-      layOutServices(scene);
+      if (growth.hasNewServices) layOutServices(scene);
       this.#timeLine.rebuildLanes();
       this.#draw();
     } else {

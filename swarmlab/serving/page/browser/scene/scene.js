@@ -19,6 +19,7 @@ import { unpackPanels } from "page/scene/unpack.js";
  * @property {number} firstPosition That of their earliest change; infinite if there is none.
  * @property {number} momentPosition That of their first moment; infinite if they add none.
  * @property {boolean} hasNewNodes
+ * @property {boolean} hasNewServices
  * @property {boolean} hasChangedNodes
  */
 
@@ -188,6 +189,7 @@ export class Scene {
    */
   addNews({ panels = [], waiting = this.waiting, networks = this.networks }) {
     const nodeCount = this.nodes.length;
+    const serviceCount = this.services.size;
     const momentCount = this.time.moments.length;
     this.waiting = waiting;
     this.networks = networks;
@@ -209,7 +211,9 @@ export class Scene {
     this.revision++;
     const hasChangedNodes = panels.some((panel) => panel.nodes?.length);
     const momentPosition = this.time.moments[momentCount]?.position ?? Infinity;
-    return { firstPosition, momentPosition, hasNewNodes: this.nodes.length > nodeCount, hasChangedNodes };
+    const hasNewNodes = this.nodes.length > nodeCount;
+    const hasNewServices = this.services.size > serviceCount;
+    return { firstPosition, momentPosition, hasNewNodes, hasNewServices, hasChangedNodes };
   }
 
   /** @param {NodeFact} fact */

@@ -40,7 +40,7 @@ export function listServices(view) {
     });
     if (!counts.some(({ tasks, effect }) => tasks || effect)) return [];
     const first = required(counts[0]);
-    const differs = counts.some((count) => describeCount(count) !== describeCount(first));
+    const differs = counts.slice(1).some((count) => describeCount(count) !== describeCount(first));
     return { name, counts: differs ? counts : [first] };
   });
 }

@@ -94,7 +94,8 @@ export function rankTroubles(census, reported) {
   if (troubles.some(({ isDown }) => isDown)) {
     const known = new Set(reported.map(({ service }) => service));
     const others = census.activeServices().filter(({ name, removed }) => !removed && !known.has(name));
-    troubles.push(...others.map((service) => rankUnreported(census, service)).filter(({ isDown }) => isDown));
+    const idle = others.filter(({ name }) => !census.ofService(name).runs);
+    troubles.push(...idle.map((service) => rankUnreported(census, service)).filter(({ isDown }) => isDown));
   }
   return troubles.sort(compareTroubles);
 }
