@@ -367,7 +367,7 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     nodes: tuple[RunNode, ...] = ()
     #: (seconds since 1970, placement) for the dashboards, if the run requests them.
     samples: tuple[tuple[float, ArmSample], ...] = ()
-    #: Recorded with `samples`, between which a short one fits.
+    #: Recorded together with `samples`, since a short outage can fall between two samples.
     outages: tuple[MachineOutage, ...] = ()
     #: If the run requests it, and has no jobs. Those have a Gantt chart of their `periods`.
     scene: RunScene | None = None

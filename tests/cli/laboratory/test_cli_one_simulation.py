@@ -59,12 +59,8 @@ def test_samples_and_scene_change_nothing_else(workload, cluster):
     assert recorded.samples
     assert recorded.scene.json
     metrics = {name: (plain if name in ADVISORY else recorded).metrics[name] for name in recorded.metrics}
-    assert (
-        replace(
-            recorded, run=replace(recorded.run, samples=False, scene=False), samples=(), scene=None, metrics=metrics
-        )
-        == plain
-    )
+    without_recordings = replace(recorded, samples=(), outages=(), scene=None, metrics=metrics)
+    assert replace(without_recordings, run=replace(recorded.run, samples=False, scene=False)) == plain
 
 
 def test_a_scene_that_is_too_large_does_not_end_its_run(monkeypatch):
