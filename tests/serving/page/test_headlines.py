@@ -349,3 +349,30 @@ def test_a_return_leaves_the_headline_of_a_quiet_live_cluster(page: Any, tmp_pat
         "Node w2 died and came back.",
         "1 task running on 1 of 2 nodes.",
     ]
+
+
+def test_further_troubles_are_counted_only_after_a_first_one(page: Any, tmp_path: Path) -> None:
+    """Both arms have the same two services down, for different reasons."""
+    panels = [
+        replace(
+            PANEL,
+            strategy=strategy,
+            services=[PageService(name=name, replicas=1) for name in ("gpu", "api")],
+            start={},
+            changes=[SlotChange(at=1, slot=slot, why=f"no suitable node ({why})") for slot in ("gpu.1", "api.1")],
+            troubles=[a_wait("gpu", 1), a_wait("api", 1)],
+        )
+        for strategy, why in (("spread", "no GPU"), ("binpack", "no memory"))
+    ]
+    show(page, tmp_path, Scene(panels=panels, end=20))
+    headline, remarks = read(page, 20, "h1, #also")
+    assert headline == "2 services are down: no node fits."
+    assert "more service" not in remarks
+
+
+def test_the_details_of_a_service_count_its_unknown_tasks(page: Any, tmp_path: Path) -> None:
+    panel = replace(PANEL, nodes=[W1, W2, replace(W1, at=3, state="silent")], start={"w1": ["db.1"]})
+    show(page, tmp_path, Scene(panels=[panel], end=20))
+    assert read(page, 20, "#services span") == ["?/1"]
+    page.click("#services button")
+    assert "0 of 1 task running, 1 unknown" in page.locator("#sections p").all_inner_texts()

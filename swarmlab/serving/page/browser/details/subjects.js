@@ -25,6 +25,7 @@ import { TASK_VERBS } from "page/scene/census.js";
 import { describeUpdate } from "page/scene/events.js";
 import { isAway } from "page/scene/scene_view.js";
 import { toSentence } from "page/scene/sentences.js";
+import { describeCount } from "page/scene/service_counts.js";
 import { describeTrouble, describeWait, isFailing } from "page/scene/troubles.js";
 
 /** @import { Links, Row, Section } from "page/details/sections.js" */
@@ -334,8 +335,8 @@ function describeServiceState(view, census, name) {
   if (!service || service.removed) return "It does not exist at this time.";
   const trouble = view.troubles(census).find((each) => each.service === name);
   if (trouble?.wanted !== undefined) return "";
-  const { runs, slots } = census.ofService(name);
-  return `${formatNumber(runs)} of ${countOf(slots.size, "task")} running`;
+  const { runs, unknown, slots } = census.ofService(name);
+  return describeCount({ running: runs, unknown, tasks: slots.size, effect: "" });
 }
 
 /**

@@ -292,6 +292,7 @@ function describeArm(view, census) {
   const situation = describeSituation(view, census, troubles);
   const [first, ...others] = troubles;
   const gravest = first ? [toRemark(view.scene, census, first)] : [];
+  const otherTroubles = countOtherTroubles(others);
   const namedUpdate = [situation.topic, ...gravest].some(namesPause) ? first?.service : undefined;
   const updates = listUpdates(census)
     .filter(({ name }) => name !== namedUpdate)
@@ -302,10 +303,10 @@ function describeArm(view, census) {
     ...describeNodeStates(view, census),
     describeCounts(census),
     ...gravest,
-    ...countOtherTroubles(others),
+    ...otherTroubles,
     ...(updates.length > 2 ? [required(updates[0]), countOf(updates.length - 1, "more update")] : updates),
   ];
-  return { census, ...situation, remarks: [...new Set(remarks)] };
+  return { census, ...situation, gravest, otherTroubles, remarks: [...new Set(remarks)] };
 }
 
 /**
@@ -366,7 +367,11 @@ export function summarize(view) {
   if (isEmpty)
     headline = `${countOf(listNodes(first.census).length, "node waits", "nodes wait")} for the first service.`;
   if (networkTrouble) headline = toNetworkHeadline(networkTrouble);
-  const shared = first.remarks.filter((text) => subjects.every(({ remarks }) => remarks.includes(text)));
+  /** @param {string} text */
+  const holdsForAll = (text) => subjects.every(({ remarks }) => remarks.includes(text));
+  // "1 more service down" would mislead without the remark about the first one.
+  const misleading = first.gravest.every(holdsForAll) ? [] : first.otherTroubles;
+  const shared = first.remarks.filter((text) => holdsForAll(text) && !misleading.includes(text));
   const remarks = isEmpty ? describeNodeStates(view, first.census) : shared.filter((text) => text !== headline);
   /** @param {(typeof arms)[number]} arm */
   const toVerdict = ({ census, topic, outcome }) => {

@@ -47,9 +47,9 @@ export function listServices(view) {
 
 /**
  * Return a text like "2 of 3 tasks running, degraded".
- * @param {ServiceCount} count
+ * @param {Omit<ServiceCount, "strategy">} count
  */
-function describeCount({ running, unknown, tasks, effect }) {
+export function describeCount({ running, unknown, tasks, effect }) {
   const clauses = [`${formatNumber(running)} of ${countOf(tasks, "task")} running`];
   if (unknown) clauses.push(`${formatNumber(unknown)} unknown`);
   if (effect) clauses.push(effect);
