@@ -10,7 +10,7 @@ from swarmlab.control_plane.node import DecisionCore
 from swarmlab.control_plane.recording import CommitSeen, Gap, RecorderEvent, TermEnded, TermStarted
 from swarmlab.control_plane.recording.frame_writer import FrameWriter
 from swarmlab.control_plane.recording.frames import encode_frame
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.usage_history import SlotSamples
 
 #: Maximum number of queued changes. Beyond it, the queue is dropped, and the reader gets a new snapshot.

@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.dispatcher import UNMEASURED
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import WINDOW, Host, NodeView, PlainCluster, ServiceView, TaskView, Trigger
+from swarmlab.plugin import WINDOW, NodeView, PlainCluster, ServiceView, TaskView, Trigger
 from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.plain.plain_calls import follow_yields
 from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
 from swarmlab.plugin.hosting.plain.view_reader import ViewReader

@@ -4,12 +4,13 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from swarmlab.plugin import ClusterView, Group, Host, Refusals
+from swarmlab.plugin import ClusterView, Group, Refusals
 from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
 from swarmlab.plugin.hosting.calls.result_forms import to_refusals
 from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer
 from swarmlab.plugin.hosting.hook_calls import find_own_score
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 
 

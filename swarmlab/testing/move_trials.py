@@ -6,8 +6,9 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Group, Host, Move, MoveRules, Strategy, Trigger
+from swarmlab.plugin import Group, Move, MoveRules, Strategy, Trigger
 from swarmlab.plugin.hosting.discovery.registry import MoveProposer
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import split_list
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.orchestrator.slots import ServiceContext

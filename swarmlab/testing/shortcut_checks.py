@@ -6,8 +6,9 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from msgspec.structs import replace
 
-from swarmlab.plugin import ClusterView, Group, Host, Moves, Placement, Plan, Strategy
+from swarmlab.plugin import ClusterView, Group, Moves, Placement, Plan, Strategy
 from swarmlab.plugin.hosting.hooks import shortcuts
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.strategy import is_node_local
 from swarmlab.testing.formula_checks import find_wrong_formulas
 

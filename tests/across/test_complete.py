@@ -12,7 +12,8 @@ import pytest
 import swarmlab_plugins
 from support.command_line import run_command
 
-from swarmlab.plugin import Host, hookspecs
+from swarmlab.plugin import hookspecs
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 
 FOLDER = Path(__file__).parent

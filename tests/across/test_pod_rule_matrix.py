@@ -17,7 +17,8 @@ from attached.kubernetes.test_preferred_moves import HOST, ON_SPOT, ZONE, prefer
 from rule_matrix import FEW_CELLS, STRATEGIES, write_files
 from support.kubernetes.builders import node
 
-from swarmlab.plugin import Host, hookimpl
+from swarmlab.plugin import hookimpl
+from swarmlab.plugin.hosting.host import Host
 
 RACK = "example.com/rack"
 PLACING = [name for name, (_, movers) in STRATEGIES.items() if not movers]

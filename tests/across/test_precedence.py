@@ -18,7 +18,6 @@ from swarmlab.formats.kubernetes.rules import POD_LABEL, PodRules, to_label
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
 from swarmlab.plugin import (
     FAILURES,
-    Host,
     Limit,
     Placement,
     Plan,
@@ -32,6 +31,7 @@ from swarmlab.plugin import (
     place_in_turn,
 )
 from swarmlab.plugin.hosting.calls.round_pause import LONGEST_ROUND
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.rebalancer import room_targets
 from swarmlab.sim import run_scenario
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, conformance, plan_rebalance, tasks_of

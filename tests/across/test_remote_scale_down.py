@@ -8,7 +8,8 @@ import pytest
 from test_scale_down import on_nodes
 
 from swarmlab import api
-from swarmlab.plugin import FaultPolicy, Host
+from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.placement.ladders import score_node
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.orchestrator.slots import ServiceContext

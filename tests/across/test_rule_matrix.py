@@ -26,7 +26,7 @@ from rule_matrix import (
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import load_simulation_host
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.sim.executor import ExecutorModel, TaskModel
 from swarmlab.sim.scenarios.scenario_loader import load_scenario

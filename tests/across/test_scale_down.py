@@ -21,9 +21,10 @@ from swarmlab import api
 from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import Catalog, Group, Host, Limit, PluginError, Scores, Strategy, hookimpl
+from swarmlab.plugin import Group, Limit, PluginError, Scores, Strategy, hookimpl
 from swarmlab.plugin.hosting.calls.round_pause import REST
-from swarmlab.plugin.hosting.discovery.loading import load_installed, with_offers
+from swarmlab.plugin.hosting.discovery.loading import Catalog, load_installed, with_offers
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.removal import scale_down

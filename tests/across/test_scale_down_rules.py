@@ -13,7 +13,8 @@ from swarmlab_strategies.spread import Spread
 from test_scale_down import ZONE, Lab, on_node, on_nodes, shrink
 
 from swarmlab import api
-from swarmlab.plugin import Host, Limit, Scores, hookimpl
+from swarmlab.plugin import Limit, Scores, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.placement import ladders
 from swarmlab.plugin.hosting.plain import plain_calls
 from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator, choose_slots_to_keep

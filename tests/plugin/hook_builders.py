@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 from swarmlab_plugins import affinity
 
-from swarmlab.plugin import Host, hookimpl
+from swarmlab.plugin import hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, tasks_of
 
 

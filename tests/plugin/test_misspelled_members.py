@@ -2,7 +2,8 @@
 
 import pytest
 
-from swarmlab.plugin import Host, PluginError, Strategy
+from swarmlab.plugin import PluginError, Strategy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 

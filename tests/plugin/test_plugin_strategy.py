@@ -12,7 +12,6 @@ from swarmlab.api import TaskState
 from swarmlab.plugin import (
     ClusterView,
     Group,
-    Host,
     Moves,
     NodeTable,
     Placement,
@@ -22,6 +21,7 @@ from swarmlab.plugin import (
     TaskView,
     Trigger,
 )
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 

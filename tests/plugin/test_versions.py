@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from swarmlab.plugin import API, Host, PluginError, Strategy, hookimpl
+from swarmlab.plugin import API, PluginError, Strategy, hookimpl
 from swarmlab.plugin.hosting.hooks.hook_implementations import HOOK_SPECS
 from swarmlab.plugin.hosting.hooks.validation import check_api, source_location
+from swarmlab.plugin.hosting.host import Host
 
 
 @pytest.mark.parametrize(

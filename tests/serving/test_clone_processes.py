@@ -12,7 +12,7 @@ from support.waiting import PATIENCE_SECONDS
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.serving.lab_service import Forecaster
 
 STRATEGY = """

@@ -3,7 +3,8 @@
 from importlib.util import find_spec
 from types import SimpleNamespace
 
-from swarmlab.plugin import Host, hookimpl
+from swarmlab.plugin import hookimpl
+from swarmlab.plugin.hosting.host import Host
 
 SOLVERS = ("optimal", "optimal-moves", "make-room")
 GREEDY = sorted({each.name for each in Host.load().strategies()}.difference(SOLVERS))

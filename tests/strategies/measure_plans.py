@@ -22,7 +22,8 @@ from tempfile import TemporaryDirectory
 
 import numpy as np
 
-from swarmlab.plugin import HOUR, Host, TaskState, Trigger
+from swarmlab.plugin import HOUR, TaskState, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task
 
 SEEDS = (0, 1, 2)

@@ -17,7 +17,8 @@ import pytest
 from support.waiting import wait_until
 
 from swarmlab.api import Instant, PluginError
-from swarmlab.plugin import SECOND, Host, Samples
+from swarmlab.plugin import SECOND, Samples
+from swarmlab.plugin.hosting.host import Host
 
 #: {query: {label: {value of the label: amount at any time}}}
 SERIES = {

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 
-from swarmlab.plugin import Host, PluginError, UnknownPlugin
+from swarmlab.plugin import PluginError, UnknownPlugin
 from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import (
     CHECKS,
     CORNERS,

@@ -28,7 +28,8 @@ from swarmlab.formats.kubernetes.workloads import find_unmodelled
 from swarmlab.framework.component import Component, Event, effect_handler
 from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.framework.store import Committed
-from swarmlab.plugin import Host, Strategy
+from swarmlab.plugin import Strategy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.explain.explain import describe_running
 from swarmlab.scheduling.scheduler.scheduler import TICK, Scheduler
 from swarmlab.serving.attached_core import AttachedCore

@@ -22,7 +22,7 @@ from swarmlab.control_plane.node.ports import NO_PEERS, AuthorityPorts, ClusterP
 from swarmlab.control_plane.raft import RaftId
 from swarmlab.framework.component import Component, Disconnected, Effect, EffectHandler, Received, Send, effect_handler
 from swarmlab.framework.store import EMPTY, Proposer, Snapshot
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 
 if TYPE_CHECKING:

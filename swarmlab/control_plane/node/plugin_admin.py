@@ -10,9 +10,17 @@ from swarmlab import api
 from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.manager.policy import read_policy
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import STRATEGY_LABEL, Host, Strategy, by_label, choices_of, parse_choice, pool_of
+from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
-from swarmlab.plugin.hosting.discovery.registry import upgrade_choice
+from swarmlab.plugin.hosting.discovery.registry import (
+    STRATEGY_LABEL,
+    by_label,
+    choices_of,
+    parse_choice,
+    pool_of,
+    upgrade_choice,
+)
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state, save_plugin_state

@@ -23,7 +23,8 @@ from swarmlab.control_plane.recording.recorder import CommitSeen, RecorderEvent
 from swarmlab.control_plane.recording.redaction import Redactor
 from swarmlab.framework.store import Snapshot, apply_entry, encode_chunks
 from swarmlab.framework.store.codec import encode_change, encode_entry
-from swarmlab.plugin import Host, Samples
+from swarmlab.plugin import Samples
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.usage_history import SlotSamples
 
 #: Changes that are encoded without a pause.

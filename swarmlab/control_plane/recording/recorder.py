@@ -7,8 +7,8 @@ from swarmlab import api
 from swarmlab.control_plane.recording.frames import MovesPlanned, RoundFrame, format_deferrals
 from swarmlab.framework.component import Effect, Event
 from swarmlab.framework.store import BecameLeader, Committed
-from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.calls.caller import GROUP_HOOKS
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.usage_history import SlotSamples
 from swarmlab.scheduling.rebalancer import PlanWithContext
 from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord

@@ -13,7 +13,9 @@ from swarmlab.control_plane.recording.replayer import FrameReplayer, ReplayedCom
 from swarmlab.control_plane.recording.shadow_scheduler import RoundResult, StrategyCall
 from swarmlab.framework.component import Record
 from swarmlab.framework.metrics.quality import imbalance
-from swarmlab.plugin import NOT_SEARCHED, Host, Placement, Plan, PluginError, Strategy, parse_choice
+from swarmlab.plugin import NOT_SEARCHED, Placement, Plan, PluginError, Strategy
+from swarmlab.plugin.hosting.discovery.registry import parse_choice
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.plan_evaluator import choose_objective
 from swarmlab.scheduling.facts.task_states import reservations
 

@@ -12,9 +12,11 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.framework.component.virtual_time import EventQueue
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
+from swarmlab.plugin import Strategy
+from swarmlab.plugin.hosting.discovery.loading import Catalog, with_default_plugins
 from swarmlab.plugin.hosting.discovery.registry import check_rebalance_strategy
 from swarmlab.plugin.hosting.hooks.validation import require_decisions
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 

@@ -31,11 +31,19 @@ from swarmlab.laboratory.experiment.runs import (
     name_arms,
 )
 from swarmlab.laboratory.traces.sources import open_machines
-from swarmlab.plugin import Catalog, Host, Strategy
+from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
-from swarmlab.plugin.hosting.discovery.loading import is_file, load_installed, load_plugin, queue_specs, to_plugin_name
+from swarmlab.plugin.hosting.discovery.loading import (
+    Catalog,
+    is_file,
+    load_installed,
+    load_plugin,
+    queue_specs,
+    to_plugin_name,
+)
 from swarmlab.plugin.hosting.discovery.registry import MOVER
 from swarmlab.plugin.hosting.hooks.hook_implementations import is_site_model
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 
 if TYPE_CHECKING:

@@ -22,7 +22,6 @@ from swarmlab.plugin import (
     Flags,
     Floats,
     Group,
-    Host,
     Ints,
     NodeTable,
     Placement,
@@ -32,6 +31,7 @@ from swarmlab.plugin import (
     read_only,
     spread_over,
 )
+from swarmlab.plugin.hosting.host import Host
 
 #: {"nodes": a row of `columns_of` for each node, "action_mask": 1 for each node that may run the task}
 type Observation = dict[str, NDArray[Any]]

@@ -11,7 +11,7 @@ from swarmlab.laboratory.experiment.meters.shared_definitions import list_defini
 from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused_settings
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.sources import is_scenario
-from swarmlab.plugin import Host, Strategy, with_default_plugins
+from swarmlab.plugin import Strategy
 from swarmlab.plugin.hosting.discovery.frozen_code import read_code
 from swarmlab.plugin.hosting.discovery.loading import (
     Catalog,
@@ -20,10 +20,12 @@ from swarmlab.plugin.hosting.discovery.loading import (
     load_installed,
     load_plugins,
     queue_specs,
+    with_default_plugins,
     with_offers,
 )
 from swarmlab.plugin.hosting.discovery.registry import PluginSources
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookImplementations
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.notes.slow_hooks import SlowHooks
 from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess

@@ -10,9 +10,10 @@ from msgspec.structs import asdict, replace
 from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import Host, Move, ServiceView, Trigger
+from swarmlab.plugin import Move, ServiceView, Trigger
 from swarmlab.plugin.hosting.calls.caller import GROUP_HOOKS
 from swarmlab.plugin.hosting.discovery.registry import MoveProposer
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.undone_calls import undo_calls
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.scheduling.facts.task_states import is_live

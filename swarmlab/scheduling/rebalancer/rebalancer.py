@@ -34,7 +34,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from swarmlab import api
 from swarmlab.framework.component import Effect, Event, Proposed, Record, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
-from swarmlab.plugin import Host, Trigger
+from swarmlab.plugin import Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.facts.task_states import has_stopped
 from swarmlab.scheduling.moves import (
     ORCHESTRATOR,

@@ -18,18 +18,11 @@ from swarmlab.framework.component import (
     TimerFired,
 )
 from swarmlab.framework.store import BecameLeader, Committed, Snapshot
-from swarmlab.plugin import (
-    NOT_SEARCHED,
-    Decision,
-    Group,
-    Host,
-    Ints,
-    PlanEvaluation,
-    PluginError,
-    by_label,
-    choices_of,
-)
+from swarmlab.plugin import NOT_SEARCHED, Decision, Group, Ints, PluginError
+from swarmlab.plugin.hosting.discovery.registry import by_label, choices_of
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.notes.scale_down_notes import warn_of_movers
+from swarmlab.plugin.hosting.plan_evaluator import PlanEvaluation
 from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
 from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
 from swarmlab.plugin.hosting.queues.pool import NEVER

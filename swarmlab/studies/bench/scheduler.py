@@ -23,8 +23,8 @@ from swarmlab.framework.component import (
 )
 from swarmlab.framework.process.resources import read_peak_memory
 from swarmlab.framework.store import BecameLeader, ImmediateProposer, ProposalResult, Store
-from swarmlab.plugin import Host, with_default_plugins
-from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.discovery.loading import load_installed, with_default_plugins
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.scheduler import Scheduler

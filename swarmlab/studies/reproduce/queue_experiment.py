@@ -24,8 +24,9 @@ from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.nodes.machines import parse_machines
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.laboratory.traces.trace import NO_JOB, job_bounds, report_notes, with_columns
-from swarmlab.plugin import ClusterView, Group, Host, NodeTable, Scores, Strategy
+from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy
 from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.host import Host
 
 
 class QueueRule(NamedTuple):

@@ -6,7 +6,8 @@ from attached.swarm.mover_harness import AttachedHarness
 from attached.swarm.swarmkit_model import SwarmKitModel
 from plugin.hosting.test_plugin_faults import CallRunner
 
-from swarmlab.plugin import Host, apart, hookimpl
+from swarmlab.plugin import apart, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
 
 

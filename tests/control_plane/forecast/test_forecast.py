@@ -38,7 +38,8 @@ from swarmlab.api import (
 )
 from swarmlab.cli.plan.commands import exit_code_of, show_forecasts
 from swarmlab.control_plane.forecast import DecisionState, compute_forecasts
-from swarmlab.plugin import Decision, Host, hookimpl
+from swarmlab.plugin import Decision, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 

@@ -11,7 +11,8 @@ from swarmlab.laboratory.experiment.meters import load_series, repacking
 from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefinitions
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin import Group, Host, Reservation
+from swarmlab.plugin import Group, Reservation
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import (
     START,
     Case,

@@ -8,7 +8,8 @@ import pytest
 from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.laboratory.python_run import run_workload
-from swarmlab.plugin import Host, Scores, Strategy
+from swarmlab.plugin import Scores, Strategy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
 from swarmlab.scheduling.scheduler.pending import arrival_order, backlog
 from swarmlab.scheduling.scheduler.rounds import round as scheduling_round

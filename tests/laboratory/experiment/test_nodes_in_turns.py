@@ -10,7 +10,8 @@ import pytest
 
 from swarmlab.api import PluginError
 from swarmlab.laboratory.python_run import run_workload
-from swarmlab.plugin import HOUR, SECOND, Host, Plan, Strategy
+from swarmlab.plugin import HOUR, SECOND, Plan, Strategy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing.job_conformance import assert_queue_conforms
 

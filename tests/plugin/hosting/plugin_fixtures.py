@@ -6,17 +6,8 @@ from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin import (
-    ClusterView,
-    Group,
-    Host,
-    Moves,
-    NodeTable,
-    Plan,
-    Strategy,
-    Trigger,
-    hookimpl,
-)
+from swarmlab.plugin import ClusterView, Group, Moves, NodeTable, Plan, Strategy, Trigger, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 WEB = a_service("web", 3, cpus=1)

@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 from swarmlab_strategies import STRATEGIES
 
-from swarmlab.plugin import Host, Placement, Plan, PluginError, Refusals, Strategy
+from swarmlab.plugin import Placement, Plan, PluginError, Refusals, Strategy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place
 

@@ -8,19 +8,19 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.api import Annotations, Cluster, ClusterId, ClusterSpec, InvalidSpec, Service
-from swarmlab.plugin import (
+from swarmlab.plugin import Strategy
+from swarmlab.plugin.hosting.discovery.registry import (
     CHOSEN_BY,
     STRATEGY_LABEL,
     Choice,
     Choices,
-    Host,
-    Strategy,
     are_opposed,
     choices_of,
     parse_choice,
     pool_of,
     with_choice,
 )
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 NAMES = ("spread", "binpack", "least-allocated", "balanced", "random")

@@ -5,7 +5,7 @@ from typing import get_type_hints
 import pytest
 
 from swarmlab.laboratory.object_digests import hash_object
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 HEAD = """

@@ -6,21 +6,10 @@ from plugin.hosting.test_plugin_faults import CallRunner, Plain, call_for, plugi
 from swarmlab_plugins import affinity
 
 from swarmlab import api
-from swarmlab.plugin import (
-    DeadlineExceeded,
-    FaultPolicy,
-    Host,
-    Limit,
-    Placement,
-    Plan,
-    PluginError,
-    Refusals,
-    Strategy,
-    Term,
-    apart,
-    hookimpl,
-)
+from swarmlab.plugin import Limit, Placement, Plan, PluginError, Refusals, Strategy, Term, apart, hookimpl
 from swarmlab.plugin.hosting.calls.caller import PluginCaller
+from swarmlab.plugin.hosting.calls.circuit_breaker import DeadlineExceeded, FaultPolicy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.facts.task_states import UNCHECKED, is_excluded
 from swarmlab.scheduling.scheduler.plugin_state import PluginState, save_plugin_state
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of

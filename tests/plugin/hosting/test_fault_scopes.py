@@ -3,8 +3,8 @@
 import pytest
 from plugin.hosting.test_plugin_faults import CallRunner, call_for
 
-from swarmlab.plugin import FaultPolicy
 from swarmlab.plugin.hosting.calls.caller import PluginCaller
+from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
 
 
 @pytest.fixture

@@ -12,9 +12,10 @@ from swarmlab.api import PluginError, Unsupported
 from swarmlab.laboratory.experiment.execution.versions import check_out
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin import Host, reload_plugins
 from swarmlab.plugin.hosting.discovery.file_import import import_file, read_sources
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.reload import reload_plugins
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 from swarmlab.testing.hash_seed import find_hash_differences
 

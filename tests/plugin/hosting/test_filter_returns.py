@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from swarmlab.cli.diagnosis.doctor_checks import _describe_faults
-from swarmlab.plugin import Host, PluginError
+from swarmlab.plugin import PluginError
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.inspection.filter_returns import describe_missing_result, only_refuses
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, conformance, tasks_of

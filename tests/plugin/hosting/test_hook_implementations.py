@@ -8,10 +8,12 @@ from textwrap import dedent
 import pytest
 
 from swarmlab import api
-from swarmlab.plugin import MINUTE, Host, Move, PluginError, TaskState, Trigger, reload_plugins
+from swarmlab.plugin import MINUTE, Move, PluginError, TaskState, Trigger
 from swarmlab.plugin.hosting.discovery.loading import load_installed
 from swarmlab.plugin.hosting.hooks.hook_implementations import CALLED_HOOKS
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.reload import reload_plugins
 from swarmlab.testing import SchedulerHarness, a_node, a_service, plan_rebalance, tasks_of
 
 WEB = a_service("web", 4)

@@ -10,8 +10,9 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 from swarmlab_plugins import affinity
 
 from swarmlab import api
-from swarmlab.plugin import Host, Placement, Refusals, Strategy, hookimpl
+from swarmlab.plugin import Placement, Refusals, Strategy, hookimpl
 from swarmlab.plugin.hosting.discovery.registry import create_strategy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.placement import jumps, ladders, look_ahead, stepwise
 from swarmlab.plugin.hosting.plain import plain_calls
 from swarmlab.scheduling.scheduler.views.view import SchedulerView

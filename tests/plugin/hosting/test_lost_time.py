@@ -7,8 +7,10 @@ import pytest
 from plugin.hosting.test_plugin_faults import CallRunner, call_for, plugin
 
 from swarmlab import api
-from swarmlab.plugin import DeadlineExceeded, FaultPolicy, Host, Refusals, Scores, Term
+from swarmlab.plugin import Refusals, Scores, Term
 from swarmlab.plugin.hosting.calls.caller import PluginCaller
+from swarmlab.plugin.hosting.calls.circuit_breaker import DeadlineExceeded, FaultPolicy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 

@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from swarmlab.plugin import Host, Placement, Plan, Scores, Strategy, Term, hookimpl
+from swarmlab.plugin import Placement, Plan, Scores, Strategy, Term, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 

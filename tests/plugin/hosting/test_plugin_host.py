@@ -17,7 +17,6 @@ from swarmlab.plugin import (
     ClusterView,
     Decision,
     Group,
-    Host,
     JobNode,
     Limit,
     Moves,
@@ -40,6 +39,7 @@ from swarmlab.plugin import (
     merge_scores,
 )
 from swarmlab.plugin.hosting.discovery.loading import Catalog, load_installed
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.queues.job_placer import TurnUpdate
 from swarmlab.testing import ManualProposer, SchedulerHarness, a_node, a_task, tasks_of
 

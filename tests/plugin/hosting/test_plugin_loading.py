@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from swarmlab.plugin import API, Catalog, Host, PluginError, Strategy, UnknownPlugin, hookimpl
+from swarmlab.plugin import API, PluginError, Strategy, UnknownPlugin, hookimpl
 from swarmlab.plugin.hosting.discovery import loading
-from swarmlab.plugin.hosting.discovery.loading import build_catalog, load_installed
+from swarmlab.plugin.hosting.discovery.loading import Catalog, build_catalog, load_installed
+from swarmlab.plugin.hosting.host import Host
 
 GOOD = '''
 from swarmlab.plugin import Option, Refusals, Strategy, hookimpl

@@ -13,11 +13,12 @@ from support.command_line import run_command
 
 from swarmlab.api import PluginError
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import Catalog, Host, reload_plugins
 from swarmlab.plugin.hosting.discovery.file_import import import_file, read_sources, use_source
-from swarmlab.plugin.hosting.discovery.loading import load_plugin
+from swarmlab.plugin.hosting.discovery.loading import Catalog, load_plugin
 from swarmlab.plugin.hosting.discovery.module_names import resolve_module_name
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.reload import reload_plugins
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 HOOK = "from swarmlab.plugin import hookimpl\n@hookimpl\n"

@@ -9,8 +9,11 @@ import pytest
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant, PluginError, UnknownPlugin
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
 from swarmlab.control_plane.recording.frames import PluginHostConfig
-from swarmlab.plugin import FaultPolicy, Host, reload_plugins, with_default_plugins
+from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.reload import reload_plugins
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 PLUGIN = """

@@ -11,8 +11,9 @@ from swarmlab import api
 from swarmlab.control_plane.recording import RoundFrame
 from swarmlab.control_plane.recording.frames import format_deferrals
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
-from swarmlab.plugin import Host, apart, hookimpl, together
+from swarmlab.plugin import apart, hookimpl, together
 from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.scheduling.scheduler.rounds.deferrals import DeferredGroup, DeferredStep
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of

@@ -6,19 +6,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from swarmlab.plugin import (
-    MINUTE,
-    Host,
-    Placement,
-    Plan,
-    Refusals,
-    Scores,
-    Strategy,
-    TaskState,
-    apart,
-    hookimpl,
-    together,
-)
+from swarmlab.plugin import MINUTE, Placement, Plan, Refusals, Scores, Strategy, TaskState, apart, hookimpl, together
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, plan_rebalance, tasks_of
 from swarmlab.testing.cases import Case, Machine, ServiceCase
 from swarmlab.testing.shortcut_checks import find_wrong_shortcuts

@@ -11,8 +11,8 @@ from support.command_line import run_command
 
 from swarmlab import api
 from swarmlab.edges.log_output import ConsoleFormatter, StructuredMessage
-from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.calls.tracebacks import format_traceback, list_locations
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.scheduler.scheduler import fault_records
 

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.plugin import Host, reload_plugins
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin.hosting.reload import reload_plugins
 
 FILE = "./mine.py"
 FILTER = "@hookimpl\ndef swarmlab_filter(nodes): pass\n"

@@ -21,9 +21,9 @@ import pytest
 from rebalancer_harness import RebalancerHarness, node, service, setting, task
 
 from swarmlab.api import Instant, PluginError, RebalanceOrder
-from swarmlab.plugin import Host
 from swarmlab.plugin.hosting import state_record
 from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.state_record import StateRecord
 from swarmlab.plugin.hosting.undone_calls import undo_calls

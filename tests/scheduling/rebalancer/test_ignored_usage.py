@@ -6,7 +6,8 @@ import pytest
 
 from swarmlab import api
 from swarmlab.framework.store import BecameLeader
-from swarmlab.plugin import Host, Sample, Samples, hookimpl
+from swarmlab.plugin import Sample, Samples, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.rebalancer import ManualPlans
 from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer

@@ -27,7 +27,10 @@ from swarmlab.api import (
 )
 from swarmlab.framework.component import TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader
-from swarmlab.plugin import Catalog, Choices, ClusterView, Host, Move, Moves, Strategy, Trigger, UnmovedService
+from swarmlab.plugin import ClusterView, Move, Moves, Strategy, Trigger, UnmovedService
+from swarmlab.plugin.hosting.discovery.loading import Catalog
+from swarmlab.plugin.hosting.discovery.registry import Choices
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import ONLY_REPLICA
 from swarmlab.scheduling.rebalancer import Rebalancer
 

@@ -28,7 +28,8 @@ from swarmlab.api import (
     UpdateConfig,
     UpdateOrder,
 )
-from swarmlab.plugin import Host, Move, Strategy, Trigger
+from swarmlab.plugin import Move, Strategy, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer, load_state, resume
 
 

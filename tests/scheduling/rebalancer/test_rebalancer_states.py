@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from rebalancer_harness import RebalancerHarness, all_on_one_node, move, node
 
 from swarmlab import api
-from swarmlab.plugin import Host, Moves, Trigger
+from swarmlab.plugin import Moves, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.moves import MoveEnded, PlanOutdated, TaskDisturbed
 from swarmlab.scheduling.rebalancer import rebalancer
 from swarmlab.scheduling.rebalancer.planner import plan_moves

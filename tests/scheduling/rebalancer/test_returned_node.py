@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import RandomDuration
-from swarmlab.plugin import Host, Refusals, hookimpl
+from swarmlab.plugin import Refusals, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.sim.scenarios.scenario import UpdateEntry
 

@@ -4,7 +4,8 @@ import pytest
 from rebalancer_harness import ScriptedStrategy
 
 from swarmlab.api import SECOND, NodeId, Service, TaskId, TaskState
-from swarmlab.plugin import Host, Move, Moves, Trigger
+from swarmlab.plugin import Move, Moves, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.rebalancer import RebalancerState
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.guards.vetting import CIRCLE

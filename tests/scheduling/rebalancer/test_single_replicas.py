@@ -16,7 +16,8 @@ from swarmlab_strategies.rebalance.strategy import Rebalance
 from swarmlab import api
 from swarmlab.control_plane.manager import controlapi
 from swarmlab.laboratory import run_workload
-from swarmlab.plugin import Host, Placement, Trigger, hookimpl
+from swarmlab.plugin import Placement, Trigger, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.rules import JUST_DEPLOYED, SlotRules

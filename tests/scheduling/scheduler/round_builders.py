@@ -1,7 +1,8 @@
 """Builds the tasks of drains and updates, for tests of single rounds."""
 
 from swarmlab import api
-from swarmlab.plugin import DeferredGroups, Host, Strategy
+from swarmlab.plugin import DeferredGroups, Strategy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.moves import REPLACES, REPLACES_ORDER, STOP_FIRST
 from swarmlab.testing import SchedulerHarness, a_node, a_task
 

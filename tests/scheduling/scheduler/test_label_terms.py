@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 from swarmlab_plugins import affinity
 
-from swarmlab.plugin import AFFINITY_LABEL, Host, format_term
+from swarmlab.plugin import AFFINITY_LABEL, format_term
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 LABEL = f"{AFFINITY_LABEL}1"

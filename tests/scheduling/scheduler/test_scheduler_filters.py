@@ -25,7 +25,8 @@ from swarmlab.api import (
     TaskState,
     VolumeOptions,
 )
-from swarmlab.plugin import Host, Refusals
+from swarmlab.plugin import Refusals
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.rules import filters
 from swarmlab.scheduling.scheduler.rules.filters import count_shortages, format_shortage, pending_reason

@@ -10,7 +10,8 @@ from swarmlab_plugins import affinity
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.framework.store import BecameLeader, Committed
-from swarmlab.plugin import AFFINITY_LABEL, Group, Host, Move, RunningProblem
+from swarmlab.plugin import AFFINITY_LABEL, Group, Move, RunningProblem
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.allocator import Allocator
 from swarmlab.scheduling.moves import MovesRequested
 from swarmlab.scheduling.orchestrator.data_keeper import DataKeeper

@@ -5,7 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from swarmlab.api import TaskState
-from swarmlab.plugin import Host, hookimpl
+from swarmlab.plugin import hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NEAR = {"swarmlab.affinity.near": "service==cache"}

@@ -16,7 +16,8 @@ from swarmlab.api import (
     format_generic_resources,
     generic_amount,
 )
-from swarmlab.plugin import Host, Placement
+from swarmlab.plugin import Placement
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import CHECKS, SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
 CPU = 10**9

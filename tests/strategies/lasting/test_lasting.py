@@ -12,8 +12,9 @@ from swarmlab_strategies.lasting.strategy import Lasting
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
-from swarmlab.plugin import Host, Moves, PluginError, Scores, Trigger, hookimpl
+from swarmlab.plugin import Moves, PluginError, Scores, Trigger, hookimpl
 from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.moves import MOVE_SINCE
 from swarmlab.testing import START, SchedulerHarness, a_history, a_node, a_service, a_task, tasks_of
 

@@ -10,7 +10,8 @@ from statistics import fmean
 
 import pytest
 
-from swarmlab.plugin import Host, LocalSearch, Proof, TaskState
+from swarmlab.plugin import LocalSearch, Proof, TaskState
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task
 
 #: Floating-point error of a value.

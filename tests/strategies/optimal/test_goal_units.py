@@ -6,7 +6,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from swarmlab.plugin import Host, hookimpl
+from swarmlab.plugin import hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 

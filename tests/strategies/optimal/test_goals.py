@@ -13,7 +13,8 @@ from test_optimal_moves import arrangements
 from swarmlab.api import TaskState
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin import Host, PluginError, Trigger, hookimpl, local_search
+from swarmlab.plugin import PluginError, Trigger, hookimpl, local_search
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 ROOT = Path(__file__).parents[3]

@@ -9,7 +9,8 @@ import pytest
 from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, set_limit, with_tiny
 
 from swarmlab import api
-from swarmlab.plugin import Host, Move, Moves, Placement, Trigger
+from swarmlab.plugin import Move, Moves, Placement, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

@@ -9,7 +9,8 @@ import pytest
 from affinity_checker import AffinityChecker
 
 from swarmlab.api import TaskState
-from swarmlab.plugin import Group, Host, Placement, Plan
+from swarmlab.plugin import Group, Placement, Plan
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 GREEDY = {"spread": "spread", "pack": "binpack"}

@@ -10,7 +10,8 @@ from swarmlab_strategies.optimal import solver_process
 from test_optimal_search import complementary_tasks
 
 from swarmlab.api import MILLISECOND, SECOND, Availability, Node, TaskState
-from swarmlab.plugin import Host, PluginError
+from swarmlab.plugin import PluginError
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 #: Four tasks of a (2 CPUs each) and three of b (3 CPUs each): `spread` leaves two of b pending.

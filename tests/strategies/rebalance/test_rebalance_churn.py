@@ -23,7 +23,8 @@ from swarmlab.api import (
     TaskStatus,
     Update,
 )
-from swarmlab.plugin import Host, TaskState, Trigger
+from swarmlab.plugin import TaskState, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

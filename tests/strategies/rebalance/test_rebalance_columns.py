@@ -36,7 +36,8 @@ from swarmlab.api import (
     Version,
 )
 from swarmlab.framework.store import EMPTY, apply
-from swarmlab.plugin import ClusterView, Host
+from swarmlab.plugin import ClusterView
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 
 

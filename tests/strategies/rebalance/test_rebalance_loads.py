@@ -8,7 +8,8 @@ from plain_view import PlainNode, PlainService, PlainView, cluster
 from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
-from swarmlab.plugin import Host, Moves, PluginError, TaskState, Trigger
+from swarmlab.plugin import Moves, PluginError, TaskState, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 JOIN = Trigger("join")

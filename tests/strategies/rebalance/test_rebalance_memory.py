@@ -8,7 +8,8 @@ from plan_checker import vetted
 from swarmlab_strategies.rebalance.draft import MOVE_PRICE
 
 from swarmlab.api import SECOND, Duration, Instant, TaskState
-from swarmlab.plugin import Host, Sample, Samples, Trigger, hookimpl
+from swarmlab.plugin import Sample, Samples, Trigger, hookimpl
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task
 
 SINGLE = {"swarmlab.rebalance.allow": "one-replica"}

@@ -13,8 +13,9 @@ from plan_checker import PlanChecker, vetted
 from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import Delete, Service, Task, TaskId, TaskStatus
-from swarmlab.plugin import Host, Moves, TaskState, Trigger
+from swarmlab.plugin import Moves, TaskState, Trigger
 from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.testing import Case, SchedulerHarness, random_case
 
 MANUAL = Trigger("manual")

@@ -16,7 +16,8 @@ from swarmlab.formats.kubernetes.workloads import ClusterKnowledge, to_node, to_
 from swarmlab.laboratory.experiment.players.trace_objects import node_of, service_spec
 from swarmlab.laboratory.traces.formats.kubernetes import to_trace
 from swarmlab.laboratory.traces.trace import is_service
-from swarmlab.plugin import Group, Host
+from swarmlab.plugin import Group
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.views.view import SchedulerView

@@ -29,7 +29,7 @@ from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 
 if TYPE_CHECKING:
-    from swarmlab.plugin import Catalog
+    from swarmlab.plugin.hosting.discovery.loading import Catalog
     from swarmlab.testing import Report
     from swarmlab.testing.hook_calls import HookCall
 
@@ -151,7 +151,7 @@ def _run_checks(
 ) -> Report:
     """Return the checks of placements, or with a queue those of jobs. A plugin for simulated jobs gets both."""
     from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
-    from swarmlab.plugin import Host
+    from swarmlab.plugin.hosting.host import Host
     from swarmlab.testing.conformance import CASES, conformance
 
     parameters = labels("--set", options.set)

@@ -13,8 +13,14 @@ from swarmlab.api.validation import check_cluster_spec
 from swarmlab.control_plane.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, get_object_at
 from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import STRATEGY_LABEL, by_label, choices_of, parse_choice, with_choice
-from swarmlab.plugin.hosting.discovery.registry import upgrade_choice
+from swarmlab.plugin.hosting.discovery.registry import (
+    STRATEGY_LABEL,
+    by_label,
+    choices_of,
+    parse_choice,
+    upgrade_choice,
+    with_choice,
+)
 
 _POOL = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 #: Shortest validity of a node certificate. Source: SwarmKit `ca.MinNodeCertExpiration`.

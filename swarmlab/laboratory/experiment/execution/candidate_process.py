@@ -21,10 +21,10 @@ from swarmlab import api
 from swarmlab.framework.process.owned_process import OwnedProcess, Program, StartProcess
 from swarmlab.framework.process.system_calls import memfd_create
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
-from swarmlab.plugin import Catalog
 from swarmlab.plugin.hosting.discovery.file_import import FROZEN_SOURCES
 from swarmlab.plugin.hosting.discovery.loading import (
     SHIPPED,
+    Catalog,
     has_other_packages,
     is_file,
     load_installed,

@@ -13,7 +13,8 @@ from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.laboratory.experiment.platforms.profiles import KUBE
 from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.trace import TaskKind, Trace
-from swarmlab.plugin import STRATEGY_LABEL, MoveRules
+from swarmlab.plugin import MoveRules
+from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 
 #: A topology key whose one domain has all nodes that can run a pod.

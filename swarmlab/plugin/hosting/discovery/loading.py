@@ -27,6 +27,7 @@ from swarmlab.plugin.hosting.hooks.hook_implementations import (
     require_hooks,
 )
 from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
+from swarmlab.plugin.jobs import QUEUE_PREFIX
 from swarmlab.plugin.strategy import Strategy
 
 if TYPE_CHECKING:
@@ -47,8 +48,6 @@ _RESERVED = frozenset(
     )
 )
 
-#: Beginning of the names under which queues are registered as plugins.
-QUEUE_PREFIX = "queue-"
 #: {kind of code: the flags that take its name}
 _FLAGS = {
     "strategy": "--strategy, or in ab as --baseline or --candidate",

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from types import FrameType
 
 from swarmlab import api
-from swarmlab.plugin import CallCancelled
 from swarmlab.plugin.hosting.calls.caller import PluginCaller
+from swarmlab.plugin.hosting.calls.circuit_breaker import CallCancelled
 
 #: Seconds until the next attempt if the manager's own code runs at the deadline.
 _RETRY_SECONDS = 0.002

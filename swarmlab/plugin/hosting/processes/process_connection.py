@@ -15,16 +15,8 @@ from msgspec.structs import replace
 
 from swarmlab.framework.process.message_socket import MessageSocket, OversizedMessage
 from swarmlab.framework.process.owned_process import OwnedProcess, StartProcess
-from swarmlab.plugin import (
-    CallCancelled,
-    ClusterView,
-    Group,
-    MoveRules,
-    NodeTable,
-    Placement,
-    Plan,
-    PluginError,
-)
+from swarmlab.plugin import ClusterView, Group, MoveRules, NodeTable, Placement, Plan, PluginError
+from swarmlab.plugin.hosting.calls.circuit_breaker import CallCancelled
 from swarmlab.plugin.hosting.processes.debuggers import without_debugger
 from swarmlab.plugin.hosting.processes.plugin_wire import (
     BRANCHES,

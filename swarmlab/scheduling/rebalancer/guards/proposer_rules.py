@@ -13,7 +13,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Flags, Host, Move, ServiceView, TaskView
+from swarmlab.plugin import Flags, Move, ServiceView, TaskView
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import MovableTasks
 from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_targets

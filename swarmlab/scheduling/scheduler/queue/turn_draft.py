@@ -20,9 +20,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import Flags, Host, Ints, NodeTable, Refusals, Reservation
+from swarmlab.plugin import Flags, Ints, NodeTable, Refusals, Reservation
 from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.hooks.shortcuts import PlanShortcuts
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.queues.job_placer import (
     ClusterPlacer,
     JobAttempts,

@@ -13,10 +13,11 @@ from itertools import zip_longest
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import Floats, Group, Host, Scores
+from swarmlab.plugin import Floats, Group, Scores
 from swarmlab.plugin.hosting.calls.result_forms import fill_undefined, raise_apart
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.placement.ladders import score_node
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 

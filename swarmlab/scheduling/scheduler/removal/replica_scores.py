@@ -16,10 +16,11 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import Floats, Group, Host, Ints, Placement, ResolvedTerm, Scores, format_term, merge_scores
+from swarmlab.plugin import Floats, Group, Ints, Placement, ResolvedTerm, Scores, format_term, merge_scores
 from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
 from swarmlab.plugin.hosting.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.placement.ladders import compute_ladder
 from swarmlab.plugin.hosting.placement.look_ahead import MOST_ENTRIES
 from swarmlab.plugin.hosting.placement.stepwise import LEAST_AHEAD

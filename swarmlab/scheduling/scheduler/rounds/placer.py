@@ -12,8 +12,9 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Group, Host, Ints, Placement, Refusals, Strategy, StrategyPlan, read_only
+from swarmlab.plugin import Group, Ints, Placement, Refusals, Strategy, read_only
 from swarmlab.plugin.hosting.calls.round_pause import RoundPause
+from swarmlab.plugin.hosting.host import Host, StrategyPlan
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.task_states import is_failover
 from swarmlab.scheduling.moves import MOVE_AHEAD

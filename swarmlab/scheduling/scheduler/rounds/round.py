@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.plain.plain_form import has_plain_form
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns

@@ -4,14 +4,8 @@ from collections.abc import Iterable, Sequence, Set
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import (
-    OWN,
-    ClusterView,
-    Group,
-    Host,
-    ResolvedTerm,
-    Term,
-)
+from swarmlab.plugin import OWN, ClusterView, Group, ResolvedTerm, Term
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 

@@ -16,7 +16,6 @@ from swarmlab.plugin import (
     Flags,
     Floats,
     Group,
-    Host,
     Ints,
     Placement,
     Proof,
@@ -26,6 +25,7 @@ from swarmlab.plugin import (
     spread_keys,
 )
 from swarmlab.plugin.filling import first_places
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.scheduling.scheduler.columns.demand import group_prefix
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable

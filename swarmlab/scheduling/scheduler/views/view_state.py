@@ -9,17 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin import (
-    Group,
-    Host,
-    MoveRules,
-    Placement,
-    Refusals,
-    ResolvedTerm,
-    RunTimeHistory,
-    ServiceView,
-    TaskView,
-)
+from swarmlab.plugin import Group, MoveRules, Placement, Refusals, ResolvedTerm, RunTimeHistory, ServiceView, TaskView
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.views import EqualTargets
 from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node

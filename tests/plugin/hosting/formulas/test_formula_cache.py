@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from swarmlab import api
-from swarmlab.plugin import Group, Host, reload_plugins
+from swarmlab.plugin import Group
 from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.formulas import FormulaCache, cache
 from swarmlab.plugin.hosting.formulas.formula import (
@@ -25,6 +25,8 @@ from swarmlab.plugin.hosting.formulas.formula import (
     Variant,
     decode_formula,
 )
+from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin.hosting.reload import reload_plugins
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NODES = [a_node(f"n{at}", cpus=4 + at, labels={"rent": str(at)}) for at in range(3)]

@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Host, Move, with_default_plugins
+from swarmlab.plugin import Move
+from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
 from swarmlab.plugin.hosting.hooks import shortcuts
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_service, a_task, tasks_of
 from tests.plugin.hosting import test_look_ahead as ladders

@@ -10,7 +10,9 @@ import swarmlab_strategies.spread
 from swarmlab_strategies.best_fit import BestFit
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant
-from swarmlab.plugin import FaultPolicy, Host, Strategy, placing
+from swarmlab.plugin import Strategy, placing
+from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.call_alarm import CallInterrupted, run_interruptible
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of

@@ -13,9 +13,10 @@ from swarmlab.control_plane.node.plugin_admin import PluginAdmin
 from swarmlab.control_plane.node.policy_keeper import PolicyKeeper
 from swarmlab.framework.component import TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader
-from swarmlab.plugin import Host, PluginError
+from swarmlab.plugin import PluginError
 from swarmlab.plugin.hosting.calls.circuit_breaker import PluginTimeout
 from swarmlab.plugin.hosting.hook_calls import FailedImport
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.reload import restore_unloaded
 from swarmlab.scheduling.scheduler.scheduler import QUEUE_TICK

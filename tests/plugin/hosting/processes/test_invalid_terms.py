@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 

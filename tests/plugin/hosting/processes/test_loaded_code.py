@@ -11,7 +11,9 @@ import pytest
 
 from swarmlab.api import SECOND, PluginError, UnknownPlugin
 from swarmlab.control_plane.node.plugin_admin import PluginAdmin
-from swarmlab.plugin import FaultPolicy, Group, Host
+from swarmlab.plugin import Group
+from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import CallLimits, PluginProcess
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task

@@ -9,7 +9,9 @@ import pytest
 from support.kubernetes.pod_cluster import HOST, PREFERRED, PodCluster, replicas, spread, term, zoned
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant
-from swarmlab.plugin import FaultPolicy, Host, PluginError, Trigger
+from swarmlab.plugin import PluginError, Trigger
+from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 

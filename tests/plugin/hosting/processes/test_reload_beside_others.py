@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from swarmlab.api import PluginError
-from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.reload import replace_code
 from swarmlab.scheduling.scheduler.plugin_state import PluginState, save_plugin_state

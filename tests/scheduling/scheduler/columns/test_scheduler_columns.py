@@ -22,7 +22,8 @@ from swarmlab.api import (
     TaskState,
     parse_generic_resources,
 )
-from swarmlab.plugin import Host, Placement
+from swarmlab.plugin import Placement
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns.node_columns import CopyOnWriteCounters
 from swarmlab.scheduling.scheduler.views.view import SchedulerView

@@ -9,7 +9,6 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import PluginError, TaskState, format_generic_resources, generic_amount
 from swarmlab.plugin import (
-    Host,
     Move,
     Moves,
     NodeId,
@@ -22,6 +21,7 @@ from swarmlab.plugin import (
     split_device_request,
     tightest,
 )
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.columns.devices import FEW, WHOLES, WIDEST, DeviceTable
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 

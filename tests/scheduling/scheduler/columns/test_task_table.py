@@ -13,7 +13,8 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.api import MINUTE, SECOND, Node, Service, Task, TaskState
-from swarmlab.plugin import Host, Move, Placement, Trigger
+from swarmlab.plugin import Move, Placement, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
 from swarmlab.plugin.hosting.processes.remote_objects import RemoteView
 from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key

@@ -23,7 +23,9 @@ from swarmlab.api import (
     TaskState,
 )
 from swarmlab.cli.diagnosis.explain import explanation_text, service_text
-from swarmlab.plugin import ClusterView, Host, Plan, Strategy, with_default_plugins
+from swarmlab.plugin import ClusterView, Plan, Strategy
+from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.scheduler.rules.filters import REASONS
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_spec, a_task, an_endpoint, tasks_of
 

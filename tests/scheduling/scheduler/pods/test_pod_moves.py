@@ -11,7 +11,8 @@ from swarmlab_strategies.rebalance.misplaced_tasks import RestoringPlan
 from swarmlab_strategies.rebalance.plan_report import explain_uneven_services
 
 from swarmlab import api
-from swarmlab.plugin import ClusterView, Host, Move, Moves, Placement, Strategy, Trigger
+from swarmlab.plugin import ClusterView, Move, Moves, Placement, Strategy, Trigger
+from swarmlab.plugin.hosting.host import Host
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.state import RebalancerState
