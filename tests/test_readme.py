@@ -10,7 +10,7 @@ from support.command_line import run_command
 from swarmlab.cli.laboratory.ab import commands, tables
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 ROOT = Path(__file__).resolve().parent.parent
 README = (ROOT / "README.md").read_text()

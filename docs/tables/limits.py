@@ -28,10 +28,10 @@ from swarmlab.laboratory.traces.nodes import machines
 from swarmlab.laboratory.traces.steps import job_groups, transforms
 from swarmlab.laboratory.traces.tables import tables
 from swarmlab.own_cluster.docker_api import server as docker_server
-from swarmlab.plugin.hosting import hook_calls
-from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
-from swarmlab.plugin.hosting.hooks import measure_names
-from swarmlab.plugin.hosting.processes import process_connection
+from swarmlab.plugin_host import hook_calls
+from swarmlab.plugin_host.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin_host.hooks import measure_names
+from swarmlab.plugin_host.processes import process_connection
 from swarmlab.scheduling.rebalancer import pauses
 from swarmlab.sim.scenarios import scenario_loader
 from tables.markdown import table

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Sequence
 
 from swarmlab import plugin
 from swarmlab.plugin import hookspecs
-from swarmlab.plugin.hosting.hooks.hook_implementations import CALLED_HOOKS, HOOK_SPECS
-from swarmlab.plugin.hosting.plain.plain_form import PLAIN_ARGUMENTS
+from swarmlab.plugin_host.hooks.hook_implementations import CALLED_HOOKS, HOOK_SPECS
+from swarmlab.plugin_host.plain.plain_form import PLAIN_ARGUMENTS
 from tables.docstrings import Definition, find_definition, parse_section
 from tables.markdown import table
 

@@ -98,7 +98,7 @@ def _complain(error: Exception, words: list[str]) -> int:
         error = _to_state_error(error)
     print(printable_lines(hide_logins(f"Error: {error}")), file=sys.stderr)
     if isinstance(error, api.PluginError):
-        from swarmlab.plugin.hosting.calls.tracebacks import format_traceback
+        from swarmlab.plugin_host.calls.tracebacks import format_traceback
 
         if traceback := format_traceback(error):
             print(printable_lines(hide_logins(traceback)), file=sys.stderr)

@@ -83,7 +83,7 @@ class Parser(argparse.ArgumentParser):
         options = self.parse_intermixed_args(arguments) if mixed else self.parse_args(arguments)
         for action in self._actions:
             if str(action.metavar).startswith(_CODE) and (given := getattr(options, action.dest, None)):
-                from swarmlab.plugin.hosting.discovery.module_names import (
+                from swarmlab.plugin_host.discovery.module_names import (
                     resolve_module_name as resolve,  # A slow import.
                 )
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from swarmlab.edges.log_output import configure_logging, find_log_format
 from swarmlab.framework.process.owned_process import Program, StartedProcess
-from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER
+from swarmlab.plugin_host.processes.plugin_process import PLUGIN_SERVER
 
 
 def start_plugin_server(connection: socket.socket) -> StartedProcess:
@@ -35,7 +35,7 @@ def _allow_own_log() -> None:
 
 def main() -> None:
     """Serve the manager that started this process."""
-    from swarmlab.plugin.hosting.processes.plugin_server import serve_owner  # A manager does not need it.
+    from swarmlab.plugin_host.processes.plugin_server import serve_owner  # A manager does not need it.
 
     form, level = sys.argv[1:]
     configure_logging("json" if form == "json" else "console", {"": level})

@@ -19,7 +19,7 @@ from swarmlab.framework.compressed_files import (
     split_compression,
 )
 from swarmlab.framework.process.message_socket import LENGTH
-from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
+from swarmlab.plugin_host.discovery.python_arguments import PathArgument, to_path
 
 #: zlib's `wbits` for a stream with a gzip header, which common tools can read.
 _GZIP = 31

@@ -10,7 +10,7 @@ from types import ModuleType
 
 from swarmlab import api
 from swarmlab.laboratory.object_digests import hash_object
-from swarmlab.plugin.hosting.discovery.file_import import INIT, read_sources
+from swarmlab.plugin_host.discovery.file_import import INIT, read_sources
 
 #: Their modules have no state, and as files their names would be taken.
 _BUILT_IN_STRATEGIES = "swarmlab_strategies."

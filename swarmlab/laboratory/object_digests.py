@@ -23,8 +23,8 @@ import numpy as np
 
 from swarmlab.laboratory.ab.chance import list_code_names
 from swarmlab.laboratory.experiment.execution.run_keys import has_changed_since_import
-from swarmlab.plugin.hosting.discovery.frozen_code import is_library, list_imported_modules, read_module_code
-from swarmlab.plugin.hosting.discovery.loading import SHIPPED
+from swarmlab.plugin_host.discovery.frozen_code import is_library, list_imported_modules, read_module_code
+from swarmlab.plugin_host.discovery.loading import SHIPPED
 
 #: A function like `_hash_table`.
 type TableHasher = Callable[[object], bytes]

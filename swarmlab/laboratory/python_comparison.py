@@ -52,9 +52,9 @@ from swarmlab.laboratory.reports.report_text import (
 )
 from swarmlab.laboratory.run_isolation import RunIsolation, keep_caches_empty
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
-from swarmlab.plugin.hosting.discovery.loading import QUEUE_PREFIX, Catalog, load_installed
-from swarmlab.plugin.hosting.discovery.python_arguments import (
+from swarmlab.plugin_host.discovery.frozen_code import use_frozen_sources
+from swarmlab.plugin_host.discovery.loading import QUEUE_PREFIX, Catalog, load_installed
+from swarmlab.plugin_host.discovery.python_arguments import (
     PathArgument,
     StrategyArgument,
     find_free_name,

@@ -22,8 +22,8 @@ from swarmlab.laboratory.experiment.runs import (
 )
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Turn
-from swarmlab.plugin.hosting.discovery.loading import Catalog
-from swarmlab.plugin.hosting.discovery.python_arguments import (
+from swarmlab.plugin_host.discovery.loading import Catalog
+from swarmlab.plugin_host.discovery.python_arguments import (
     PathArgument,
     StrategyArgument,
     name_plugins,

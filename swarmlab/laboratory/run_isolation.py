@@ -18,8 +18,8 @@ from swarmlab.laboratory.object_digests import (
     hash_state,
     list_reached_objects,
 )
-from swarmlab.plugin.hosting.discovery.frozen_code import list_imported_modules
-from swarmlab.plugin.hosting.processes.shared_libraries import seed_generators
+from swarmlab.plugin_host.discovery.frozen_code import list_imported_modules
+from swarmlab.plugin_host.processes.shared_libraries import seed_generators
 
 
 @contextmanager

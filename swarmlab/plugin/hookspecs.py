@@ -2,7 +2,7 @@
 
 An implementation declares only the arguments that it needs, and returns None if it does not apply. The signatures here
 are those of the vectorized API. An implementation that takes `task`, `node`, `service` or `cluster` uses the object
-API; `hosting.plain.plain_form` lists its arguments. The manual's hook tables are generated from these docstrings.
+API; `plugin_host.plain.plain_form` lists its arguments. The manual's hook tables are generated from these docstrings.
 
 Any exception becomes PluginError(plugin, hook): a simulation fails, while a live cluster reports it and continues
 without this plugin's result.

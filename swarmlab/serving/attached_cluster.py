@@ -24,9 +24,9 @@ from swarmlab.framework.file_presence import may_exist
 from swarmlab.framework.metrics.arm_sample import with_headline_series
 from swarmlab.framework.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.discovery.registry import PluginRegistry
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.discovery.registry import PluginRegistry
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
 from swarmlab.scheduling.rebalancer.state import (
     add_failures,

@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.control_plane.node import DecisionCore, ManagerConfig, Ports
 from swarmlab.framework.component import Component, Effect, EffectHandler
 from swarmlab.framework.store import ImmediateProposer
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import StopMoves
 from swarmlab.scheduling.rebalancer.state import find_move_of
 

@@ -7,9 +7,9 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.hosting.calls.circuit_breaker import DeadlineRunner, FaultPolicy
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import LIMITS, PREEMPTION_BUDGET, Host
+from swarmlab.plugin_host.calls.circuit_breaker import DeadlineRunner, FaultPolicy
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import LIMITS, PREEMPTION_BUDGET, Host
 
 #: The metrics address that adds Docker's bridge to the loopback. Containers then read the metrics, but not the web UI.
 BRIDGE = "bridge"

@@ -10,8 +10,8 @@ from swarmlab.control_plane.node import DecisionCore
 from swarmlab.control_plane.recording import CommitSeen, Gap, RecorderEvent, TermEnded, TermStarted
 from swarmlab.control_plane.recording.frame_writer import FrameWriter
 from swarmlab.control_plane.recording.frames import encode_frame
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import SlotSamples
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import SlotSamples
 
 #: Maximum number of queued changes. Beyond it, the queue is dropped, and the reader gets a new snapshot.
 MAX_QUEUED_CHANGES = 50_000

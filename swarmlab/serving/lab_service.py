@@ -21,7 +21,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import DecisionState
 from swarmlab.edges.grpc.control_plane import ControlPlane
 from swarmlab.edges.grpc.handlers import Methods, service_handler
 from swarmlab.framework.store import ByIdPrefix, Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling import rebalancer
 from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
 from swarmlab.serving.decision_feed import DecisionFeed

@@ -17,8 +17,8 @@ from swarmlab.framework.metrics.arm_sample import LIVE, live_arm_labels
 from swarmlab.framework.metrics.registry import Distribution, Labels
 from swarmlab.framework.process.message_stream import Backoff, exchange_messages, keep_running
 from swarmlab.framework.process.owned_process import Program
-from swarmlab.plugin.hosting.discovery.registry import parse_choice
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.registry import parse_choice
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.decision_feed import DecisionFeed
 from swarmlab.serving.page.shadow_cluster import SAMPLE_RECORD, ShadowSample
 

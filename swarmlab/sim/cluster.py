@@ -28,7 +28,7 @@ from swarmlab.control_plane.node.ports import Done
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.component.virtual_time import EventQueue, LogLine, RandomDuration, Timers, bernoulli
 from swarmlab.framework.store import EMPTY, Committed, Entry, ImmediateProposer, Proposer, Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import is_pending
 from swarmlab.scheduling.moves import MOVED
 from swarmlab.scheduling.scheduler import SchedulerColumns

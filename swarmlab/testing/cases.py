@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.plugin import AFFINITY_LABEL, ClusterView, Group
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing.builders import MIB, a_history, a_node, a_service, a_task
 from swarmlab.testing.desk import SchedulerHarness
 

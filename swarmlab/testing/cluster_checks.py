@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import ClusterView, Group, Move
-from swarmlab.plugin.hosting.discovery.loading import Catalog, load_plugin, load_strategy_class, with_offers
-from swarmlab.plugin.hosting.discovery.registry import MoveProposer
-from swarmlab.plugin.hosting.hooks.hook_implementations import require_hooks
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import Catalog, load_plugin, load_strategy_class, with_offers
+from swarmlab.plugin_host.discovery.registry import MoveProposer
+from swarmlab.plugin_host.hooks.hook_implementations import require_hooks
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.data_nodes import find_lasting_data
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.scheduling.scheduler.columns.demand import to_group

@@ -19,15 +19,15 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import parse_long_duration
 from swarmlab.plugin import ClusterView, Group, Strategy
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.discovery.loading import Catalog, load_installed, load_strategy_class, with_default_plugins
-from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path_text
-from swarmlab.plugin.hosting.hook_calls import find_own_score
-from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, is_shipped
-from swarmlab.plugin.hosting.hooks.shortcuts import find_changing, places_singly
-from swarmlab.plugin.hosting.hooks.validation import validate_strategy_class
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.placement.ladders import compute_ladder
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.discovery.loading import Catalog, load_installed, load_strategy_class, with_default_plugins
+from swarmlab.plugin_host.discovery.python_arguments import PathArgument, to_path_text
+from swarmlab.plugin_host.hook_calls import find_own_score
+from swarmlab.plugin_host.hooks.hook_implementations import HookFunction, is_shipped
+from swarmlab.plugin_host.hooks.shortcuts import find_changing, places_singly
+from swarmlab.plugin_host.hooks.validation import validate_strategy_class
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.placement.ladders import compute_ladder
 from swarmlab.testing.check_report import UNUSUAL, Report, Result
 from swarmlab.testing.cluster_checks import CHECKS, ClusterCheck, StrategyUnderTest
 from swarmlab.testing.formula_checks import describe_formulas

@@ -20,7 +20,7 @@ from swarmlab.framework.store import (
     Snapshot,
     Store,
 )
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import Scheduler, SchedulerColumns
 from swarmlab.scheduling.scheduler.views.run_times import RunTimeCounter
 from swarmlab.scheduling.scheduler.views.view import SchedulerView

@@ -12,12 +12,12 @@ from swarmlab import api
 from swarmlab.api.dispatcher import UNMEASURED
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import WINDOW, NodeView, PlainCluster, ServiceView, TaskView, Trigger
-from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.plain.plain_calls import follow_yields
-from swarmlab.plugin.hosting.plain.plain_objects import PlainObjects
-from swarmlab.plugin.hosting.plain.view_reader import ViewReader
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.plugin_host.discovery.loading import DEFAULT_PLUGINS
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.plain.plain_calls import follow_yields
+from swarmlab.plugin_host.plain.plain_objects import PlainObjects
+from swarmlab.plugin_host.plain.view_reader import ViewReader
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext

@@ -5,13 +5,13 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from swarmlab.plugin import ClusterView, Group, Refusals
-from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
-from swarmlab.plugin.hosting.calls.result_forms import to_refusals
-from swarmlab.plugin.hosting.formulas import FormulaCache, FormulaTracer
-from swarmlab.plugin.hosting.hook_calls import find_own_score
-from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
+from swarmlab.plugin_host.calls.plugin_options import PluginOptions
+from swarmlab.plugin_host.calls.result_forms import to_refusals
+from swarmlab.plugin_host.formulas import FormulaCache, FormulaTracer
+from swarmlab.plugin_host.hook_calls import find_own_score
+from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 
 class _Subject(NamedTuple):

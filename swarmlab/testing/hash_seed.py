@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing.move_trials import trace_decisions
 from swarmlab.testing.sampled_case import AnyCase
 

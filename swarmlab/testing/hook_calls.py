@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Moves, Plan, Refusals, Scores, Strategy, Trigger
-from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS, Catalog
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import DEFAULT_PLUGINS, Catalog
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.service_health import slot_name
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing.cases import Case, Machine, ServiceCase

@@ -16,10 +16,10 @@ from swarmlab.laboratory.experiment.simulate import simulate_trace
 from swarmlab.laboratory.traces import TaskKind, Trace, TraceJob
 from swarmlab.laboratory.traces.sources import with_cluster
 from swarmlab.laboratory.traces.trace import build_trace
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.discovery.loading import Catalog, load_installed
-from swarmlab.plugin.hosting.hooks.hook_implementations import is_simulation_only
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.discovery.loading import Catalog, load_installed
+from swarmlab.plugin_host.hooks.hook_implementations import is_simulation_only
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing.check_report import Report, Result
 from swarmlab.testing.conformance import CASES
 from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds

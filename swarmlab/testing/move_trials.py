@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Move, MoveRules, Strategy, Trigger
-from swarmlab.plugin.hosting.discovery.registry import MoveProposer
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import split_list
+from swarmlab.plugin_host.discovery.registry import MoveProposer
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext

@@ -11,8 +11,8 @@ import msgspec
 from swarmlab import api
 from swarmlab.framework.store import Snapshot, apply, decode_snapshot, encode_snapshot
 from swarmlab.plugin import ClusterView, Group
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks
 from swarmlab.testing.cases import Case

@@ -14,10 +14,10 @@ from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate_with_host
 from swarmlab.plugin import Moves
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.discovery.loading import Catalog
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.discovery.loading import Catalog
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules

@@ -7,9 +7,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.plugin import ClusterView, Group, Moves, Placement, Plan, Strategy
-from swarmlab.plugin.hosting.hooks import shortcuts
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.strategy import is_node_local
+from swarmlab.plugin_host.hooks import shortcuts
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing.formula_checks import find_wrong_formulas
 
 #: Nodes that get a task for a trial, for each group.

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.plugin import MoveRules
-from swarmlab.plugin.hosting.usage_history import UsageHistory, to_slots
 from swarmlab.plugin.move_rules import ONE_REPLICA
+from swarmlab.plugin_host.usage_history import UsageHistory, to_slots
 from swarmlab.scheduling.scheduler.columns.demand import job_of
 from swarmlab.testing.reference_checker import NodeAccounting
 from swarmlab.testing.sampled_case import SampledCase

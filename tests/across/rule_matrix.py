@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import swarmlab_strategies
 
-from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin_host.discovery.loading import load_installed
 
 ZONES = ("a", "b", "c")
 FILES = {

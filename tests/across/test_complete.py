@@ -13,7 +13,7 @@ import swarmlab_plugins
 from support.command_line import run_command
 
 from swarmlab.plugin import hookspecs
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 
 FOLDER = Path(__file__).parent

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Term, Trigger
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.facts.constraint import meets_constraints, unmet_constraints
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 

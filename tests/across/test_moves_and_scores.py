@@ -10,8 +10,8 @@ from test_scale_down import on_nodes
 
 from swarmlab import api
 from swarmlab.plugin import Placement
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.running_problem import find_worse_targets
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.data_nodes import PROMISE_EXTENSION
 from swarmlab.sim import run_scenario
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task

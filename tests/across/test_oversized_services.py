@@ -12,7 +12,7 @@ from swarmlab.api.service_labels import STACK_LABEL
 from swarmlab.control_plane.manager.controlapi import create_service, service_warnings, update_service
 from swarmlab.formats.compose.stack_file import read_stack
 from swarmlab.framework.store import EMPTY
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, tasks_of
 
 

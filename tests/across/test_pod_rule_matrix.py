@@ -18,7 +18,7 @@ from rule_matrix import FEW_CELLS, STRATEGIES, write_files
 from support.kubernetes.builders import node
 
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 RACK = "example.com/rack"
 PLACING = [name for name, (_, movers) in STRATEGIES.items() if not movers]

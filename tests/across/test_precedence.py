@@ -10,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 import pytest
 from msgspec.structs import replace
-from plugin.hosting.test_plugin_faults import CallRunner, Plain, plugin
+from plugin_host.test_plugin_faults import CallRunner, Plain, plugin
 from rule_matrix import HEAD, NAIVE
 
 from swarmlab import api
@@ -30,8 +30,8 @@ from swarmlab.plugin import (
     hookimpl,
     place_in_turn,
 )
-from swarmlab.plugin.hosting.calls.round_pause import LONGEST_ROUND
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.round_pause import LONGEST_ROUND
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import room_targets
 from swarmlab.sim import run_scenario
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, conformance, plan_rebalance, tasks_of

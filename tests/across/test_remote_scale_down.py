@@ -8,10 +8,10 @@ import pytest
 from test_scale_down import on_nodes
 
 from swarmlab import api
-from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.placement.ladders import score_node
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.placement.ladders import score_node
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler.removal import scale_down
 from swarmlab.testing import SchedulerHarness, a_node, a_service

@@ -6,7 +6,7 @@ import pytest
 from support.command_line import run_command
 
 from swarmlab.control_plane.recording.frames import PluginHostConfig
-from swarmlab.plugin.hosting.discovery.registry import POOL_LABELS, STRATEGY_LABEL, choices_of, upgrade_choice
+from swarmlab.plugin_host.discovery.registry import POOL_LABELS, STRATEGY_LABEL, choices_of, upgrade_choice
 
 
 @pytest.mark.parametrize(

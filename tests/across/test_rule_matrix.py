@@ -26,8 +26,8 @@ from rule_matrix import (
 
 from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import load_simulation_host
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.sim.executor import ExecutorModel, TaskModel
 from swarmlab.sim.scenarios.scenario_loader import load_scenario
 from swarmlab.sim.scenarios.scenario_runner import play_scenario

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.pending.avoided_tasks import find_held_back
 from swarmlab.scheduling.scheduler.rules.tied_groups import find_smaller_rivals

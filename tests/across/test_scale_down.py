@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 from msgspec.structs import replace
-from plugin.hosting.test_plugin_faults import CallRunner
+from plugin_host.test_plugin_faults import CallRunner
 from swarmlab_strategies.binpack import BinPack
 from swarmlab_strategies.spread import Spread
 
@@ -22,9 +22,9 @@ from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Group, Limit, PluginError, Scores, Strategy, hookimpl
-from swarmlab.plugin.hosting.calls.round_pause import REST
-from swarmlab.plugin.hosting.discovery.loading import Catalog, load_installed, with_offers
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.round_pause import REST
+from swarmlab.plugin_host.discovery.loading import Catalog, load_installed, with_offers
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.removal import scale_down

@@ -7,16 +7,16 @@ from types import SimpleNamespace
 
 import numpy as np
 import pytest
-from plugin.hosting.test_plugin_faults import CallRunner
+from plugin_host.test_plugin_faults import CallRunner
 from swarmlab_strategies.binpack import BinPack
 from swarmlab_strategies.spread import Spread
 from test_scale_down import ZONE, Lab, on_node, on_nodes, shrink
 
 from swarmlab import api
 from swarmlab.plugin import Limit, Scores, hookimpl
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.placement import ladders
-from swarmlab.plugin.hosting.plain import plain_calls
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.placement import ladders
+from swarmlab.plugin_host.plain import plain_calls
 from swarmlab.scheduling.orchestrator.services import ReplicatedOrchestrator, choose_slots_to_keep
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.scheduler.removal import replica_scores, scale_down

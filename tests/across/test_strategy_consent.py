@@ -22,8 +22,8 @@ from test_scale_down_rules import (
 
 from swarmlab import api
 from swarmlab.plugin import Placement, Plan, Trigger, fill, hookimpl, level
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.placement.correction import PlacementCorrection, to_counts
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.placement.correction import PlacementCorrection, to_counts
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
 from swarmlab.scheduling.scheduler.removal.holder_scores import MOST_SCORED

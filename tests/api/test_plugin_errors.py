@@ -5,7 +5,7 @@ import pickle
 import pytest
 
 from swarmlab.api import PluginError, UnknownPlugin
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def swarmlab_filter(node):
 PLACE_LIVE = """\
 import contextlib, time
 from swarmlab.plugin import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 with contextlib.closing(PluginProcess(time.monotonic_ns)) as process:

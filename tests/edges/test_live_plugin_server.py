@@ -12,7 +12,7 @@ MANAGER = """
 import time
 from swarmlab.edges.live_plugin_server import start_plugin_server
 from swarmlab.edges.log_output import configure_logging
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 configure_logging({!r}, {!r})
 process = PluginProcess(time.monotonic_ns, start_plugin_server)
 process.load_plugin("./mine.py")

@@ -14,7 +14,7 @@ from swarmlab.cli.run.process_options import levels
         ("executors.docker", "own_cluster.executors.docker.controller", "executors.docker"),
         ("own_cluster.executors", "own_cluster.executors.docker.controller", "executors.docker"),
         ("edges", "serving.http.server", "edges.http"),
-        ("edges.plugins", "plugin.hosting.processes.plugin_process", "edges.plugins"),
+        ("edges.plugins", "plugin_host.processes.plugin_process", "edges.plugins"),
         ("strategy_search", "studies.strategy_search.search", "strategy_search"),
     ],
 )

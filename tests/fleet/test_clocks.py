@@ -20,7 +20,7 @@ MAYBE_A_CALL = re.compile(r"\b(time|datetime|date)\s*\.\s*(time|now|utcnow|today
 READ_THE_WALL_CLOCK = {
     "swarmlab/__init__.py": "when it was imported, to notice later edits of its source",
     "swarmlab/laboratory/experiment/execution/run_keys.py": "whether a file was edited since, so no run is stored",
-    "swarmlab/plugin/hosting/inspection/named_values.py": "names the clocks to look for in plugins, and calls none",
+    "swarmlab/plugin_host/inspection/named_values.py": "names the clocks to look for in plugins, and calls none",
     "swarmlab/edges/docker/engine.py": "since when the Engine is asked for events; its clock is the same",
     "swarmlab/edges/kubernetes/lease.py": "the time in a Lease, for people and for `doctor`, not for contenders",
     "swarmlab/edges/kubernetes/local_plane.py": "the validity of the certificates of a control plane for tests",

@@ -14,8 +14,8 @@ from support.waiting import wait_until
 
 from swarmlab.api import RebalanceOrder
 from swarmlab.cli.rebalance.commands import plan_document
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import SimCluster, load_scenario, play_scenario
 
 SCENARIO = """

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from swarmlab_plugins import affinity
 
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, tasks_of
 
 

@@ -14,8 +14,8 @@ from support.command_line import run_command
 from swarmlab import api
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Group, Placement
-from swarmlab.plugin.hosting.plain import goal_candidates
 from swarmlab.plugin.standalone_tasks import StandaloneTasks, decode_template
+from swarmlab.plugin_host.plain import goal_candidates
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from tests.plugin.hook_builders import a_host
 

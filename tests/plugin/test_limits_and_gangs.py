@@ -9,7 +9,7 @@ import pytest
 
 from swarmlab.api import PluginError, TaskId
 from swarmlab.plugin import Limit, NodeTable, Placement, Plan, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 from swarmlab.testing.conformance import CHECKS, conformance
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from swarmlab.plugin.hosting.calls.muting import call_muted
+from swarmlab.plugin_host.calls.muting import call_muted
 
 PLUGIN = """
 from swarmlab.plugin import hookimpl

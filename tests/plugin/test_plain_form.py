@@ -25,7 +25,7 @@ from swarmlab.plugin import (
     hookimpl,
     together,
 )
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import load_scenario, play_scenario
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, plan_rebalance, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place

@@ -11,8 +11,8 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 from swarmlab import api
 from swarmlab.plugin import Strategy, Trigger
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.standalone_tasks import StandaloneTasks
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_spec, a_task
 from tests.plugin.hook_builders import a_host

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import HOUR, MINUTE, SECOND, Placement, PluginError, Refusals, Strategy, TaskState
-from swarmlab.plugin.hosting.plain import plain_calls
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.plain import plain_calls
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.scheduling.facts.node_availability import BOOTING, SWITCHED_OFF
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, plan_rebalance, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place

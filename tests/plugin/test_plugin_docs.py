@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
 DOCS = Path(__file__).parents[2] / "docs"

@@ -3,7 +3,7 @@
 import pytest
 from support.command_line import run_command
 
-from swarmlab.plugin.hosting.calls.plugin_options import PluginOptions
+from swarmlab.plugin_host.calls.plugin_options import PluginOptions
 
 RUN = "sim", "run", "-q", "--cluster=1x4cpu/8GiB", "--workload=poisson:tasks=1,cpu=1 | jobs"
 PLUGIN = """

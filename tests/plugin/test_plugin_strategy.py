@@ -21,7 +21,7 @@ from swarmlab.plugin import (
     TaskView,
     Trigger,
 )
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 

@@ -7,7 +7,7 @@ import pytest
 from swarmlab_plugins.decisions import DECISIONS
 
 from swarmlab.api import Node, NodeState, PluginError, TaskState
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 

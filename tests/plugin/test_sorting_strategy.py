@@ -11,7 +11,7 @@ from swarmlab_strategies.spread import Spread
 
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import PluginError, SortingStrategy
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 from tests.plugin.hook_builders import a_host, counts, place
 

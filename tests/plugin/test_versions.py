@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from swarmlab.plugin import API, PluginError, Strategy, hookimpl
-from swarmlab.plugin.hosting.hooks.hook_implementations import HOOK_SPECS
-from swarmlab.plugin.hosting.hooks.validation import check_api, source_location
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.hooks.hook_implementations import HOOK_SPECS
+from swarmlab.plugin_host.hooks.validation import check_api, source_location
+from swarmlab.plugin_host.host import Host
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from support.waiting import PATIENCE_SECONDS
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.lab_service import Forecaster
 
 STRATEGY = """
@@ -36,7 +36,7 @@ def _without_garbage_collection():
 
 
 async def test_no_request_leaves_a_plugin_process(tmp_path, monkeypatch):
-    monkeypatch.setattr("swarmlab.plugin.hosting.processes.plugin_process._COPY_SECONDS", None)  # For a busy machine.
+    monkeypatch.setattr("swarmlab.plugin_host.processes.plugin_process._COPY_SECONDS", None)  # For a busy machine.
     file, socket = tmp_path / "mine.py", tmp_path / "s.sock"
     file.write_text(STRATEGY)
     config = EmbeddedConfig(workers=1, executor="sim", socket=socket, strategy=str(file))

@@ -4,7 +4,7 @@ from importlib.util import find_spec
 from types import SimpleNamespace
 
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 SOLVERS = ("optimal", "optimal-moves", "make-room")
 GREEDY = sorted({each.name for each in Host.load().strategies()}.difference(SOLVERS))

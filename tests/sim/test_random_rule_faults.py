@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.manager.controlapi import create_service, update_service
 from swarmlab.plugin import Limit, Refusals, Term, apart, hookimpl
-from swarmlab.plugin.hosting.calls.circuit_breaker import CallCancelled, DeadlineExceeded
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import CallCancelled, DeadlineExceeded
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import SimCluster, SimClusterConfig
 from swarmlab.testing import a_node, a_service
 

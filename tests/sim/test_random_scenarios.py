@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.framework.store import Committed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.sim import (
     InvariantViolation,

@@ -7,7 +7,7 @@ from test_scenario_loader import _error, _write
 
 from swarmlab.api import Precondition, seconds
 from swarmlab.framework.component.virtual_time import RandomDuration
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import load_scenario, play_scenario
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.managers.disk import DiskModel

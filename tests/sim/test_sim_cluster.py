@@ -36,7 +36,7 @@ from swarmlab.control_plane.manager.controlapi import create_service, remove_ser
 from swarmlab.framework.component import Effect, Propose
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import (
     CommitModel,
     InvariantViolation,

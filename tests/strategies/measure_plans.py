@@ -23,7 +23,7 @@ from tempfile import TemporaryDirectory
 import numpy as np
 
 from swarmlab.plugin import HOUR, TaskState, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task
 
 SEEDS = (0, 1, 2)

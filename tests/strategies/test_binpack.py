@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmlab.api import TaskState
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import CPU, MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 HOST = Host.load("binpack", strict=True)

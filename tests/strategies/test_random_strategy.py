@@ -2,7 +2,7 @@
 
 from collections import Counter
 
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 

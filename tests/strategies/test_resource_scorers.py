@@ -8,7 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from swarmlab.api import PluginError, TaskState
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import CPU, MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NAMES = ("least-allocated", "balanced", "dotproduct")

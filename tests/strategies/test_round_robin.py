@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 

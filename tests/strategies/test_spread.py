@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from swarmlab.api import MILLISECOND, TaskState
 from swarmlab.plugin import ClusterView, Group
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from swarmlab.api import SECOND, Duration, Instant, TaskState
 from swarmlab.plugin import PluginError, Sample, Samples, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import CPU, MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 TEN = Duration(10 * SECOND)

@@ -18,7 +18,7 @@ from support.waiting import wait_until
 
 from swarmlab.api import Instant, PluginError
 from swarmlab.plugin import SECOND, Samples
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 #: {query: {label: {value of the label: amount at any time}}}
 SERIES = {

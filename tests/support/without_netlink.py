@@ -8,7 +8,7 @@ import os
 import socket
 import sys
 
-from swarmlab.plugin.hosting.processes.linux_sandbox import (
+from swarmlab.plugin_host.processes.linux_sandbox import (
     ALL,
     ALLOW,
     FAIL,

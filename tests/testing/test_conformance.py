@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 
 from swarmlab.plugin import PluginError, UnknownPlugin
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import (
     CHECKS,
     CORNERS,

@@ -7,7 +7,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.plugin import Strategy, Trigger, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_cluster, a_node, a_service, plan_rebalance, tasks_of
 
 OBJECTS = a_node("w1"), a_node("w2"), a_service("web", cpus=0.5)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import conformance, plan_rebalance
 from swarmlab.testing.hook_calls import trace_hook_calls
 from swarmlab.testing.move_trials import AFFINITY_CORNERS, AGE, run_placed_tasks

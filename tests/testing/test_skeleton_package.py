@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing.skeleton import skeleton
 
 OPTIONS = "from swarmlab.plugin import Option\n@hookimpl\ndef swarmlab_add_options(): return [Option('power', 1)]\n"

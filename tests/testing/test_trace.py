@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import CPU, Case, Machine, ServiceCase, cases, golden, trace_of
 from swarmlab.testing.hook_calls import trace_hook_calls
 

@@ -29,7 +29,7 @@ from swarmlab.framework.component import Component, Event, effect_handler
 from swarmlab.framework.metrics.registry import MetricsSnapshot
 from swarmlab.framework.store import Committed
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.explain.explain import describe_running
 from swarmlab.scheduling.scheduler.scheduler import TICK, Scheduler
 from swarmlab.serving.attached_core import AttachedCore

@@ -59,7 +59,7 @@ from swarmlab.formats.kubernetes.watchdog import AFTER_WATCHDOG, HELD, to_worklo
 from swarmlab.formats.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
 from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN, read_cause
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.columns.demand import to_group

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from swarmlab.attached.swarm.mover import SwarmMover
 from swarmlab.control_plane.node import Ports
 from swarmlab.framework.component import Effect, EffectHandler, Event
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import REBALANCER, PlanOutdated
 from swarmlab.serving.attached_core import AttachedCore
 

@@ -117,7 +117,7 @@ def page_address(cluster: EmbeddedCluster) -> list[str]:
 
 def _warnings(cluster: EmbeddedCluster) -> list[str]:
     from swarmlab.own_cluster.daemon.executors import RESUMED_PROCESSES
-    from swarmlab.plugin.hosting.notes.scale_down_notes import warn_of_movers
+    from swarmlab.plugin_host.notes.scale_down_notes import warn_of_movers
 
     found = []
     if cluster.why_simulated:

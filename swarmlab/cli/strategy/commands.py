@@ -37,7 +37,7 @@ _FORMULA: Column[api.ChosenStrategy] = Column("FORMULA", lambda one: one.formula
 
 def installed(plugins: Sequence[str]) -> tuple[api.StrategyInfo, ...]:
     """Return the installed strategies and those of `plugins`."""
-    from swarmlab.plugin.hosting.host import Host
+    from swarmlab.plugin_host.host import Host
 
     return Host.load("spread", plugins=tuple(plugins)).strategies()
 
@@ -64,7 +64,7 @@ async def show(options: argparse.Namespace) -> None:
 
 async def set(options: argparse.Namespace) -> None:  # noqa: A001 - the word of the command
     """Change the strategy of the cluster or of a pool."""
-    from swarmlab.plugin.hosting.discovery.registry import Choice
+    from swarmlab.plugin_host.discovery.registry import Choice
 
     choice = Choice(options.name, labels("--set", options.set)).text
     async with connect(options) as client:
@@ -99,8 +99,8 @@ def _show_chosen(found: Sequence[api.ChosenStrategy], output: str, *, is_brief: 
 
 def show_installed(options: argparse.Namespace) -> None:
     """Show one installed strategy, or one of a file."""
-    from swarmlab.plugin.hosting.discovery.loading import is_file
-    from swarmlab.plugin.hosting.host import Host
+    from swarmlab.plugin_host.discovery.loading import is_file
+    from swarmlab.plugin_host.host import Host
 
     if not is_file(options.name):
         found = sorted(one.name for one in installed(options.plugin))

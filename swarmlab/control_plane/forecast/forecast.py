@@ -14,7 +14,7 @@ from swarmlab.control_plane.manager.controlapi.nodes import Managers
 from swarmlab.control_plane.virtual.virtual_cluster import DecisionState, VirtualCluster
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.store import Committed, Snapshot, apply
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.mounts import find_local_volumes
 from swarmlab.scheduling.facts.task_states import is_pending
 from swarmlab.scheduling.orchestrator.update import IN_PROGRESS

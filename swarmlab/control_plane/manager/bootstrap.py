@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.api.defaults import CLUSTER, CLUSTER_NAME, NODE_CERT_EXPIRY
 from swarmlab.framework.component import Component
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.allocator import Allocator
 from swarmlab.scheduling.orchestrator import (
     ConstraintEnforcer,

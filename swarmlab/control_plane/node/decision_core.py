@@ -34,7 +34,7 @@ from swarmlab.framework.component import (
 from swarmlab.framework.metrics.catalogue import CATALOGUE
 from swarmlab.framework.metrics.registry import Distribution, Labels, MetricsSnapshot
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Entry, ProposalResult, Proposer, Snapshot, Store
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import ORCHESTRATOR, PlanOutdated
 from swarmlab.scheduling.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
 from swarmlab.scheduling.scheduler import Scheduler

@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.component import RETRY_TIMER, Effect, Event, ProposalQueue, Proposed, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
-from swarmlab.plugin.hosting.calls.hard_terms import HardTermHistory
-from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.hard_terms import HardTermHistory
+from swarmlab.plugin_host.hooks.hook_implementations import is_shipped
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, load_plugin_state, save_plugin_state
 
 

@@ -22,8 +22,8 @@ from swarmlab.control_plane.node.ports import NO_PEERS, AuthorityPorts, ClusterP
 from swarmlab.control_plane.raft import RaftId
 from swarmlab.framework.component import Component, Disconnected, Effect, EffectHandler, Received, Send, effect_handler
 from swarmlab.framework.store import EMPTY, Proposer, Snapshot
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory
 
 if TYPE_CHECKING:
     from swarmlab.control_plane.node.replica import Replica

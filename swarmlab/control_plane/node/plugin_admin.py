@@ -11,8 +11,8 @@ from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.manager.policy import read_policy
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
-from swarmlab.plugin.hosting.discovery.registry import (
+from swarmlab.plugin_host.discovery.arm_names import name_running_arm
+from swarmlab.plugin_host.discovery.registry import (
     STRATEGY_LABEL,
     by_label,
     choices_of,
@@ -20,8 +20,8 @@ from swarmlab.plugin.hosting.discovery.registry import (
     pool_of,
     upgrade_choice,
 )
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.reload import replace_code
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.reload import replace_code
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state, save_plugin_state
 from swarmlab.scheduling.scheduler.scheduler import warning_records

@@ -24,8 +24,8 @@ from swarmlab.control_plane.recording.redaction import Redactor
 from swarmlab.framework.store import Snapshot, apply_entry, encode_chunks
 from swarmlab.framework.store.codec import encode_change, encode_entry
 from swarmlab.plugin import Samples
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import SlotSamples
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import SlotSamples
 
 #: Changes that are encoded without a pause.
 CHANGES_PER_STEP = 200

@@ -7,9 +7,9 @@ from swarmlab import api
 from swarmlab.control_plane.recording.frames import MovesPlanned, RoundFrame, format_deferrals
 from swarmlab.framework.component import Effect, Event
 from swarmlab.framework.store import BecameLeader, Committed
-from swarmlab.plugin.hosting.calls.caller import GROUP_HOOKS
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import SlotSamples
+from swarmlab.plugin_host.calls.caller import GROUP_HOOKS
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import SlotSamples
 from swarmlab.scheduling.rebalancer import PlanWithContext
 from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord
 from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral

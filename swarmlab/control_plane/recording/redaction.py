@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.api.logins import hide_logins
 from swarmlab.control_plane.manager.controlapi.clusters import hide_choice_logins
 from swarmlab.control_plane.recording.frames import PluginHostConfig
-from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL
+from swarmlab.plugin_host.discovery.registry import STRATEGY_LABEL
 from swarmlab.scheduling.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
 from swarmlab.scheduling.facts.mounts import redact_mount
 from swarmlab.scheduling.facts.replica_data import DATA_KIND

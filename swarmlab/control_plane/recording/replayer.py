@@ -20,7 +20,7 @@ from swarmlab.control_plane.recording.shadow_scheduler import RoundResult, Shado
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.store import Snapshot, apply_entry
 from swarmlab.plugin import Samples
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_TO
 from swarmlab.scheduling.scheduler.pending.pending_tasks import OBSERVED
 

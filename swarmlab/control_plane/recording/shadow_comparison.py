@@ -14,9 +14,9 @@ from swarmlab.control_plane.recording.shadow_scheduler import RoundResult, Strat
 from swarmlab.framework.component import Record
 from swarmlab.framework.metrics.quality import imbalance
 from swarmlab.plugin import NOT_SEARCHED, Placement, Plan, PluginError, Strategy
-from swarmlab.plugin.hosting.discovery.registry import parse_choice
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.plan_evaluator import choose_objective
+from swarmlab.plugin_host.discovery.registry import parse_choice
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.plan_evaluator import choose_objective
 from swarmlab.scheduling.facts.task_states import reservations
 
 REGRET_EVERY = api.Duration(30 * api.SECOND)

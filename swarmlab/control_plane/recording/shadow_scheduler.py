@@ -8,8 +8,8 @@ from swarmlab import api
 from swarmlab.control_plane.recording.frames import MovesPlanned, RoundFrame
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import ClusterView, Group, Plan, PluginError, RunTimeHistory, Samples, Trigger
-from swarmlab.plugin.hosting.discovery.registry import choices_of
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.registry import choices_of
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import load_state
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves

@@ -13,10 +13,10 @@ from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.framework.component.virtual_time import EventQueue
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.discovery.loading import Catalog, with_default_plugins
-from swarmlab.plugin.hosting.discovery.registry import check_rebalance_strategy
-from swarmlab.plugin.hosting.hooks.validation import require_decisions
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import Catalog, with_default_plugins
+from swarmlab.plugin_host.discovery.registry import check_rebalance_strategy
+from swarmlab.plugin_host.hooks.validation import require_decisions
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 

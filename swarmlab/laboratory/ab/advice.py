@@ -21,8 +21,8 @@ from swarmlab.laboratory.ab.verdict_rule import TRADE_OFF
 from swarmlab.laboratory.experiment.meters.measures import EXPOSED_NODE
 from swarmlab.laboratory.experiment.runs import Arm, RunResult, fill_seed
 from swarmlab.laboratory.traces.sources import is_scenario, open_trace, with_cluster
-from swarmlab.plugin.hosting.discovery.loading import Catalog
-from swarmlab.plugin.hosting.discovery.registry import MOVER
+from swarmlab.plugin_host.discovery.loading import Catalog
+from swarmlab.plugin_host.discovery.registry import MOVER
 
 #: {metric or general aim: the objectives of `optimal` that serve it, the usual one first}
 _OBJECTIVES = {

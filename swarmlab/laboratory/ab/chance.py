@@ -10,9 +10,9 @@ from pathlib import Path
 from types import CodeType
 
 from swarmlab.laboratory.experiment.runs import Run
-from swarmlab.plugin.hosting.discovery.file_import import read_sources
-from swarmlab.plugin.hosting.discovery.loading import is_file, queue_specs, split_spec
-from swarmlab.plugin.hosting.discovery.module_names import list_installed_files
+from swarmlab.plugin_host.discovery.file_import import read_sources
+from swarmlab.plugin_host.discovery.loading import is_file, queue_specs, split_spec
+from swarmlab.plugin_host.discovery.module_names import list_installed_files
 
 #: Modules and attributes that give random or scrambled numbers. `random_` has the shipped strategy.
 _SOURCES = frozenset({"random", "random_", "rng", "secrets", "uuid", "urandom", "hashlib", "crc32", "adler32"})

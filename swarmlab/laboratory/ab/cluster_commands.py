@@ -28,11 +28,11 @@ from swarmlab.laboratory.experiment.platforms.rollout_plan import WHY_NO_GATE, R
 from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.traces.trace import Trace, is_global, join_names
-from swarmlab.plugin.hosting.discovery.loading import Catalog, load_installed, queue_specs
-from swarmlab.plugin.hosting.hooks.hook_implementations import check_power_plugins, check_simulation_plugins
-from swarmlab.plugin.hosting.hooks.validation import constructor_parameters
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import ONE_REPLICA, MoveRules, is_below, split_list
+from swarmlab.plugin_host.discovery.loading import Catalog, load_installed, queue_specs
+from swarmlab.plugin_host.hooks.hook_implementations import check_power_plugins, check_simulation_plugins
+from swarmlab.plugin_host.hooks.validation import constructor_parameters
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.rebalancer.settings import AUTO, PLAN, TRIAL
 

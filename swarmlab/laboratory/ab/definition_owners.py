@@ -9,7 +9,7 @@ from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.conditions import ConflictingSettings
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
 from swarmlab.laboratory.experiment.runs import DEFINITIONS, MEASURE, METRICS, MODELS
-from swarmlab.plugin.hosting.discovery.loading import to_plugin_name
+from swarmlab.plugin_host.discovery.loading import to_plugin_name
 
 #: Each plugin with one of these hooks names its own metrics. The results of the other hooks add up to one number.
 _NAMING_HOOKS = (MEASURE, METRICS)

@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.loaded_arms import LoadedArm
 from swarmlab.laboratory.experiment.meters.measures import ESTIMATES, parse_measures
 from swarmlab.laboratory.experiment.runs import MEASURE, WITHOUT_ESTIMATES
-from swarmlab.plugin.hosting.discovery.loading import is_file, load_installed
+from swarmlab.plugin_host.discovery.loading import is_file, load_installed
 
 
 def with_rules(plan: TrialPlan, request: TrialRequest, arms: Sequence[LoadedArm]) -> TrialPlan:

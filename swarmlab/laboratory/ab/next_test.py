@@ -16,8 +16,8 @@ from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
 from swarmlab.laboratory.ab.untested import NO_EVENTS, NO_SERVICES, REFUSED_MOVES
 from swarmlab.laboratory.experiment.runs import Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario, path_of
-from swarmlab.plugin.hosting.discovery.file_import import INIT
-from swarmlab.plugin.hosting.discovery.loading import is_file, split_member, to_plugin_name
+from swarmlab.plugin_host.discovery.file_import import INIT
+from swarmlab.plugin_host.discovery.loading import is_file, split_member, to_plugin_name
 
 #: Returns the same test with other inputs, from {name of a flag: its new value; empty: without the flag}.
 type CommandWriter = Callable[[Mapping[str, str]], str]

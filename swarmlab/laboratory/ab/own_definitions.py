@@ -12,7 +12,7 @@ from swarmlab.laboratory.ab.regression import UNJUDGED
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.runs import MODELS, USAGE, Arm, Run, RunResult
-from swarmlab.plugin.hosting.discovery.loading import to_plugin_name
+from swarmlab.plugin_host.discovery.loading import to_plugin_name
 
 
 def judge_definitions(

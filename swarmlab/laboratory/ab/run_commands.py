@@ -9,7 +9,7 @@ from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.platforms.profiles import SWARMLAB
 from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, Run
 from swarmlab.laboratory.traces.sources import is_scenario
-from swarmlab.plugin.hosting.discovery.loading import to_plugin_name
+from swarmlab.plugin_host.discovery.loading import to_plugin_name
 
 
 def write_run_command(plan: TrialPlan, arm: Arm, seed: int, *, names_nodes: bool) -> str:

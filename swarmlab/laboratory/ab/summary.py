@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.meters.measures import (
     EXPOSED_ZONE,
     has_jobs,
 )
-from swarmlab.plugin.hosting.discovery.loading import load_installed
+from swarmlab.plugin_host.discovery.loading import load_installed
 
 #: Maximum number of metrics in the sentence. The tables have the others.
 _METRICS = 2

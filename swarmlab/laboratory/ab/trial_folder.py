@@ -35,7 +35,7 @@ from swarmlab.laboratory.experiment.meters.reason_recorder import RecordedPlacem
 from swarmlab.laboratory.experiment.period_tables import KEYS, LAYOUTS, PRIVATE, merge_tables
 from swarmlab.laboratory.experiment.runs import RunReasons, RunResult
 from swarmlab.plugin import JobResult
-from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
+from swarmlab.plugin_host.discovery.python_arguments import PathArgument, to_path
 
 RUNS, JOBS = "runs.csv", "jobs.csv"
 _PLACEMENTS = "placements.csv"

@@ -10,7 +10,7 @@ from swarmlab.laboratory.ab.regression import count_effective, is_later_version
 from swarmlab.laboratory.ab.summary import join_texts
 from swarmlab.laboratory.ab.trial_report import TrialPlan
 from swarmlab.laboratory.experiment.runs import Arm, RunResult
-from swarmlab.plugin.hosting.discovery.loading import is_file, load_installed, to_plugin_name
+from swarmlab.plugin_host.discovery.loading import is_file, load_installed, to_plugin_name
 
 #: Values of `UntestedCode.code`.
 IDLE_HOOK, UNKNOWN_NAME, NO_EVENTS, NO_SERVICES = "idle_hook", "unknown_name", "no_events", "no_services"

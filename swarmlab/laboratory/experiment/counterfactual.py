@@ -17,7 +17,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import DecisionState, Virtua
 from swarmlab.formats.kubernetes.store_labels import is_node_bound
 from swarmlab.framework.metrics.quality import imbalance, percentile
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
 from swarmlab.scheduling.facts.replica_data import DATA_KIND, load_replica_data, to_replica_data
 from swarmlab.scheduling.facts.task_states import created_at, is_excluded, is_pending, reservations

@@ -33,9 +33,9 @@ from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate_trace
 from swarmlab.laboratory.traces.sources import open_machines, open_trace, with_cluster
 from swarmlab.plugin import Flags
-from swarmlab.plugin.hosting.calls.circuit_breaker import CallCancelled
-from swarmlab.plugin.hosting.discovery.loading import load_installed, with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import CallCancelled
+from swarmlab.plugin_host.discovery.loading import load_installed, with_default_plugins
+from swarmlab.plugin_host.host import Host
 
 
 class SteppedPolicy(PlacementPolicy):

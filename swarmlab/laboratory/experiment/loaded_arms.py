@@ -32,8 +32,8 @@ from swarmlab.laboratory.experiment.runs import (
 )
 from swarmlab.laboratory.traces.sources import open_machines
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
-from swarmlab.plugin.hosting.discovery.loading import (
+from swarmlab.plugin_host.discovery.frozen_code import use_frozen_sources
+from swarmlab.plugin_host.discovery.loading import (
     Catalog,
     is_file,
     load_installed,
@@ -41,10 +41,10 @@ from swarmlab.plugin.hosting.discovery.loading import (
     queue_specs,
     to_plugin_name,
 )
-from swarmlab.plugin.hosting.discovery.registry import MOVER
-from swarmlab.plugin.hosting.hooks.hook_implementations import is_site_model
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.checkout import Checkout
+from swarmlab.plugin_host.discovery.registry import MOVER
+from swarmlab.plugin_host.hooks.hook_implementations import is_site_model
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.checkout import Checkout
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.execution.versions import CodeVersion

@@ -7,8 +7,8 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
 from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.sources import is_scenario, may_have_platform, open_trace
-from swarmlab.plugin.hosting.hooks.hook_implementations import hooks_of
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.hooks.hook_implementations import hooks_of
+from swarmlab.plugin_host.host import Host
 
 #: Hooks that change no placement, and no job.
 _NOT_PLACING = frozenset({"swarmlab_add_options", "swarmlab_rebalance", "swarmlab_measure", "swarmlab_observe"})

@@ -7,9 +7,9 @@ from pathlib import Path
 from swarmlab import api
 from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in
 from swarmlab.laboratory.traces.trace import Trace
-from swarmlab.plugin.hosting.discovery.loading import is_file
-from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL, parse_choice, upgrade_choice
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import is_file
+from swarmlab.plugin_host.discovery.registry import STRATEGY_LABEL, parse_choice, upgrade_choice
+from swarmlab.plugin_host.host import Host
 
 
 def list_trace_strategies(trace: Trace) -> tuple[str, ...]:

@@ -31,7 +31,7 @@ from swarmlab.plugin import (
     read_only,
     spread_over,
 )
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 #: {"nodes": a row of `columns_of` for each node, "action_mask": 1 for each node that may run the task}
 type Observation = dict[str, NDArray[Any]]

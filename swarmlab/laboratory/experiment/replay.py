@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from swarmlab import api
 from swarmlab.control_plane.recording.frames import AnyFrame, Gap, RecordingEnd, RoundFrame, SnapshotStart
 from swarmlab.control_plane.recording.replayer import FrameReplayer, RecordedMoves, ReplayedCommit
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.queue.job_queue import TurnRecord
 
 #: Name of the shadow scheduler that runs the recorded strategy.

@@ -10,7 +10,7 @@ from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.nodes.machines import read_own_labels
 from swarmlab.laboratory.traces.trace import ENDLESS, NO_JOB, STACK_SERVICES, is_service
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_TIMEOUT
 
 

@@ -12,8 +12,8 @@ from swarmlab.laboratory.experiment.move_settings import can_move, refuse_unused
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces.sources import is_scenario
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.discovery.frozen_code import read_code
-from swarmlab.plugin.hosting.discovery.loading import (
+from swarmlab.plugin_host.discovery.frozen_code import read_code
+from swarmlab.plugin_host.discovery.loading import (
     Catalog,
     begin_loading,
     is_file,
@@ -23,12 +23,12 @@ from swarmlab.plugin.hosting.discovery.loading import (
     with_default_plugins,
     with_offers,
 )
-from swarmlab.plugin.hosting.discovery.registry import PluginSources
-from swarmlab.plugin.hosting.hooks.hook_implementations import HookImplementations
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.notes.slow_hooks import SlowHooks
-from swarmlab.plugin.hosting.processes.checkout import Checkout
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.discovery.registry import PluginSources
+from swarmlab.plugin_host.hooks.hook_implementations import HookImplementations
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.notes.slow_hooks import SlowHooks
+from swarmlab.plugin_host.processes.checkout import Checkout
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 
 
 def list_specs(run: Run) -> list[str]:

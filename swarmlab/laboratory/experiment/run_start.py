@@ -14,7 +14,7 @@ from swarmlab.laboratory.traces.nodes.start_nodes import REDEPLOY
 from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.sources import list_steps
 from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, TraceStart, amounts, join_names
-from swarmlab.plugin.hosting.usage_history import slot_key
+from swarmlab.plugin_host.usage_history import slot_key
 from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live, is_pending
 
 #: Without usage and events, a run that begins with a placement lasts so long: time for all moves.

@@ -25,9 +25,9 @@ from swarmlab.laboratory.experiment.period_tables import (
     unpack_csv,
 )
 from swarmlab.laboratory.traces.notes import ABOUT_INPUT, ABOUT_PLACEMENT, ABOUT_PLUGINS, Note, select_texts
-from swarmlab.plugin.hosting.discovery.arm_names import format_arm_name
-from swarmlab.plugin.hosting.processes.checkout import Checkout
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
+from swarmlab.plugin_host.discovery.arm_names import format_arm_name
+from swarmlab.plugin_host.processes.checkout import Checkout
 
 
 class CandidateLimits(api.Value, frozen=True, kw_only=True):

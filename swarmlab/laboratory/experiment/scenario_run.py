@@ -20,8 +20,8 @@ from swarmlab.laboratory.experiment.run_checks import check_scenario, check_time
 from swarmlab.laboratory.experiment.run_notes import list_move_notes, list_plugin_notes
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.host import Host
 
 if TYPE_CHECKING:
     from swarmlab.sim import ScenarioResult, SimCluster

@@ -23,8 +23,8 @@ from swarmlab.laboratory.traces.job_logs.log_beginning import earlier_period
 from swarmlab.laboratory.traces.sources import as_pool, is_scenario, open_trace, with_cluster
 from swarmlab.laboratory.traces.trace import report_notes, to_input_notes
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.discovery.loading import Catalog
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import Catalog
+from swarmlab.plugin_host.host import Host
 
 
 def simulate(

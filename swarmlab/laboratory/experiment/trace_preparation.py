@@ -45,7 +45,7 @@ from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.sources import apply_transform
 from swarmlab.laboratory.traces.steps.task_jobs import AS_JOBS, TO_JOBS, is_task_list
 from swarmlab.laboratory.traces.trace import NO_JOB, SkippedRows, describe_late_start, report_notes
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.node_availability import NOT_ADDED
 from swarmlab.scheduling.rebalancer.settings import NEW_NODE_WAIT
 

@@ -28,9 +28,9 @@ from swarmlab.laboratory.traces.cluster_fit import describe_missing_load
 from swarmlab.laboratory.traces.nodes.machines import read_own_labels
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
 from swarmlab.laboratory.traces.trace import NO_JOB, is_service
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.queues.job_placer import RunFacts
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.queues.job_placer import RunFacts
 from swarmlab.scheduling.facts.node_availability import NOT_ADDED
 from swarmlab.scheduling.rebalancer.settings import NEW_NODE_WAIT
 

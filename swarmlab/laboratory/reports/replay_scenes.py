@@ -6,8 +6,8 @@ from typing import NamedTuple
 from swarmlab.control_plane.recording.frames import AnyFrame
 from swarmlab.control_plane.recording.history import RecordedHistory
 from swarmlab.laboratory.experiment.counterfactual import Rerun, load_other
-from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.arm_names import name_running_arm
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.page import Scene, SceneRecorder, join_scenes, recorded_scene, strategy_rule
 
 

@@ -19,10 +19,10 @@ from swarmlab.laboratory.ab.untested import lacks_occasion_to_move
 from swarmlab.laboratory.experiment.runs import Arm, is_about_site
 from swarmlab.laboratory.traces.notes import Note, NoteRank
 from swarmlab.laboratory.traces.sources import is_scenario
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.discovery.registry import MOVER
-from swarmlab.plugin.hosting.hooks.validation import constructor_parameters
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.discovery.registry import MOVER
+from swarmlab.plugin_host.hooks.validation import constructor_parameters
 
 #: Maximum number of notes in a report.
 NOTES = 10

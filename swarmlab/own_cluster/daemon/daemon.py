@@ -41,7 +41,7 @@ from swarmlab.own_cluster.daemon.state_directory import SOCKET, StateDirectory
 from swarmlab.own_cluster.daemon.stored_member import StoredMember
 from swarmlab.own_cluster.daemon.swarm_member import SwarmMember
 from swarmlab.own_cluster.docker_api.process import GatewayProcess
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.http import MetricsServer, MetricsSource, process_metrics
 from swarmlab.serving.monitoring import metrics_server

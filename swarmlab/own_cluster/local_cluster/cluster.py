@@ -29,8 +29,8 @@ from swarmlab.own_cluster.local_cluster.earlier_state import mark_state, open_ea
 from swarmlab.own_cluster.local_cluster.executor_choice import record_executor, resolve_executor
 from swarmlab.own_cluster.local_cluster.local_node import LocalNode, admission_changes, daemons_of
 from swarmlab.own_cluster.local_cluster.monitoring import cluster_metrics_server
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.serving import lab_service
 from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 from swarmlab.serving.event_log import EventLog

@@ -16,7 +16,7 @@ from swarmlab.api.label_keys import to_label_key
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes, is_node_bound
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Flags, Move
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.node_availability import shown_availability
 from swarmlab.scheduling.facts.pending_causes import waits_for_any_node
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, STOP_FIRST, load_promise

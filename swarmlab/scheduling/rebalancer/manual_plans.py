@@ -11,11 +11,11 @@ from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move, ServiceView, Trigger
-from swarmlab.plugin.hosting.calls.caller import GROUP_HOOKS
-from swarmlab.plugin.hosting.discovery.registry import MoveProposer
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.undone_calls import undo_calls
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
+from swarmlab.plugin_host.calls.caller import GROUP_HOOKS
+from swarmlab.plugin_host.discovery.registry import MoveProposer
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.undone_calls import undo_calls
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import is_healthy, load_promise
 from swarmlab.scheduling.rebalancer.empty_nodes import (

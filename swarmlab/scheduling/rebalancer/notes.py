@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import NOT_SEARCHED, Move, Moves
-from swarmlab.plugin.hosting.discovery.registry import MoveProposer
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import is_below
+from swarmlab.plugin_host.discovery.registry import MoveProposer
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.mounts import find_mounted_data, find_shared_writes
 from swarmlab.scheduling.moves import STOP_FIRST, load_promise
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, find_image, has_health_check, runs_containers

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store import Snapshot, apply
 from swarmlab.plugin import Move, Moves, Strategy, UnmovedService
-from swarmlab.plugin.hosting.discovery.registry import MoveProposer, to_proposer
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.registry import MoveProposer, to_proposer
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_parted, find_reunions, list_parted
 from swarmlab.scheduling.rebalancer.guards.move_checks import ASLEEP, MoveChecks

@@ -35,7 +35,7 @@ from swarmlab import api
 from swarmlab.framework.component import Effect, Event, Proposed, Record, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
 from swarmlab.plugin import Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import has_stopped
 from swarmlab.scheduling.moves import (
     ORCHESTRATOR,

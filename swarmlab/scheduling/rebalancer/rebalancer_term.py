@@ -7,7 +7,7 @@ from swarmlab import api
 from swarmlab.framework.component import Record
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import to_plan_record
 from swarmlab.scheduling.rebalancer.plan_executor import PlanExecutor

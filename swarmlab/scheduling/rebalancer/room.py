@@ -10,8 +10,8 @@ from swarmlab import api
 from swarmlab.framework.component import Effect
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Strategy, Trigger, UnmovedService
-from swarmlab.plugin.hosting.discovery.registry import MoveProposer
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.registry import MoveProposer
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.pending_causes import waits_for_any_node
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import to_trial_records

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Move, NodeTable, Trigger
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.discovery.registry import MOVER, MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, UNKNOWN_IMAGE, UNPINNED_IMAGE, is_below, split_list
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.discovery.registry import MOVER, MoveProposer
 from swarmlab.scheduling.facts.mounts import find_local_volumes, find_shared_writes
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.moves import ORDER, takes_service_down

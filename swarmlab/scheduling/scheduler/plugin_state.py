@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.component import Record
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 PLUGIN_STATE: Final = api.ResourceId("swarmlabplugins0000000001")
 _KIND = "swarmlab.plugins"

@@ -19,13 +19,13 @@ from swarmlab.framework.component import (
 )
 from swarmlab.framework.store import BecameLeader, Committed, Snapshot
 from swarmlab.plugin import NOT_SEARCHED, Decision, Group, Ints, PluginError
-from swarmlab.plugin.hosting.discovery.registry import by_label, choices_of
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.notes.scale_down_notes import warn_of_movers
-from swarmlab.plugin.hosting.plan_evaluator import PlanEvaluation
-from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, JobState
-from swarmlab.plugin.hosting.queues.job_sizes import SizeModel
-from swarmlab.plugin.hosting.queues.pool import NEVER
+from swarmlab.plugin_host.discovery.registry import by_label, choices_of
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.notes.scale_down_notes import warn_of_movers
+from swarmlab.plugin_host.plan_evaluator import PlanEvaluation
+from swarmlab.plugin_host.queues.job_placer import JobAttempts, JobState
+from swarmlab.plugin_host.queues.job_sizes import SizeModel
+from swarmlab.plugin_host.queues.pool import NEVER
 from swarmlab.scheduling.facts.data_nodes import is_attached
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.replica_data import DATA_KIND

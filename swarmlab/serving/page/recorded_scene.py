@@ -8,8 +8,8 @@ from swarmlab import api
 from swarmlab.control_plane.node.plugin_admin import read_strategy_name
 from swarmlab.control_plane.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
 from swarmlab.framework.store import Committed, Snapshot, apply_entry, diff_snapshots
-from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
-from swarmlab.plugin.hosting.discovery.registry import PluginRegistry
+from swarmlab.plugin_host.discovery.arm_names import name_running_arm
+from swarmlab.plugin_host.discovery.registry import PluginRegistry
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, load_plugin_state
 from swarmlab.serving.page.scene import Scene, strategy_rule
 from swarmlab.serving.page.scene_recorder import SceneRecorder

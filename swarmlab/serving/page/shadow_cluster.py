@@ -25,7 +25,7 @@ from swarmlab.framework.metrics.arm_sample import ArmSample
 from swarmlab.framework.process.message_socket import MessageSocket, time_limit
 from swarmlab.framework.store import Snapshot, apply_entry
 from swarmlab.framework.store.codec import count_objects
-from swarmlab.plugin.hosting.discovery.registry import parse_choice
+from swarmlab.plugin_host.discovery.registry import parse_choice
 from swarmlab.scheduling.moves import REBALANCER_STATE
 from swarmlab.scheduling.rebalancer.state import EXTENSION_ID
 from swarmlab.scheduling.scheduler.views.usable_nodes import find_unusable_nodes

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
-from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
+from swarmlab.plugin_host.discovery.arm_names import name_running_arm
 from swarmlab.serving.page.scene import StrategyPanel, strategy_rule
 from swarmlab.serving.page.scene_recorder import SceneRecorder
 from swarmlab.serving.page.shadow_cluster import ShadowClusters, read_frames

@@ -3,8 +3,8 @@
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import MoveRules, Trigger
-from swarmlab.plugin.hosting.discovery.registry import choices_of
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.registry import choices_of
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import UNDER_WAY
 from swarmlab.scheduling.rebalancer.planner import find_advice, plan_moves

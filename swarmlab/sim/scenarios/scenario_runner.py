@@ -30,21 +30,21 @@ from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.framework.output_files import OutputTarget, write_output
 from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.plugin import NOT_SEARCHED, Proof
-from swarmlab.plugin.hosting.discovery.loading import (
+from swarmlab.plugin_host.discovery.loading import (
     DEFAULT_ALIASES,
     DEFAULT_PLUGINS,
     Catalog,
     load_installed,
     with_offers,
 )
-from swarmlab.plugin.hosting.discovery.python_arguments import (
+from swarmlab.plugin_host.discovery.python_arguments import (
     PathArgument,
     StrategyArgument,
     name_plugins,
     to_path,
     to_strategy,
 )
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import waits_for_room
 from swarmlab.scheduling.rebalancer import configure, pause, resume
 from swarmlab.scheduling.rebalancer.settings import AUTO

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.sim.cluster import SimCluster

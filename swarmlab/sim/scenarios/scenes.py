@@ -9,8 +9,8 @@ from swarmlab import api
 from swarmlab.control_plane.virtual.simulation import SampleTimer, load_simulation_host
 from swarmlab.framework.process.message_socket import MessageSocket, connect_owner
 from swarmlab.framework.store import Committed
-from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.arm_names import name_running_arm
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.page import NO_LEADER, Scene, SceneRecorder, encode_scene, join_scenes, strategy_rule
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.scenarios.scenario_loader import load_scenario

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.framework.component import derived_rng
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim.scenarios.scenario import (
     EventEntry,
     Expectation,

@@ -8,8 +8,8 @@ from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.scratch import scratch_directory
 from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.store import Store
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.http import MetricsServer, MetricsSource
 from swarmlab.serving.page import Detail, PageSource, find_waiting_moves
 from swarmlab.studies.bench.latency import latencies

@@ -10,8 +10,8 @@ from swarmlab import api
 from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
 from swarmlab.framework.process.resources import read_peak_memory
 from swarmlab.plugin import Trigger
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.studies.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
 

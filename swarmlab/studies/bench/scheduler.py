@@ -23,9 +23,9 @@ from swarmlab.framework.component import (
 )
 from swarmlab.framework.process.resources import read_peak_memory
 from swarmlab.framework.store import BecameLeader, ImmediateProposer, ProposalResult, Store
-from swarmlab.plugin.hosting.discovery.loading import load_installed, with_default_plugins
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.discovery.loading import load_installed, with_default_plugins
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.scheduler import Scheduler
 

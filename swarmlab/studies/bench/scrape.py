@@ -12,8 +12,8 @@ from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.scratch import scratch_directory
 from swarmlab.edges.stacked_context import CleanupStack
 from swarmlab.framework.component import derived_rng
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.http import MetricsServer, MetricsSource
 from swarmlab.studies.bench.latency import latencies
 from swarmlab.studies.bench.processes import BenchProcesses

@@ -13,8 +13,8 @@ from swarmlab.control_plane.node.decision_core import Request
 from swarmlab.edges.loop_driver import LiveClock
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.store import ImmediateProposer
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.shadow_runner import ShadowRunner
 from swarmlab.studies.bench.latency import latencies
 from swarmlab.studies.bench.scheduler import MIB, synthetic_node

@@ -7,8 +7,8 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.framework.component import derived_rng
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.studies.bench.latency import latencies
 from swarmlab.studies.bench.scheduler import MIB, BenchScheduler, pending_task, synthetic_node, synthetic_service
 

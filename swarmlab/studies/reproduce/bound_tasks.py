@@ -25,7 +25,7 @@ from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.sources import open_machines, open_trace
 from swarmlab.laboratory.traces.steps.transforms import TASK_SERVICE
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.discovery.loading import load_strategy_class
+from swarmlab.plugin_host.discovery.loading import load_strategy_class
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.studies.reproduce.machine_bound import can_hold, content_rows, find_prices
 

@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.framework.store import ImmediateProposer, Store
 from swarmlab.laboratory.experiment.players.trace_objects import node_of, service_spec
 from swarmlab.laboratory.traces import TaskKind, TraceMachine
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 
 #: Fixed time of the experiment. No decision depends on it.

@@ -23,7 +23,7 @@ from swarmlab.framework.component import GarbageCollectionPaused, derived_rng
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.traces import TaskKind, TraceMachine
 from swarmlab.laboratory.traces.formats.openb import GPU, OpenbTask, gpu_models
-from swarmlab.plugin.hosting.discovery.loading import load_installed, load_strategy_class
+from swarmlab.plugin_host.discovery.loading import load_installed, load_strategy_class
 from swarmlab.studies.reproduce.filling import FillingCluster
 from swarmlab.studies.reproduce.unused_room import UnusedRoom, find_unused_room
 

@@ -18,9 +18,9 @@ from swarmlab import api
 from swarmlab.framework.file_presence import describe_missing
 from swarmlab.laboratory.experiment.runs import CandidateLimits
 from swarmlab.plugin import ClusterView, Group, Placement, Plan, Strategy
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.discovery.file_import import import_file
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.discovery.file_import import import_file
+from swarmlab.plugin_host.host import Host
 from swarmlab.studies.reproduce.prism import PrismInstance, pressure
 
 FUNCTION = "compute_model_placement"

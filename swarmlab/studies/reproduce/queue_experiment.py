@@ -25,8 +25,8 @@ from swarmlab.laboratory.traces.nodes.machines import parse_machines
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.laboratory.traces.trace import NO_JOB, job_bounds, report_notes, with_columns
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.host import Host
 
 
 class QueueRule(NamedTuple):

@@ -29,9 +29,9 @@ from swarmlab.laboratory.experiment.meters.measures import (
 from swarmlab.laboratory.experiment.run_host import list_specs
 from swarmlab.laboratory.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.traces.sources import is_recorded, is_scenario, open_cluster, open_trace
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.discovery.frozen_code import read_code, use_frozen_sources
-from swarmlab.plugin.hosting.discovery.loading import queue_specs
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.discovery.frozen_code import read_code, use_frozen_sources
+from swarmlab.plugin_host.discovery.loading import queue_specs
 from swarmlab.studies.strategy_search.default_task import CLUSTER, WORKLOAD
 from swarmlab.studies.strategy_search.feedback import describe_runs
 from swarmlab.studies.strategy_search.held_out import part_of_workload, secret_seeds

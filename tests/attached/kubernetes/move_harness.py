@@ -22,7 +22,7 @@ from swarmlab.attached.kubernetes.messages import (
 )
 from swarmlab.attached.kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES
 from swarmlab.control_plane.node import Ports
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.state import configure_start, encode_state, restore_state
 
 PATHS = {"ReplicaSet": REPLICA_SETS, "Deployment": DEPLOYMENTS, "Service": SERVICES, "PodDisruptionBudget": BUDGETS}

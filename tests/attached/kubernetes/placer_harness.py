@@ -13,7 +13,7 @@ from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswe
 from swarmlab.control_plane.node import Ports
 from swarmlab.formats.kubernetes.objects import KubernetesNode, Pod
 from swarmlab.framework.component.virtual_time import EventQueue, Timers
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 DEADLINE = api.seconds(30)
 ACTING = ActingChanged(is_acting=True, opens_gates=True)

@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.attached.kubernetes.released_pods import MOVE, ReleaseNote, is_released, to_owner_pod
 from swarmlab.formats.kubernetes.objects import Pod
 from swarmlab.plugin import ClusterView, Move, Moves, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import PROMISE_KIND
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 

@@ -36,8 +36,8 @@ from swarmlab.control_plane.node import Ports
 from swarmlab.framework.component import CancelTimer, Effect, Event, PostEvent, Record, SetTimer, TimerFired
 from swarmlab.framework.store import BecameLeader, ImmediateProposer, Store
 from swarmlab.plugin import Move
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import UNPINNED_IMAGE
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import (
     MoveBegun,
     MoveEnded,

@@ -19,7 +19,7 @@ from swarmlab.attached.swarm import AttachedSwarm, SwarmConfig, SwarmConnection,
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.plugin.hosting.calls.circuit_breaker import FaultPolicy
+from swarmlab.plugin_host.calls.circuit_breaker import FaultPolicy
 from swarmlab.scheduling.rebalancer.state import resume, state_changes
 
 BROKEN = """

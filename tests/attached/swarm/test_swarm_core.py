@@ -4,10 +4,10 @@ from types import SimpleNamespace
 
 from attached.swarm.mover_harness import AttachedHarness
 from attached.swarm.swarmkit_model import SwarmKitModel
-from plugin.hosting.test_plugin_faults import CallRunner
+from plugin_host.test_plugin_faults import CallRunner
 
 from swarmlab.plugin import apart, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.plugin_state import load_plugin_state
 
 

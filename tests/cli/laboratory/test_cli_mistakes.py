@@ -8,8 +8,8 @@ from support.command_line import SWARMLAB, run_command
 from swarmlab.api import PluginError
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.main import build_call
-from swarmlab.plugin.hosting.discovery.file_import import import_file
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.file_import import import_file
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import assert_conforms
 
 SMALL = ["--workload", "poisson:tasks=1", "--cluster", "2x4cpu/8GiB"]

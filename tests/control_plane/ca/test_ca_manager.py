@@ -39,7 +39,7 @@ from swarmlab.edges.tls.signer import authority_ports
 from swarmlab.edges.tls.x509 import make_request
 from swarmlab.framework.component.virtual_time import EventQueue, Timers
 from swarmlab.framework.store import ImmediateProposer
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 
 class CAManagerHarness:

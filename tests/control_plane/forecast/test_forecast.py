@@ -39,7 +39,7 @@ from swarmlab.api import (
 from swarmlab.cli.plan.commands import exit_code_of, show_forecasts
 from swarmlab.control_plane.forecast import DecisionState, compute_forecasts
 from swarmlab.plugin import Decision, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 

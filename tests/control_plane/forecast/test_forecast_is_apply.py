@@ -33,7 +33,7 @@ from swarmlab.control_plane.forecast import compute_forecasts
 from swarmlab.control_plane.manager.controlapi import create_service, update_node, update_service
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings
 from swarmlab.sim import ExecutorModel, NetworkModel, SimCluster, SimClusterConfig, TaskModel
 

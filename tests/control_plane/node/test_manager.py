@@ -46,7 +46,7 @@ from swarmlab.control_plane.recording import CommitSeen, DecisionRecorder, Recor
 from swarmlab.framework.component import Effect, Event
 from swarmlab.framework.component.virtual_time import EventQueue, Timers
 from swarmlab.framework.store import EMPTY, BecameLeader, Entry, Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 NOTHING: Mapping[str, Any] = {}
 ATTACH = AttachNetworkRequest(NetworkAttachmentConfig(target="back"), "c0ffee")

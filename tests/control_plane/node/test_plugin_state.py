@@ -15,7 +15,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import VirtualManager
 from swarmlab.framework.component import Record, SetTimer, TimerFired
 from swarmlab.framework.store import BecameLeader, Committed, ImmediateProposer, Store
 from swarmlab.plugin import Group, Term
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.plugin_state import PLUGIN_STATE, PluginState, load_plugin_state, save_plugin_state
 from swarmlab.testing import START, ManualProposer, a_service
 

@@ -13,7 +13,7 @@ from swarmlab.control_plane.manager.policy import (
     to_label,
 )
 from swarmlab.control_plane.node.own_policy import OwnPolicy
-from swarmlab.plugin.hosting.reload import reload_plugins
+from swarmlab.plugin_host.reload import reload_plugins
 from swarmlab.serving.config import SchedulingConfig
 from swarmlab.testing import a_node
 

@@ -21,8 +21,8 @@ from swarmlab.control_plane.node.own_policy import OwnPolicy
 from swarmlab.control_plane.node.policy_keeper import FilesReloaded, PolicyKeeper
 from swarmlab.control_plane.virtual.virtual_cluster import VirtualManager
 from swarmlab.framework.store import BecameLeader, Store
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.reload import reload_plugins
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.reload import reload_plugins
 from swarmlab.testing import START, ManualProposer, a_node
 
 A, B, C = (SchedulingPolicy(strategy=name) for name in ("binpack", "random", "least-allocated"))

@@ -27,7 +27,7 @@ from swarmlab.control_plane.manager.controlapi import update_node
 from swarmlab.control_plane.node import Manager, ManagerConfig, Ports, Replica, bootstrap_cluster
 from swarmlab.framework.component.virtual_time import Timers
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 HOST = Host.load("spread", strict=True)
 

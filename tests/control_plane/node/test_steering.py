@@ -26,9 +26,9 @@ from swarmlab.control_plane.manager.controlapi import choose_strategy, create_se
 from swarmlab.control_plane.node import Manager, ManagerConfig, Ports, bootstrap_cluster
 from swarmlab.framework.component.virtual_time import EventQueue, Timers
 from swarmlab.framework.store import EMPTY, Snapshot
-from swarmlab.plugin.hosting.discovery.loading import Catalog
-from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import Catalog
+from swarmlab.plugin_host.discovery.registry import STRATEGY_LABEL
+from swarmlab.plugin_host.host import Host
 
 
 class StrategyHarness:

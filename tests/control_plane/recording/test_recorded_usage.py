@@ -7,7 +7,7 @@ from swarmlab import api
 from swarmlab.edges.recording_file import RecordingFile
 from swarmlab.laboratory import run_workload
 from swarmlab.laboratory.experiment.replay import replay
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.page.shadow_cluster import ShadowClusters
 from swarmlab.sim import load_scenario, play_scenario
 

@@ -31,7 +31,7 @@ from swarmlab.laboratory.experiment.runs import (
     RunReasons,
     RunResult,
 )
-from swarmlab.plugin.hosting.processes.checkout import Checkout
+from swarmlab.plugin_host.processes.checkout import Checkout
 
 SPEED = "swarmlab_speed"
 RUN = Run(workload="made up", strategy="spread", plugins=("./mine.py",))

@@ -15,7 +15,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs, require_inputs
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.plugin.hosting.discovery.frozen_code import read_code
+from swarmlab.plugin_host.discovery.frozen_code import read_code
 
 CLUSTER, SERVICES = "3x4cpu/8GiB", "services:count=3,replicas=1,cpu=1"
 PLUGIN = """

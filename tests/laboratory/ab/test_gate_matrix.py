@@ -10,7 +10,7 @@ from laboratory.ab.gate_matrix import HEAD, ROWS, list_pull_requests
 from laboratory.ab.test_regression_tests import pull_request  # noqa: F401 - a fixture
 from support.command_line import run_command
 
-from swarmlab.plugin.hosting.hooks.hook_implementations import HOOK_SPECS
+from swarmlab.plugin_host.hooks.hook_implementations import HOOK_SPECS
 
 #: The methods of a strategy that decide.
 METHODS = {"score", "place", "rebalance", "score_removals"}

@@ -15,7 +15,7 @@ from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.experiment.runs import Arm, RunReasons, name_arms
 from swarmlab.laboratory.reports.overview import to_overview
 from swarmlab.laboratory.traces.notes import Note, NoteCode
-from swarmlab.plugin.hosting.notes.plugin_notes import PluginNotes
+from swarmlab.plugin_host.notes.plugin_notes import PluginNotes
 
 NOISE = [-3, 3] * 15
 HOOK = "mine", "swarmlab_filter"

@@ -18,7 +18,7 @@ from swarmlab import api
 from swarmlab.laboratory.ab.removed_code import refuse_removed_code
 from swarmlab.laboratory.experiment import loaded_arms
 from swarmlab.laboratory.experiment.execution.versions import check_out
-from swarmlab.plugin.hosting.processes.checkout import Checkout
+from swarmlab.plugin_host.processes.checkout import Checkout
 from swarmlab.testing.skeleton import skeleton
 
 SMALL = ("--workload=services:count=2,replicas=2,cpu=1", "--cluster=4x4cpu/8GiB")

@@ -9,7 +9,7 @@ from support.command_line import run_command
 from swarmlab.laboratory import load_runs, run_workload
 from swarmlab.laboratory.experiment.execution.results import read_rows
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 CLUSTER, SERVICES = "3x4cpu/8GiB", "services:count=2,replicas=1,cpu=1"
 LOG = "with open('log', 'a') as log: log.write('{} ')\n"

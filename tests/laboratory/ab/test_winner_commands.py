@@ -27,8 +27,8 @@ from swarmlab.laboratory.ab.comparison import DOCKER_SWARM, KUBERNETES, OWN_CLUS
 from swarmlab.laboratory.ab.gate_commands import write_opt_in, write_opt_out
 from swarmlab.laboratory.experiment.runs import OWN_FILES, Arm, CandidateLimits, Run, RunResult
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import SHARED_FLAG
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.notes import to_set_flags
 from swarmlab.scheduling.rebalancer.settings import KEYS, RebalancerSettings, format_settings, with_settings
 from swarmlab.scheduling.rebalancer.standstill import to_note_parts

@@ -12,7 +12,7 @@ from support.command_line import run_command
 from swarmlab.api import MILLISECOND, Duration, PluginError
 from swarmlab.laboratory.experiment.runs import Run, RunResult
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
 from swarmlab.studies.bench import polling
 
 STRATEGY = """
@@ -92,7 +92,7 @@ def test_a_system_without_landlock_refuses_confined_runs_alone(tmp_path: Path) -
     program = f"""
 import errno
 from msgspec.structs import replace
-from swarmlab.plugin.hosting.processes.linux_sandbox import ALLOW, FAIL, PROCESSORS, CallRule, filter_calls
+from swarmlab.plugin_host.processes.linux_sandbox import ALLOW, FAIL, PROCESSORS, CallRule, filter_calls
 from swarmlab.laboratory.experiment.execution.backends import RunJob, run_job
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 for _, numbers in PROCESSORS.values():

@@ -13,7 +13,7 @@ from support.command_line import run_command
 from swarmlab import api
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing.job_conformance import job_conformance
 
 POLICIES = Path(__file__).parents[3] / "examples" / "policies"

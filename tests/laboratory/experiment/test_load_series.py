@@ -12,7 +12,7 @@ from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefin
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import Group, Reservation
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import (
     START,
     Case,

@@ -9,8 +9,8 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import Scores, Strategy
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.queues.counting_turn import CountingTurn
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.queues.counting_turn import CountingTurn
 from swarmlab.scheduling.scheduler.pending import arrival_order, backlog
 from swarmlab.scheduling.scheduler.rounds import round as scheduling_round
 from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges

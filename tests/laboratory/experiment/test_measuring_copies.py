@@ -16,7 +16,7 @@ from swarmlab.laboratory.experiment.runs import (
     Run,
 )
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin.hosting.processes.checkout import Checkout
+from swarmlab.plugin_host.processes.checkout import Checkout
 
 SCENARIO = """
 nodes: [{name: fast, labels: {disk: ssd}}, {name: slow, labels: {disk: hdd}}]

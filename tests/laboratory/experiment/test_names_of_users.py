@@ -9,7 +9,7 @@ from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.laboratory.traces.sources import open_trace
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 JOBS, MACHINE = "poisson:rate=1/h,tasks=2,lifetime=100s | jobs", "1x4cpu/16GiB"
 METRICS = """

@@ -11,8 +11,8 @@ import pytest
 from swarmlab.api import PluginError
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import HOUR, SECOND, Plan, Strategy
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.testing.job_conformance import assert_queue_conforms
 
 POLICIES = Path(__file__).parents[3] / "examples" / "policies"
@@ -308,7 +308,7 @@ def test_a_live_cluster_refuses_a_queue_for_simulations_at_its_start(tmp_path):
 
 @pytest.mark.parametrize(("retry", "error"), [(lambda now: HOUR, "a later instant"), (lambda now: now + 600, "1 ms")])
 def test_a_request_for_a_round_is_an_instant_in_nanoseconds(table, monkeypatch, retry, error):
-    monkeypatch.setattr("swarmlab.plugin.hosting.host.MOST_QUICK_TURNS", 10)
+    monkeypatch.setattr("swarmlab.plugin_host.host.MOST_QUICK_TURNS", 10)
 
     class Hasty(Strategy):
         name = "hasty"

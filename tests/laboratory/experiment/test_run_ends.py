@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces import MachineEvent
 from swarmlab.laboratory.traces.sources import open_trace
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.testing import a_node, a_service, a_task
 

@@ -24,8 +24,8 @@ from swarmlab.laboratory.experiment.meters.run_metrics import ClusterSample
 from swarmlab.laboratory.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.studies.strategy_search.default_task import CLUSTER, WORKLOAD
 
 SCENARIO = Path(__file__).resolve().parents[3] / "examples" / "scenarios" / "rejoin.yml"

@@ -21,8 +21,8 @@ from swarmlab.laboratory.experiment.simulate import simulate, simulate_trace
 from swarmlab.laboratory.traces.nodes.cluster_objects import task_kind
 from swarmlab.laboratory.traces.sources import open_trace, with_cluster
 from swarmlab.plugin import SECOND, PowerPlan, hookimpl
-from swarmlab.plugin.hosting.discovery.loading import Offers, load_installed, raw_offers
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import Offers, load_installed, raw_offers
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.testing import a_service
 from swarmlab.testing.job_conformance import job_conformance

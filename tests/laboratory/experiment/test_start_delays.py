@@ -10,7 +10,7 @@ from swarmlab.control_plane.manager.controlapi import create_service, scale_serv
 from swarmlab.control_plane.virtual.virtual_cluster import found_virtual_cluster
 from swarmlab.laboratory.python_run import run_workload
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim.scenarios.scenario_runner import run_scenario
 from swarmlab.testing import a_node, a_service
 

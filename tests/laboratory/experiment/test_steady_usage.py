@@ -5,7 +5,7 @@ import pytest
 from swarmlab.laboratory.experiment.meters.usage_meter import UsageMeter
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
-from swarmlab.plugin.hosting.usage_history import RETENTION, UsageHistory
+from swarmlab.plugin_host.usage_history import RETENTION, UsageHistory
 
 
 @pytest.mark.parametrize("steps", ["scale:cpus=0.5", "services | usage:span=3h,every=10m"])

@@ -17,7 +17,7 @@ from swarmlab.control_plane.virtual.simulation import load_simulation_host
 from swarmlab.laboratory.ab import reasons
 from swarmlab.laboratory.experiment.meters.reason_recorder import RecordedPlacement
 from swarmlab.laboratory.experiment.runs import Arm, name_arms
-from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
+from swarmlab.plugin_host.discovery.arm_names import name_running_arm
 
 REJOIN = str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml")
 WORKLOAD = "--workload=services:count=2,replicas=2", "--cluster=3x8cpu/32GiB"

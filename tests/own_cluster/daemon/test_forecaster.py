@@ -11,8 +11,8 @@ from swarm_harness import SwarmHarness
 
 from swarmlab import api
 from swarmlab.api.dispatcher import NO_CONTACT
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.reload import reload_plugins
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.reload import reload_plugins
 from swarmlab.serving import lab_service
 from swarmlab.serving.lab_service import Forecaster
 from swarmlab.testing import SchedulerHarness, a_node

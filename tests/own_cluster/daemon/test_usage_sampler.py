@@ -21,7 +21,7 @@ from swarmlab.control_plane.manager.meter.usage_collector import UsageCollector
 from swarmlab.edges.process_table import MARK
 from swarmlab.own_cluster.daemon.usage_sampler import UsageSampler
 from swarmlab.own_cluster.executors.usage_counters import UsageCounters, read_container_counters, read_process_counters
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.testing.builders import a_node, a_service, a_task, a_view
 
 RUNNING = api.TaskState.RUNNING

@@ -13,7 +13,7 @@ from swarmlab.api import Annotations, InvalidSpec
 from swarmlab.cli.main import build_call
 from swarmlab.control_plane.manager.controlapi import choose_strategy
 from swarmlab.own_cluster.local_cluster import EmbeddedCluster, EmbeddedConfig
-from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL
+from swarmlab.plugin_host.discovery.registry import STRATEGY_LABEL
 from swarmlab.sim import running_by_node
 
 

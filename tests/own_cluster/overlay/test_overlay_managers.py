@@ -23,7 +23,7 @@ from swarmlab.framework.component import DELAY_TIMER, PostEvent, Received, Send,
 from swarmlab.framework.store import BecameLeader, ImmediateProposer, Store
 from swarmlab.framework.store.codec import decode_snapshot, encode_change, encode_entry, encode_snapshot
 from swarmlab.own_cluster.overlay.state import OverlayState, serving_addresses
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness
 
 BACK = overlay()

@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 from swarmlab.api import MINUTE, SECOND, Availability, ChangeKind, Node, NodeState, Task, TaskId, TaskState
 from swarmlab.framework.store import Committed, Snapshot
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO, is_stop_first, max_unavailable
 from swarmlab.scheduling.rebalancer import RebalancerState, load_state
 from swarmlab.sim import ScenarioResult, SimCluster, load_scenario, play_scenario

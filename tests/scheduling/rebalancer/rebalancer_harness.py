@@ -47,7 +47,7 @@ from swarmlab.framework.component import (
 )
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot, apply
 from swarmlab.plugin import ClusterView, Move, Moves, Strategy, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO, MovesRequested, ReturnRequested, is_move
 from swarmlab.scheduling.orchestrator.move_tracker import MoveTracker
 from swarmlab.scheduling.rebalancer import Rebalancer, configure

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store import Snapshot, apply
 from swarmlab.plugin import Trigger, hookimpl
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.scheduling.facts.node_availability import SWITCHED_OFF
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, START_FIRST, MovePromise, to_promise_resource
 from swarmlab.scheduling.rebalancer.guards import rules as rules_module

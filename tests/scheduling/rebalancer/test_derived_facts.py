@@ -8,7 +8,7 @@ from swarmlab.laboratory.experiment.run_host import open_host
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import MINUTE, TaskState
-from swarmlab.plugin.hosting.processes.process_connection import ProcessConnection
+from swarmlab.plugin_host.processes.process_connection import ProcessConnection
 from swarmlab.scheduling.rebalancer import automatic_plans
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view

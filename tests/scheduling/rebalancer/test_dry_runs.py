@@ -21,12 +21,12 @@ import pytest
 from rebalancer_harness import RebalancerHarness, node, service, setting, task
 
 from swarmlab.api import Instant, PluginError, RebalanceOrder
-from swarmlab.plugin.hosting import state_record
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
-from swarmlab.plugin.hosting.state_record import StateRecord
-from swarmlab.plugin.hosting.undone_calls import undo_calls
+from swarmlab.plugin_host import state_record
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.state_record import StateRecord
+from swarmlab.plugin_host.undone_calls import undo_calls
 from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer
 
 CODE = """

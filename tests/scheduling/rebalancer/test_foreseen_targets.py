@@ -9,8 +9,8 @@ from test_cached_facts import CHANGES, FIRST, NODES, RUNNING
 
 from swarmlab import api
 from swarmlab.plugin import Strategy, hookimpl
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.plain import view_reader
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.plain import view_reader
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules
 from swarmlab.scheduling.rebalancer.planner import plan_moves

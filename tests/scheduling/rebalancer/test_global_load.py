@@ -12,7 +12,7 @@ from swarmlab_strategies.rebalance import Rebalance
 from swarmlab.api import HOUR, Availability
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
 from swarmlab.plugin import Sample, Samples, TaskState, Trigger, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 BOTH = pytest.mark.parametrize("strategy", ["rebalance", "optimal-moves"])

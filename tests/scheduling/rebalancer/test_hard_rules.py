@@ -11,7 +11,7 @@ from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.plugin import Limit, Move, Refusals, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import pause, resume
 from swarmlab.sim.scenarios.scenario import UpdateEntry
 

@@ -7,8 +7,8 @@ import pytest
 from swarmlab import api
 from swarmlab.framework.store import BecameLeader
 from swarmlab.plugin import Sample, Samples, hookimpl
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.rebalancer import ManualPlans
 from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer
 from swarmlab.testing.builders import a_node, a_service, a_task, a_view

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store import apply
 from swarmlab.plugin import Move, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, START_FIRST, STOP_FIRST, MovePromise, to_promise_resource
 from swarmlab.scheduling.rebalancer.guards.move_checks import LEAVES_GAP, MoveChecks
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules, create_view

@@ -10,7 +10,7 @@ from swarmlab.api import SECOND, Availability, Instant, NodeId, NodeSpec, NodeSt
 from swarmlab.control_plane.manager.controlapi.nodes import stop_by_user
 from swarmlab.framework.store import BecameLeader
 from swarmlab.plugin import ClusterView, Moves, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.state import load_state

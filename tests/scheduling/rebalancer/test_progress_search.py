@@ -10,7 +10,7 @@ import pytest
 from long_cluster import DAY, LongCluster, silent_agents  # noqa: F401
 
 from swarmlab import api
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim.scenarios.expectations import find_service
 from swarmlab.sim.scenarios.scenario import UpdateEntry
 

@@ -18,7 +18,7 @@ from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Refusals, Sample, Samples, Scores, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim.checkers import running_by_node
 from swarmlab.sim.scenarios.expectations import find_service
 from swarmlab.sim.scenarios.scenario import TaskEntry, UpdateEntry

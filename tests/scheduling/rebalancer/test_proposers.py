@@ -8,7 +8,7 @@ from long_cluster import DAY, LongCluster, silent_agents  # noqa: F401
 
 from swarmlab import api
 from swarmlab.plugin import Limit, Move, Moves, Refusals, Strategy, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import pause, resume
 
 

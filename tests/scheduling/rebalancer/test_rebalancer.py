@@ -28,10 +28,10 @@ from swarmlab.api import (
 from swarmlab.framework.component import TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader
 from swarmlab.plugin import ClusterView, Move, Moves, Strategy, Trigger, UnmovedService
-from swarmlab.plugin.hosting.discovery.loading import Catalog
-from swarmlab.plugin.hosting.discovery.registry import Choices
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import ONLY_REPLICA
+from swarmlab.plugin_host.discovery.loading import Catalog
+from swarmlab.plugin_host.discovery.registry import Choices
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import Rebalancer
 
 

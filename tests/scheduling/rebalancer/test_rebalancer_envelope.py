@@ -29,7 +29,7 @@ from swarmlab.api import (
     UpdateOrder,
 )
 from swarmlab.plugin import Move, Strategy, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer, load_state, resume
 
 

@@ -12,7 +12,7 @@ from move_invariants import ScenarioRun, run_watched_scenario
 from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import HOUR, SECOND, InvalidSpec, node_name
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import run_scenario
 
 HEADER = "description: Drawn.\nsource: made up by a test\nstrategies: [rebalance]\n"

@@ -8,7 +8,7 @@ from rebalancer_harness import RebalancerHarness, all_on_one_node, move, node
 
 from swarmlab import api
 from swarmlab.plugin import Moves, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MoveEnded, PlanOutdated, TaskDisturbed
 from swarmlab.scheduling.rebalancer import rebalancer
 from swarmlab.scheduling.rebalancer.planner import plan_moves

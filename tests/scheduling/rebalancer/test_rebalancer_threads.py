@@ -6,7 +6,7 @@ import pytest
 from move_invariants import ScenarioRun, run_watched_scenario
 
 from swarmlab.api import MINUTE, PluginError
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples" / "scenarios"
 HEADER = "description: A thread.\nsource: made up by a test\nstrategies: [rebalance]\n"

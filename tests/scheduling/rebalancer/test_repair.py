@@ -5,7 +5,7 @@ import pytest
 from swarmlab.api import MINUTE, Annotations, Node, NodeSpec, OutOfSequence, RebalanceOrder, TaskState
 from swarmlab.framework.store import BecameLeader
 from swarmlab.plugin import ClusterView, Move, Moves, Strategy, Trigger, UnmovedService
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import ManualPlans, Rebalancer
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 

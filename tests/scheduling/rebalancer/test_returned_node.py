@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.plugin import Refusals, hookimpl
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.sim.scenarios.scenario import UpdateEntry
 
 BOTH = pytest.mark.parametrize("strategy", ["rebalance", "optimal-moves"])

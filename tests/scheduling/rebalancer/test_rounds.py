@@ -5,7 +5,7 @@ from rebalancer_harness import ScriptedStrategy
 
 from swarmlab.api import SECOND, NodeId, Service, TaskId, TaskState
 from swarmlab.plugin import Move, Moves, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import RebalancerState
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.guards.vetting import CIRCLE

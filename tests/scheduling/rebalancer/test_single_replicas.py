@@ -17,8 +17,8 @@ from swarmlab import api
 from swarmlab.control_plane.manager import controlapi
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Placement, Trigger, hookimpl
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.scheduling.moves import MovePromise
 from swarmlab.scheduling.rebalancer.guards.rules import JUST_DEPLOYED, SlotRules
 from swarmlab.scheduling.rebalancer.late_failures import has_ended_by_itself

@@ -6,7 +6,7 @@ import pytest
 from long_cluster import LongCluster, silent_agents  # noqa: F401
 
 from swarmlab.plugin import Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import planner as planner_module
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import create_view
 from swarmlab.scheduling.rebalancer.guards.rules import SlotRules

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 from swarmlab import api
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.calls.failing_rules import RuleBackOff
-from swarmlab.plugin.hosting.state_record import StateRecord
+from swarmlab.plugin_host.calls.failing_rules import RuleBackOff
+from swarmlab.plugin_host.state_record import StateRecord
 
 
 def test_only_the_method_next_is_replaced():

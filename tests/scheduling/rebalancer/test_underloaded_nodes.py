@@ -12,7 +12,7 @@ from swarmlab.api import HOUR
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Sample, Samples, TaskState, Trigger, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings

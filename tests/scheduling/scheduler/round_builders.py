@@ -2,7 +2,7 @@
 
 from swarmlab import api
 from swarmlab.plugin import DeferredGroups, Strategy
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import REPLACES, REPLACES_ORDER, STOP_FIRST
 from swarmlab.testing import SchedulerHarness, a_node, a_task
 

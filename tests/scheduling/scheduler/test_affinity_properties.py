@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from swarmlab.api import Node, Service, Task, TaskState
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Term, parse_term
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.constraint import Constraints, node_attribute
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

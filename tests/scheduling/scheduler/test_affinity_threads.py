@@ -4,7 +4,7 @@ import pytest
 
 from swarmlab.api import Annotations, Node, NodeSpec, NodeState, Service, TaskId, TaskState
 from swarmlab.control_plane.manager.controlapi import service_warnings
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 

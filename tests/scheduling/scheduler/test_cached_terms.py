@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from swarmlab.plugin import Group
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_spec
 from tests.plugin.hook_builders import a_host
 

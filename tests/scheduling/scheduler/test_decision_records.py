@@ -9,8 +9,8 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab.api import NodeId, NodeState, Service, Task, TaskId, TaskState
 from swarmlab.plugin import Group, NodeTable, Refusals, hookimpl
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.views.decision_history import (
     AS_A_WHOLE,
     BY_ORDER,

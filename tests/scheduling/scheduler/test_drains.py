@@ -10,7 +10,7 @@ from swarmlab.control_plane.recording import RoundFrame
 from swarmlab.control_plane.recording.frames import format_deferrals
 from swarmlab.control_plane.recording.shadow_scheduler import ShadowScheduler
 from swarmlab.plugin import Move
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of

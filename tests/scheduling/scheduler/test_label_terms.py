@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from swarmlab_plugins import affinity
 
 from swarmlab.plugin import AFFINITY_LABEL, format_term
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 LABEL = f"{AFFINITY_LABEL}1"

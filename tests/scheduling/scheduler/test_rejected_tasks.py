@@ -5,7 +5,7 @@ import pytest
 from swarmlab import api
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 from tests.plugin.hook_builders import a_host, place
 

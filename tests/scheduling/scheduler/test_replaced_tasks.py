@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from swarmlab.api import SECOND, Annotations, ServiceId, Task, TaskId, TaskState
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_TO
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.sim.scenarios.scenario_runner import run_scenario

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Limit, Plan, Strategy, apart
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_RELEASES, MOVE_TO, REPLACES
 from swarmlab.scheduling.scheduler.pending.arrival_order import split_by_arrival
 from swarmlab.scheduling.scheduler.pending.backlog import LEAST_BACKLOG, Backlog

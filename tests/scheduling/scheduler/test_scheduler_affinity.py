@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab.api import TaskState
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 

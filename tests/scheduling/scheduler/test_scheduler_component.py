@@ -26,7 +26,7 @@ from swarmlab.api import (
 )
 from swarmlab.framework.component import CancelTimer, Propose, Proposed, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.testing import (
     CPU,

@@ -26,7 +26,7 @@ from swarmlab.api import (
     VolumeOptions,
 )
 from swarmlab.plugin import Refusals
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.rules import filters
 from swarmlab.scheduling.scheduler.rules.filters import count_shortages, format_shortage, pending_reason

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from swarmlab.api import Availability, Node, NodeState, Platform, Service, Task, TaskState
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move, Moves, Placement, Plan
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.constraint import Constraints
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_spec, a_task, tasks_of

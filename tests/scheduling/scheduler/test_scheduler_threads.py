@@ -6,7 +6,7 @@ from typing import Any
 
 from swarmlab.api import Task, TaskState
 from swarmlab.framework.component import Propose
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 

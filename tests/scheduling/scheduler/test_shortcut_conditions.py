@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.framework.store import BecameLeader, Committed
 from swarmlab.plugin import AFFINITY_LABEL, Group, Move, RunningProblem
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.allocator import Allocator
 from swarmlab.scheduling.moves import MovesRequested
 from swarmlab.scheduling.orchestrator.data_keeper import DataKeeper

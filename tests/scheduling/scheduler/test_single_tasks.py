@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from swarmlab.plugin import Placement, ServiceId, fill, share, spread_over
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.studies.bench.scheduler import ALL_HOOKS
 from swarmlab.testing import random_case
 

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Move, Placement, TaskUsage
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
 from swarmlab.testing.builders import a_node, a_service, a_task, a_view
 

@@ -6,7 +6,7 @@ import pytest
 
 from swarmlab.api import TaskState
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NEAR = {"swarmlab.affinity.near": "service==cache"}

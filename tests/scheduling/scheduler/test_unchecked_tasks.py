@@ -4,7 +4,7 @@ import pytest
 
 from swarmlab import api
 from swarmlab.plugin import Limit, Move
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import UNCHECKED
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 from tests.plugin.hook_builders import a_host

@@ -18,7 +18,7 @@ from swarmlab.api import Changes, Delete, Node, NodeId, Task
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.metrics.openmetrics_writer import metric_families
 from swarmlab.framework.metrics.registry import Distribution, Labels, LazyGauge, MetricsSnapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.http import MetricsServer, MetricsSource
 from swarmlab.serving.http.exposition import FORMATS, NEW, PIECE, STEP, Exporter
 from swarmlab.studies.bench.scheduler import NOW, BenchScheduler, SyntheticCluster

@@ -16,8 +16,8 @@ from swarmlab.laboratory.experiment.meters import scene_observer
 from swarmlab.laboratory.experiment.runs import Run, RunScene
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports.run_scenes import repeat_scene
-from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.registry import STRATEGY_LABEL
+from swarmlab.plugin_host.host import Host
 from swarmlab.serving.page import Scene, SceneRecorder, StrategyPanel, join_scenes, shadow_scene
 from swarmlab.serving.page.recorded_scene import recorded_scene
 from swarmlab.serving.page.scene import PageNode, PageService, SlotChange, forget_before

@@ -17,7 +17,7 @@ from swarmlab.api import (
     generic_amount,
 )
 from swarmlab.plugin import Placement
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import CHECKS, SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
 CPU = 10**9

@@ -20,7 +20,7 @@ from swarmlab.api import (
     format_generic_resources,
     generic_amount,
 )
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.studies.reproduce.machine_bound import create_linear_program
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 

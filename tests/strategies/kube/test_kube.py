@@ -3,7 +3,7 @@
 import pytest
 
 from swarmlab.api import PluginError, TaskState
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 GIB = 1024 * MIB

@@ -14,8 +14,8 @@ from swarmlab.laboratory.experiment.players.trace_objects import node_of, servic
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.formats.kubernetes import read_kubernetes
 from swarmlab.laboratory.traces.trace import is_service
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.testing import SchedulerHarness, a_task
 

@@ -13,8 +13,8 @@ from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
 from swarmlab.formats.kubernetes.store_labels import NODE_BOUND
 from swarmlab.plugin import Moves, PluginError, Scores, Trigger, hookimpl
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_SINCE
 from swarmlab.testing import START, SchedulerHarness, a_history, a_node, a_service, a_task, tasks_of
 

@@ -11,7 +11,7 @@ from statistics import fmean
 import pytest
 
 from swarmlab.plugin import LocalSearch, Proof, TaskState
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task
 
 #: Floating-point error of a value.

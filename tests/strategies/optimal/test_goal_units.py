@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from swarmlab.plugin import hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, tasks_of
 
 

@@ -14,7 +14,7 @@ from swarmlab.api import TaskState
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.plugin import PluginError, Trigger, hookimpl, local_search
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 ROOT = Path(__file__).parents[3]

@@ -10,7 +10,7 @@ from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, set_limit, with_
 
 from swarmlab import api
 from swarmlab.plugin import Move, Moves, Placement, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

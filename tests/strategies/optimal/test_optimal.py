@@ -12,7 +12,7 @@ from swarmlab_strategies.optimal import cpsat, solver_process
 
 from swarmlab.api import PluginError, TaskState, Unsupported
 from swarmlab.plugin import FunctionProcess, Group, Plan, Proof
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import Regret, run_scenario
 from swarmlab.studies.reproduce.machine_bound import require_solver
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of

@@ -10,7 +10,7 @@ from affinity_checker import AffinityChecker
 
 from swarmlab.api import TaskState
 from swarmlab.plugin import Group, Placement, Plan
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 GREEDY = {"spread": "spread", "pack": "binpack"}

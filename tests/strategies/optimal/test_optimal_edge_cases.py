@@ -9,7 +9,7 @@ from swarmlab_strategies.optimal.greedy import GreedyBalance
 from swarmlab_strategies.optimal.objectives import BatchObjective, LoadSquares, ObjectiveSettings
 
 from swarmlab.plugin import FAILURES, Refusals, Scores, TaskState, Trigger, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 NODES = [a_node("n0", cpus=4), a_node("n1", cpus=4)]

@@ -11,7 +11,7 @@ from test_optimal_search import complementary_tasks
 
 from swarmlab.api import MILLISECOND, SECOND, Availability, Node, TaskState
 from swarmlab.plugin import PluginError
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 #: Four tasks of a (2 CPUs each) and three of b (3 CPUs each): `spread` leaves two of b pending.

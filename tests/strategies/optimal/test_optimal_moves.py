@@ -10,7 +10,7 @@ from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import TaskState
 from swarmlab.plugin import Moves, PluginError, Proof, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 

@@ -15,7 +15,7 @@ from swarmlab_strategies.optimal.single_task import is_best_for_single_task
 from swarmlab_strategies.optimal.solver_process import Solver
 
 from swarmlab.plugin import Placement, Plan, TaskState, local_search
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 LABEL_GOALS = "spread over label 1", "spread over label 2"

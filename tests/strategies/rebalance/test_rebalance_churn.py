@@ -24,7 +24,7 @@ from swarmlab.api import (
     Update,
 )
 from swarmlab.plugin import TaskState, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

@@ -37,7 +37,7 @@ from swarmlab.api import (
 )
 from swarmlab.framework.store import EMPTY, apply
 from swarmlab.plugin import ClusterView
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 
 

@@ -9,7 +9,7 @@ from support.suite.size_limits import SAMPLES, SHORTCUTS, with_tiny
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab.plugin import Moves, PluginError, TaskState, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 JOIN = Trigger("join")

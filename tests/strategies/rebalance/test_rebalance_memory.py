@@ -9,7 +9,7 @@ from swarmlab_strategies.rebalance.draft import MOVE_PRICE
 
 from swarmlab.api import SECOND, Duration, Instant, TaskState
 from swarmlab.plugin import Sample, Samples, Trigger, hookimpl
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task
 
 SINGLE = {"swarmlab.rebalance.allow": "one-replica"}

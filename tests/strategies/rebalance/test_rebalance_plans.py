@@ -14,8 +14,8 @@ from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 
 from swarmlab.api import Delete, Service, Task, TaskId, TaskStatus
 from swarmlab.plugin import Moves, TaskState, Trigger
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import Case, SchedulerHarness, random_case
 
 MANUAL = Trigger("manual")

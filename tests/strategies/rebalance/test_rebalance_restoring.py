@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab.api import Availability, Delete, Node, NodeState, Service, Task, TaskId, TaskStatus
 from swarmlab.plugin import Moves, TaskState, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 #: A service, and its number of tasks on each node.

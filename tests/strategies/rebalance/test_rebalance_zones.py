@@ -12,7 +12,7 @@ from swarmlab_strategies.rebalance.leveling import ServicePlan
 
 from swarmlab.laboratory import run_scenario
 from swarmlab.plugin import Placement, TaskState, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 GIB = 2**30

@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.players.trace_objects import node_of, servic
 from swarmlab.laboratory.traces.formats.kubernetes import to_trace
 from swarmlab.laboratory.traces.trace import is_service
 from swarmlab.plugin import Group
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.views.view import SchedulerView

@@ -31,7 +31,7 @@ PACKAGES = {f"swarmlab/{name}": f"swarmlab.{name.replace('/', '.')}" for name in
 #: The program of the solver's process, which has no tracer.
 UNTRACED = ("strategies/optimal/cpsat.py",)
 # These run while the trace of a formula has replaced the tracer.
-UNTRACED += ("swarmlab/plugin/hosting/formulas/symbols.py", "swarmlab/plugin/hosting/formulas/arguments.py")
+UNTRACED += ("swarmlab/plugin_host/formulas/symbols.py", "swarmlab/plugin_host/formulas/arguments.py")
 #: Files whose tests are traced whatever their duration, since no faster test reaches the same code.
 ALWAYS_TRACED = (
     "attached/swarm/test_attached_swarm.py",

@@ -13,23 +13,23 @@ import pytest
 
 _OPTIMAL, _REBALANCE = "swarmlab_strategies.optimal", "swarmlab_strategies.rebalance"
 _SCHEDULER, _REBALANCER = "swarmlab.scheduling.scheduler", "swarmlab.scheduling.rebalancer"
-_HOSTING = "swarmlab.plugin.hosting"
+_HOST = "swarmlab.plugin_host"
 
 #: {module: {constant: tiny values}}. These select a faster algorithm or bound a cache, and change no decision.
 SHORTCUTS = {
     "swarmlab.plugin.filling": {"FEW": (1, 3), "DEPTH": (1, 2), "MOST_SORTED": (0, 3)},
     "swarmlab.framework.reductions": {"MOST_LISTED": (0, 3)},
     "swarmlab.framework.store.journal": {"MOST_CHANGES": (1, 7)},
-    f"{_HOSTING}.formulas.cache": {"MOST_FORMULAS": (1, 2)},
-    f"{_HOSTING}.formulas.symbols": {"LONGEST_RUN": (5, 20)},
-    f"{_HOSTING}.formulas.tracing": {"MOST_RUNS": (1, 3)},
-    f"{_HOSTING}.placement.look_ahead": {"MOST_ENTRIES": (1, 20), "LADDER_STEPS": (2,), "COSTLY_LADDER_STEPS": (2,)},
-    f"{_HOSTING}.plain.node_probe": {"MOST_COLUMNS": (1, 2)},
-    f"{_HOSTING}.plain.plain_calls": {"LEAST_SHARING": (1, 3), "MOST_COSTS": (1, 5), "UNSHARED_CALLS": (1,)},
-    f"{_HOSTING}.plain.view_reader": {"LEAST_READS": (2,)},
-    f"{_HOSTING}.queues.node_profile": {"_MOST_SIZES": (1, 2)},
-    f"{_HOSTING}.queues.queue_nodes": {"_SPARE_DEMANDS": (0,), "_MOST_ORDERS": (1,)},
-    f"{_HOSTING}.placement.stepwise": {"LEAST_AHEAD": (2,)},
+    f"{_HOST}.formulas.cache": {"MOST_FORMULAS": (1, 2)},
+    f"{_HOST}.formulas.symbols": {"LONGEST_RUN": (5, 20)},
+    f"{_HOST}.formulas.tracing": {"MOST_RUNS": (1, 3)},
+    f"{_HOST}.placement.look_ahead": {"MOST_ENTRIES": (1, 20), "LADDER_STEPS": (2,), "COSTLY_LADDER_STEPS": (2,)},
+    f"{_HOST}.plain.node_probe": {"MOST_COLUMNS": (1, 2)},
+    f"{_HOST}.plain.plain_calls": {"LEAST_SHARING": (1, 3), "MOST_COSTS": (1, 5), "UNSHARED_CALLS": (1,)},
+    f"{_HOST}.plain.view_reader": {"LEAST_READS": (2,)},
+    f"{_HOST}.queues.node_profile": {"_MOST_SIZES": (1, 2)},
+    f"{_HOST}.queues.queue_nodes": {"_SPARE_DEMANDS": (0,), "_MOST_ORDERS": (1,)},
+    f"{_HOST}.placement.stepwise": {"LEAST_AHEAD": (2,)},
     f"{_SCHEDULER}.pending.backlog": {"LEAST_BACKLOG": (1, 2), "FEW_ENTRIES": (0, 1)},
     f"{_SCHEDULER}.views.branches": {"LIMIT": (1, 5)},
     f"{_SCHEDULER}.columns.devices": {"FEW": (0, 1)},

@@ -42,7 +42,7 @@ from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.experiment.execution.run_reuse import ReuseSettings, ReusingBackend
 from swarmlab.laboratory.experiment.runs import RunResult, advise_on_speed
 from swarmlab.laboratory.reports.report_text import explain_failures, list_failures
-from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
+from swarmlab.plugin_host.discovery.frozen_code import use_frozen_sources
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.reports.run_series import RunSeries

@@ -29,7 +29,7 @@ _CASES_OF = {
 
 async def kubernetes(options: argparse.Namespace) -> None:
     """Run one case of the benchmark."""
-    from swarmlab.plugin.hosting.host import Host
+    from swarmlab.plugin_host.host import Host
     from swarmlab.studies.bench.kubernetes import attached, manifests, openb, placing
 
     case, progress, started = options.case or "placing", progress_printer(options), time.monotonic()

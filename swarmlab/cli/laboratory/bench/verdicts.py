@@ -29,7 +29,7 @@ def verdicts(options: argparse.Namespace) -> None:
     )
     from swarmlab.laboratory.experiment.execution.backends import create_backend
     from swarmlab.laboratory.experiment.runs import Run
-    from swarmlab.plugin.hosting.host import Host
+    from swarmlab.plugin_host.host import Host
 
     seeds, pairs = options.seeds or SEEDS, options.pairs or 2 * (options.seeds or SEEDS)
     if pairs < seeds:

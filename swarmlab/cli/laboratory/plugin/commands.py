@@ -29,7 +29,7 @@ from swarmlab.framework.output_lock import make_output_directory
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
 
 if TYPE_CHECKING:
-    from swarmlab.plugin.hosting.discovery.loading import Catalog
+    from swarmlab.plugin_host.discovery.loading import Catalog
     from swarmlab.testing import Report
     from swarmlab.testing.hook_calls import HookCall
 
@@ -125,7 +125,7 @@ def new(options: argparse.Namespace) -> None:
 
 def check(options: argparse.Namespace) -> int:
     """Run the conformance suite; exit code 1 if a check fails."""
-    from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
+    from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
     from swarmlab.testing import Report, Result
 
     with _open_catalog(options, limits_of(options)) as catalog:
@@ -151,7 +151,7 @@ def _run_checks(
 ) -> Report:
     """Return the checks of placements, or with a queue those of jobs. A plugin for simulated jobs gets both."""
     from swarmlab.control_plane.virtual.move_obstacles import SETTING_PREFIX
-    from swarmlab.plugin.hosting.host import Host
+    from swarmlab.plugin_host.host import Host
     from swarmlab.testing.conformance import CASES, conformance
 
     parameters = labels("--set", options.set)
@@ -266,7 +266,7 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> Abstr
     from swarmlab.laboratory.experiment.execution.candidate_process import are_built_in, open_catalog
     from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
     from swarmlab.laboratory.experiment.runs import Run
-    from swarmlab.plugin.hosting.discovery.loading import queue_specs
+    from swarmlab.plugin_host.discovery.loading import queue_specs
 
     names = [name for name in (options.subject, options.strategy, *queue_specs(options.queue or "")) if name]
     if (workload := options.scenario or options.workload) and are_built_in(names):  # Other catalogs are complete.
@@ -276,8 +276,8 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> Abstr
 
 def _subject_with_queue(options: argparse.Namespace, catalog: Catalog) -> tuple[str, tuple[str, ...], str]:
     """Return the strategy, the plugins and the queue to check. The argument may be any of them."""
-    from swarmlab.plugin.hosting.discovery.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
-    from swarmlab.plugin.hosting.hooks.hook_implementations import hooks_of
+    from swarmlab.plugin_host.discovery.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
+    from swarmlab.plugin_host.hooks.hook_implementations import hooks_of
 
     subject, strategy, queue = options.subject, options.strategy or "spread", options.queue or ""
     if not subject:
@@ -297,8 +297,8 @@ def _subject_with_queue(options: argparse.Namespace, catalog: Catalog) -> tuple[
 
 def _subject(options: argparse.Namespace, catalog: Catalog) -> tuple[str, tuple[str, ...]]:
     """Return the strategy and the plugins to use."""
-    from swarmlab.plugin.hosting.discovery.loading import is_strategy, load_strategy_class
-    from swarmlab.plugin.hosting.discovery.uncalled_hooks import inspect_hooks
+    from swarmlab.plugin_host.discovery.loading import is_strategy, load_strategy_class
+    from swarmlab.plugin_host.discovery.uncalled_hooks import inspect_hooks
 
     if is_strategy(options.subject, catalog):
         with suppress(api.PluginError):  # The check "loads" reports it.
@@ -326,7 +326,7 @@ async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
             if named:
                 raise
             print(f"Warning: {error}; the list shows what is installed on this machine", file=sys.stderr)
-    from swarmlab.plugin.hosting.discovery.listing import list_plugins
-    from swarmlab.plugin.hosting.discovery.loading import load_installed
+    from swarmlab.plugin_host.discovery.listing import list_plugins
+    from swarmlab.plugin_host.discovery.loading import load_installed
 
     return list_plugins(load_installed())

@@ -58,7 +58,7 @@ def _play(path: Path, options: argparse.Namespace) -> int:
     from swarmlab.control_plane.recording.frames import Gap, RecordingEnd
     from swarmlab.edges.recording_file import frames_of
     from swarmlab.laboratory.reports.replay_scenes import ReplayArm, replay_scene
-    from swarmlab.plugin.hosting.discovery.registry import parse_choice
+    from swarmlab.plugin_host.discovery.registry import parse_choice
 
     arms = [ReplayArm(choice.name, choice.parameters) for choice in map(parse_choice, shadow_names(options.shadow))]
     if options.strategy or options.queue:

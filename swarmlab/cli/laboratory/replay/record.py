@@ -84,7 +84,7 @@ def _kept(path: Path, options: argparse.Namespace) -> int:
     from swarmlab.control_plane.recording.frames import CURRENT_DEFAULTS, decode_frames
     from swarmlab.edges.recording_file import RecordingFile
     from swarmlab.own_cluster.daemon.stored_logs import read_history
-    from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
+    from swarmlab.plugin_host.discovery.loading import with_default_plugins
 
     snapshot, entries = read_history(Path(options.state_dir).absolute())
     host_config = PluginHostConfig(

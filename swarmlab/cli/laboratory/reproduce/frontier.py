@@ -16,7 +16,7 @@ from swarmlab.formats.notation.errors import UsageError
 from swarmlab.framework.file_presence import may_exist
 from swarmlab.laboratory.experiment.execution.output_paths import check_outputs
 from swarmlab.laboratory.reports.report_text import format_mean
-from swarmlab.plugin.hosting.discovery.frozen_code import read_code
+from swarmlab.plugin_host.discovery.frozen_code import read_code
 from swarmlab.studies.reproduce.frontier import (
     FRONTIER,
     FrontierRow,

@@ -111,8 +111,8 @@ def _save_results(result: RunResult, directory: Path, log: Path) -> None:
 
 def _prepare_debugging(options: argparse.Namespace) -> None:
     """Turn on --debug under a debugger, unless the user has set a limit, which only a plugin process can keep."""
-    from swarmlab.plugin.hosting.calls.debugger_search import is_debugged
-    from swarmlab.plugin.hosting.processes.process_exit import close_files_at_exit
+    from swarmlab.plugin_host.calls.debugger_search import is_debugged
+    from swarmlab.plugin_host.processes.process_exit import close_files_at_exit
 
     limits = options.decision_timeout, options.run_timeout, options.memory_limit
     if is_debugged() and limits == (None, None, None):
@@ -153,7 +153,7 @@ def list_run_inputs(run: Run) -> list[str]:
     from swarmlab.laboratory.experiment.execution.fixed_inputs import InputSources, read_inputs
     from swarmlab.laboratory.experiment.execution.output_paths import list_option_inputs
     from swarmlab.laboratory.experiment.run_host import list_specs
-    from swarmlab.plugin.hosting.discovery.frozen_code import read_code
+    from swarmlab.plugin_host.discovery.frozen_code import read_code
 
     inputs = read_inputs(InputSources.of(run))
     code = read_code([*list_specs(run), *inputs.named_strategies])

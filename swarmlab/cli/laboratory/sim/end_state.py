@@ -109,7 +109,7 @@ def print_explanations(explanations: Mapping[str, api.Explanation], output: str)
 
 def _list_present_tasks(view: Snapshot) -> list[api.Task]:
     """Return the tasks that run or are to run, oldest first. A replica that is being moved counts once."""
-    from swarmlab.plugin.hosting.usage_history import slot_key
+    from swarmlab.plugin_host.usage_history import slot_key
     from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live
 
     slots: dict[str, api.Task] = {}

@@ -13,7 +13,7 @@ from swarmlab.api.validation import check_cluster_spec
 from swarmlab.control_plane.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, get_object_at
 from swarmlab.control_plane.manager.controlapi.nodes import current_blacklist
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.discovery.registry import (
+from swarmlab.plugin_host.discovery.registry import (
     STRATEGY_LABEL,
     by_label,
     choices_of,

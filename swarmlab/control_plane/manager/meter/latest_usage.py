@@ -10,7 +10,7 @@ from swarmlab import api
 from swarmlab.api.dispatcher import UNMEASURED
 from swarmlab.framework.metrics.registry import Labels
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.plugin_host.usage_history import UsageHistory
 from swarmlab.scheduling.facts.task_states import is_live
 
 

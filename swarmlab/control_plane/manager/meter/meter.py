@@ -13,7 +13,7 @@ from swarmlab.framework.metrics.arm_sample import live_arm_labels
 from swarmlab.framework.metrics.catalogue import HOOKS
 from swarmlab.framework.metrics.registry import Distribution, Labels, MetricRegistry, MetricsSnapshot
 from swarmlab.framework.store import BecameLeader, Committed, Snapshot
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.facts.task_states import is_excluded

@@ -3,7 +3,7 @@
 from swarmlab import api
 from swarmlab.api.dispatcher import MOST_USAGE, UNMEASURED
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.usage_history import SlotSamples, UsageHistory, slot_key
+from swarmlab.plugin_host.usage_history import SlotSamples, UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 
 #: A report counts for so many intervals: the next one may wait for a heartbeat.

@@ -22,9 +22,9 @@ from swarmlab.laboratory.experiment.execution.fixed_inputs import FixedInputs, r
 from swarmlab.laboratory.experiment.execution.process_pool import ProcessPool, add_progress
 from swarmlab.laboratory.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.laboratory.traces.sources import is_scenario
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.calls.tracebacks import format_traceback
-from swarmlab.plugin.hosting.discovery.frozen_code import use_frozen_sources
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.calls.tracebacks import format_traceback
+from swarmlab.plugin_host.discovery.frozen_code import use_frozen_sources
 
 if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.players.player import RunObserver

@@ -21,8 +21,8 @@ from swarmlab import api
 from swarmlab.framework.process.owned_process import OwnedProcess, Program, StartProcess
 from swarmlab.framework.process.system_calls import memfd_create
 from swarmlab.laboratory.experiment.runs import OWN_FILES, CandidateLimits
-from swarmlab.plugin.hosting.discovery.file_import import FROZEN_SOURCES
-from swarmlab.plugin.hosting.discovery.loading import (
+from swarmlab.plugin_host.discovery.file_import import FROZEN_SOURCES
+from swarmlab.plugin_host.discovery.loading import (
     SHIPPED,
     Catalog,
     has_other_packages,
@@ -32,12 +32,12 @@ from swarmlab.plugin.hosting.discovery.loading import (
     raw_offers,
     split_spec,
 )
-from swarmlab.plugin.hosting.processes.checkout import Checkout
-from swarmlab.plugin.hosting.processes.confinement import check_confinement
-from swarmlab.plugin.hosting.processes.debuggers import without_debugger
-from swarmlab.plugin.hosting.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
-from swarmlab.plugin.hosting.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, LibraryImports, WaitRequest
-from swarmlab.plugin.hosting.processes.process_exit import EXIT_SECONDS
+from swarmlab.plugin_host.processes.checkout import Checkout
+from swarmlab.plugin_host.processes.confinement import check_confinement
+from swarmlab.plugin_host.processes.debuggers import without_debugger
+from swarmlab.plugin_host.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
+from swarmlab.plugin_host.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, LibraryImports, WaitRequest
+from swarmlab.plugin_host.processes.process_exit import EXIT_SECONDS
 
 #: Environment variables that a confined process gets.
 CONFINED_ENVIRONMENT = (
@@ -274,7 +274,7 @@ def fork_server(*, confined: bool) -> ForkServer:
     if known is None or known[0] != inherited or known[1].has_ended:
         # A confined process mostly has the file of a strategy, which needs no catalog.
         flags = ("--installed",) if not confined or has_other_packages() else ()
-        words = ("-m", "swarmlab.plugin.hosting.processes.plugin_fork_server", *flags)
+        words = ("-m", "swarmlab.plugin_host.processes.plugin_fork_server", *flags)
         server = ForkServer(Program(words, environment=environment).start)
         known = _servers[confined] = inherited, server
     return known[1]

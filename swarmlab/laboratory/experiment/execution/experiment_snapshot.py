@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from swarmlab.laboratory.experiment.execution.backends import RunJob
 from swarmlab.laboratory.experiment.execution.fixed_inputs import FixedInputs, InputSources, read_inputs
-from swarmlab.plugin.hosting.discovery.frozen_code import read_code, use_frozen_sources
+from swarmlab.plugin_host.discovery.frozen_code import read_code, use_frozen_sources
 
 
 class ExperimentSnapshot:

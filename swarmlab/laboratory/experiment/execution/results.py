@@ -47,9 +47,9 @@ from swarmlab.laboratory.traces.files.directories import UnreadableFile, expand_
 from swarmlab.laboratory.traces.notes import Note
 from swarmlab.laboratory.traces.sources import path_of
 from swarmlab.plugin import JobPeriod, JobResult
-from swarmlab.plugin.hosting.discovery.file_import import read_sources
-from swarmlab.plugin.hosting.discovery.loading import is_file, split_spec
-from swarmlab.plugin.hosting.discovery.python_arguments import PathArgument, to_path
+from swarmlab.plugin_host.discovery.file_import import read_sources
+from swarmlab.plugin_host.discovery.loading import is_file, split_spec
+from swarmlab.plugin_host.discovery.python_arguments import PathArgument, to_path
 
 
 class TableColumns(NamedTuple):

@@ -15,7 +15,7 @@ from swarmlab.laboratory.experiment.execution.backends import RunJob
 from swarmlab.laboratory.experiment.execution.candidate_process import are_shipped
 from swarmlab.laboratory.experiment.execution.results import list_versions
 from swarmlab.laboratory.experiment.run_host import list_specs
-from swarmlab.plugin.hosting.discovery.loading import SHIPPED
+from swarmlab.plugin_host.discovery.loading import SHIPPED
 
 #: Built-in plugins that write a file or read live samples.
 _WITH_EFFECTS = frozenset({"decisions", "usage_file", "usage_prometheus"})

@@ -5,10 +5,10 @@ import hashlib
 from collections.abc import Iterable
 
 from swarmlab.laboratory.experiment.runs import COST, MEASURE, METRICS, MODELS, Run
-from swarmlab.plugin.hosting.discovery.file_import import read_sources
-from swarmlab.plugin.hosting.discovery.loading import is_file, split_spec, to_plugin_name
-from swarmlab.plugin.hosting.hooks.hook_implementations import CALLED_HOOKS
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.file_import import read_sources
+from swarmlab.plugin_host.discovery.loading import is_file, split_spec, to_plugin_name
+from swarmlab.plugin_host.hooks.hook_implementations import CALLED_HOOKS
+from swarmlab.plugin_host.host import Host
 
 
 def hash_job_models(run: Run, host: Host) -> dict[str, str]:

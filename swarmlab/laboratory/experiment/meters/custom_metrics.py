@@ -20,12 +20,12 @@ from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefin
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.traces.notes import Note, NoteCode, to_notes
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.discovery.frozen_code import read_code
-from swarmlab.plugin.hosting.discovery.loading import is_file
-from swarmlab.plugin.hosting.hook_calls import HookCalls
-from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, is_shipped
 from swarmlab.plugin.names import to_short_name
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.discovery.frozen_code import read_code
+from swarmlab.plugin_host.discovery.loading import is_file
+from swarmlab.plugin_host.hook_calls import HookCalls
+from swarmlab.plugin_host.hooks.hook_implementations import HookFunction, is_shipped
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 

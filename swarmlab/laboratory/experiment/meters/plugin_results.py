@@ -13,9 +13,9 @@ from swarmlab.laboratory.experiment.meters.shared_definitions import SharedDefin
 from swarmlab.laboratory.experiment.run_notes import list_plugin_notes
 from swarmlab.laboratory.experiment.runs import ArmAims, RunReasons, RunResult
 from swarmlab.plugin import NodePeriod
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.hooks.validation import read_aim
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.hooks.validation import read_aim
+from swarmlab.plugin_host.host import Host
 
 
 def _flush_decisions(host: Host) -> None:

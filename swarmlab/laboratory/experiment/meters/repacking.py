@@ -20,9 +20,9 @@ from swarmlab.framework.component.virtual_time import EPOCH
 from swarmlab.framework.store import EMPTY, Snapshot, apply
 from swarmlab.laboratory.traces.nodes.start_nodes import ROLE
 from swarmlab.plugin import Group, Ints
-from swarmlab.plugin.hosting.calls.muting import call_muted
-from swarmlab.plugin.hosting.hooks.shortcuts import find_shortcuts, follows_order, is_stateless
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.muting import call_muted
+from swarmlab.plugin_host.hooks.shortcuts import find_shortcuts, follows_order, is_stateless
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.constraint import NODE_LABELS, Constraint, Constraints
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns.demand import (

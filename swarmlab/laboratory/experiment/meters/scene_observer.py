@@ -15,7 +15,7 @@ from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.meters.meter import Meter
 from swarmlab.laboratory.experiment.meters.task_meter import TaskMeter
 from swarmlab.laboratory.experiment.runs import Run, RunResult, RunScene
-from swarmlab.plugin.hosting.discovery.arm_names import name_running_arm
+from swarmlab.plugin_host.discovery.arm_names import name_running_arm
 from swarmlab.serving.page import Scene, SceneRecorder, strategy_rule
 from swarmlab.serving.page.placement_history import DERIVED_REASONS
 from swarmlab.serving.page.scene import SlotChange, StrategyPanel, cut_after

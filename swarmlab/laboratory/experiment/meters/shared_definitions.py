@@ -21,11 +21,11 @@ from swarmlab.laboratory.experiment.meters.measures import BROKEN_AFFINITY, GOAL
 from swarmlab.laboratory.experiment.runs import AFFINITY, COST, METRICS, USAGE, Run, RunDefinitions, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode, to_notes
 from swarmlab.plugin import NodePeriod
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.hook_calls import HookCalls
-from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction, is_shipped
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.terms import format_term
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.hook_calls import HookCalls
+from swarmlab.plugin_host.hooks.hook_implementations import HookFunction, is_shipped
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.rules.affinity import hard_refusals
 from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColumns
 from swarmlab.scheduling.scheduler.views.view import SchedulerView

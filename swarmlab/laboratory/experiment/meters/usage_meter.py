@@ -25,7 +25,7 @@ from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.trace import NO_NODE, is_global
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED, diff_by_group, sum_by_group, to_changes
 from swarmlab.plugin import Floats
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import is_excluded, is_live
 from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node

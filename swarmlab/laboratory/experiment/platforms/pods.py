@@ -14,7 +14,7 @@ from swarmlab.laboratory.experiment.platforms.profiles import KUBE
 from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.trace import TaskKind, Trace
 from swarmlab.plugin import MoveRules
-from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL
+from swarmlab.plugin_host.discovery.registry import STRATEGY_LABEL
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 
 #: A topology key whose one domain has all nodes that can run a pod.

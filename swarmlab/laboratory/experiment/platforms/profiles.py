@@ -9,8 +9,8 @@ from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.laboratory.experiment.move_settings import list_placing_plugins
 from swarmlab.laboratory.experiment.runs import Placer, Run
 from swarmlab.laboratory.traces.trace import Trace
-from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import DEFAULT_PLUGINS
+from swarmlab.plugin_host.host import Host
 
 
 class PlatformProfile(NamedTuple):

@@ -32,8 +32,8 @@ from swarmlab.laboratory.traces.trace import (
     join_names,
 )
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
-from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.hooks.hook_implementations import is_shipped
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 

@@ -14,8 +14,8 @@ from swarmlab.laboratory.traces import ENDLESS, TaskKind, Trace
 from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import LONGEST, job_bounds
 from swarmlab.plugin import JobNode
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.host import Host
 
 #: All jobs together try about this many types of machines, but each one at least the second number.
 _MOST_TRIES, _LEAST_TYPES = 100_000, 8

@@ -14,8 +14,8 @@ from swarmlab.laboratory.experiment.players.pool_player import PoolCluster, Pool
 from swarmlab.laboratory.experiment.players.trace_objects import task_spec
 from swarmlab.laboratory.traces.steps.transforms import scale_resources
 from swarmlab.plugin import Placement
-from swarmlab.plugin.hosting.queues.job_placer import JobState, TaskDemand, Units, check_resize, with_size
-from swarmlab.plugin.hosting.queues.pool import PoolLoop, TurnFunction
+from swarmlab.plugin_host.queues.job_placer import JobState, TaskDemand, Units, check_resize, with_size
+from swarmlab.plugin_host.queues.pool import PoolLoop, TurnFunction
 from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 

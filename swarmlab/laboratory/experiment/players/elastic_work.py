@@ -16,9 +16,9 @@ from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import LONGEST, with_columns
-from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits, SizeModel
+from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.queues.job_sizes import SizeLimits, SizeModel
 
 
 class ElasticJobs(SizeModel):

@@ -14,8 +14,8 @@ from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.task_labels import to_labeled_kind
 from swarmlab.laboratory.traces.trace import amounts, job_bounds
-from swarmlab.plugin.hosting.queues.job_placer import JobState
-from swarmlab.plugin.hosting.queues.job_sizes import SizeLimits
+from swarmlab.plugin_host.queues.job_placer import JobState
+from swarmlab.plugin_host.queues.job_sizes import SizeLimits
 
 
 def needs_submitter(trace: Trace) -> bool:

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.task_labels import list_label_keys
-from swarmlab.plugin.hosting.discovery.frozen_code import read_code
-from swarmlab.plugin.hosting.discovery.loading import is_file
-from swarmlab.plugin.hosting.hooks.hook_implementations import is_shipped
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.frozen_code import read_code
+from swarmlab.plugin_host.discovery.loading import is_file
+from swarmlab.plugin_host.hooks.hook_implementations import is_shipped
+from swarmlab.plugin_host.host import Host
 
 #: Hooks that receive no group of pending tasks. They get each task with its own labels.
 _MEASURING_HOOKS = ("swarmlab_metrics", "swarmlab_measure", "swarmlab_observe", "swarmlab_usage")

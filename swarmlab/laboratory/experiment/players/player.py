@@ -35,8 +35,8 @@ from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import Trace
 from swarmlab.laboratory.traces.notes import Note
 from swarmlab.laboratory.traces.trace import is_service
-from swarmlab.plugin.hosting.discovery.loading import load_installed
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import load_installed
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import PROMISE_EXTENSION
 
 #: Called with the cluster and the duration of the run before it begins.

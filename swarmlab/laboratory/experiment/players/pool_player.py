@@ -27,12 +27,12 @@ from swarmlab.laboratory.experiment.players.work_progress import WorkProgress
 from swarmlab.laboratory.experiment.runs import Run
 from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.task_labels import labels_of
-from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.discovery.loading import DEFAULT_PLUGINS
-from swarmlab.plugin.hosting.hooks.shortcuts import follows_order, queue_needs_room
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.queues.job_placer import GPU, JobState, Units
-from swarmlab.plugin.hosting.queues.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
+from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin_host.discovery.loading import DEFAULT_PLUGINS
+from swarmlab.plugin_host.hooks.shortcuts import follows_order, queue_needs_room
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.queues.job_placer import GPU, JobState, Units
+from swarmlab.plugin_host.queues.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 

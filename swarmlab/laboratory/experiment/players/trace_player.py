@@ -26,7 +26,7 @@ from swarmlab.laboratory.experiment.runs import EndlessPreemption
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, Trace, TraceJob
 from swarmlab.laboratory.traces.task_labels import labels_of, to_labeled_kind
 from swarmlab.laboratory.traces.trace import NO_JOB, is_global, is_service
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.job_labels import PREEMPTED
 from swarmlab.scheduling.facts.task_states import is_excluded
 from swarmlab.scheduling.moves import is_move

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from swarmlab import api
 from swarmlab.laboratory.traces import Trace, TraceMachine
 from swarmlab.laboratory.traces.nodes.machines import read_own_labels
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 
 BOOT_TIME, PRICE = "boot_time", "price"
 _WATTS = ("idle_watts", "off_watts")

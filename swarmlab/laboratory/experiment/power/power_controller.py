@@ -22,7 +22,7 @@ from swarmlab.framework.store import Committed, Snapshot
 from swarmlab.laboratory.experiment.power.machine_labels import boot_time_of
 from swarmlab.laboratory.experiment.power.power_meter import occupancy_change
 from swarmlab.plugin import Flags, Group, Ints, NodePower, Placement, PowerPlan, read_only
-from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, StartAttempt
+from swarmlab.plugin_host.queues.job_placer import JobAttempts, StartAttempt
 from swarmlab.scheduling.moves import MOVE_TO
 from swarmlab.scheduling.scheduler.columns.demand import group_key, is_active, occupies_node, to_group
 from swarmlab.scheduling.scheduler.rules.filters import resource_capacity

@@ -36,7 +36,7 @@ from swarmlab.laboratory.traces.trace import (
     deduplicate_names,
 )
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, build_curves
-from swarmlab.plugin.hosting.usage_history import slot_key
+from swarmlab.plugin_host.usage_history import slot_key
 
 
 class _RecordedTask(Struct):

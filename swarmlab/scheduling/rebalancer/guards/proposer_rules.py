@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Move, ServiceView, TaskView
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.move_rules import MovableTasks
 from swarmlab.plugin.views import EqualTargets
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.guards.hard_rules import find_targets
 from swarmlab.scheduling.rebalancer.guards.move_checks import MoveChecks
 from swarmlab.scheduling.rebalancer.guards.preference_guard import PreferenceGuard

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
-from swarmlab.plugin.hosting.hooks.shortcuts import PlanShortcuts
+from swarmlab.plugin_host.hooks.shortcuts import PlanShortcuts
 from swarmlab.scheduling.facts.task_states import age_key
 from swarmlab.scheduling.scheduler.columns.demand import Key, group_key, job_of, to_group
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable

@@ -26,7 +26,7 @@ from swarmlab import api
 from swarmlab.formats.kubernetes.rules import HOSTNAME, ZONE, PodRules
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
 from swarmlab.plugin import Flags, Group, Ints, Refusals, Strategy, find_failing_nodes, parse_switch, read_only
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.columns.service_index import sibling_selector
 from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter

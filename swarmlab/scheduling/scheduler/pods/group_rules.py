@@ -11,7 +11,7 @@ from swarmlab.api.label_keys import to_label_key
 from swarmlab.formats.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label
 from swarmlab.formats.kubernetes.store_labels import DEFAULT_SPREAD
 from swarmlab.plugin import Flags, Group, Ints, PodPreferences, Refusals, Scores, Term
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.pods import default_spread

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Placement, Plan, Refusals
-from swarmlab.plugin.hosting.host import Host, StrategyPlan
+from swarmlab.plugin_host.host import Host, StrategyPlan
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.service_data import ServiceData
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, to_group

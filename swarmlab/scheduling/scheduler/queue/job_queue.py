@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.store_labels import is_kubernetes
 from swarmlab.framework.component import Record
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.queues.job_placer import JobAttempts, TurnUpdate
-from swarmlab.plugin.hosting.queues.pool import NEVER
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.queues.job_placer import JobAttempts, TurnUpdate
+from swarmlab.plugin_host.queues.pool import NEVER
 from swarmlab.scheduling.facts.job_labels import (
     HELD_NODE,
     NEXT_SIZE,

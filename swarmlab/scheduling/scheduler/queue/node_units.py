@@ -7,7 +7,7 @@ import numpy as np
 
 from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.plugin import WHOLE, Ints, NodeTable, Reservation
-from swarmlab.plugin.hosting.queues.job_placer import GPU, NodeUnits, Units
+from swarmlab.plugin_host.queues.job_placer import GPU, NodeUnits, Units
 
 
 def to_units(reservation: Reservation) -> Units:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import UNKNOWN_RUN_TIME
-from swarmlab.plugin.hosting.queues.job_placer import TurnReport
+from swarmlab.plugin_host.queues.job_placer import TurnReport
 from swarmlab.scheduling.facts.job_labels import PLACES, QUEUED, STOPPED
 from swarmlab.scheduling.facts.pending_causes import NEVER_FITS, TURN
 from swarmlab.scheduling.scheduler.queue.job_index import JobIndex

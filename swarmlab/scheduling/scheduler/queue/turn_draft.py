@@ -21,10 +21,10 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Ints, NodeTable, Refusals, Reservation
-from swarmlab.plugin.hosting.calls.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.hooks.shortcuts import PlanShortcuts
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.queues.job_placer import (
+from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin_host.hooks.shortcuts import PlanShortcuts
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.queues.job_placer import (
     ClusterPlacer,
     JobAttempts,
     RunFacts,

@@ -14,11 +14,11 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Floats, Group, Scores
-from swarmlab.plugin.hosting.calls.result_forms import fill_undefined, raise_apart
-from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.hooks.validation import LARGEST_SCORE
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.placement.ladders import score_node
+from swarmlab.plugin_host.calls.result_forms import fill_undefined, raise_apart
+from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
+from swarmlab.plugin_host.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.placement.ladders import score_node
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Up to so many nodes are each scored by themselves. Of more nodes that seem alike, so many stand for the rest.

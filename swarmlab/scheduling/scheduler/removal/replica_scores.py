@@ -17,16 +17,16 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Floats, Group, Ints, Placement, ResolvedTerm, Scores, format_term, merge_scores
-from swarmlab.plugin.hosting.hooks.hook_implementations import HookFunction
-from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
-from swarmlab.plugin.hosting.hooks.validation import LARGEST_SCORE
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.placement.ladders import compute_ladder
-from swarmlab.plugin.hosting.placement.look_ahead import MOST_ENTRIES
-from swarmlab.plugin.hosting.placement.stepwise import LEAST_AHEAD
-from swarmlab.plugin.hosting.plain.plain_calls import ResultLadder
 from swarmlab.plugin.placing import rank_nodes
 from swarmlab.plugin.running_problem import count_followers
+from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
+from swarmlab.plugin_host.hooks.shortcuts import find_changing
+from swarmlab.plugin_host.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.placement.ladders import compute_ladder
+from swarmlab.plugin_host.placement.look_ahead import MOST_ENTRIES
+from swarmlab.plugin_host.placement.stepwise import LEAST_AHEAD
+from swarmlab.plugin_host.plain.plain_calls import ResultLadder
 from swarmlab.scheduling.orchestrator.removal_order import NamedColumn, ReplicaScores, count_ahead
 from swarmlab.scheduling.scheduler.removal.holder_scores import HolderScores
 from swarmlab.scheduling.scheduler.rules import affinity

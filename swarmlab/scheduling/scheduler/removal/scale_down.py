@@ -7,9 +7,9 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import Flags, Group, Ints
-from swarmlab.plugin.hosting.calls.circuit_breaker import DeadlineRunner
-from swarmlab.plugin.hosting.calls.round_pause import LONGEST_ROUND, REST
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.calls.circuit_breaker import DeadlineRunner
+from swarmlab.plugin_host.calls.round_pause import LONGEST_ROUND, REST
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.orchestrator.removal_order import (
     ReplicaScores,
     ReplicaTable,

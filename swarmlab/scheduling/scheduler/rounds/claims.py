@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Placement, Reservation
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.moves import MOVE_TO, REPLACES, is_stop_first, predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import find_common_room, is_active, occupies_node, room_of, to_group

@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import pod_rules
 from swarmlab.plugin import Group, Plan
-from swarmlab.plugin.hosting.calls.round_pause import RoundPause
-from swarmlab.plugin.hosting.host import Host, StrategyPlan
+from swarmlab.plugin_host.calls.round_pause import RoundPause
+from swarmlab.plugin_host.host import Host, StrategyPlan
 from swarmlab.scheduling.facts.task_states import is_live
 from swarmlab.scheduling.scheduler.rules.failed_rules import describe_failure
 from swarmlab.scheduling.scheduler.rules.filters import resource_capacity

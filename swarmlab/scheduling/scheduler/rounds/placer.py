@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Group, Ints, Placement, Refusals, Strategy, read_only
-from swarmlab.plugin.hosting.calls.round_pause import RoundPause
-from swarmlab.plugin.hosting.host import Host, StrategyPlan
+from swarmlab.plugin_host.calls.round_pause import RoundPause
+from swarmlab.plugin_host.host import Host, StrategyPlan
 from swarmlab.scheduling.facts.pending_causes import DATA
 from swarmlab.scheduling.facts.task_states import is_failover
 from swarmlab.scheduling.moves import MOVE_AHEAD

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from swarmlab import api
 from swarmlab.plugin import Group, Plan, Refusals, Strategy, read_only
-from swarmlab.plugin.hosting.host import Host, StrategyPlan
+from swarmlab.plugin_host.host import Host, StrategyPlan
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, is_active, occupies_node
 from swarmlab.scheduling.scheduler.pods.default_spread import read_pod_spreading

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.plain.plain_form import has_plain_form
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.plain.plain_form import has_plain_form
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.pending.arrival_order import has_several_arrivals, order_by_arrival

@@ -12,8 +12,8 @@ from swarmlab import api
 from swarmlab.api.images import without_digest
 from swarmlab.framework.component import Record
 from swarmlab.plugin import Decision, Group, Ints, Placement, Proof, Refusals, Strategy, split_device_request
-from swarmlab.plugin.hosting.calls.failing_rules import RuleState
-from swarmlab.plugin.hosting.host import Host, StrategyPlan
+from swarmlab.plugin_host.calls.failing_rules import RuleState
+from swarmlab.plugin_host.host import Host, StrategyPlan
 from swarmlab.scheduling.facts.task_states import UNCHECKED, is_excluded
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_REASON, MOVE_TO
 from swarmlab.scheduling.scheduler.columns.demand import choose_units, held_units, merge_holdings

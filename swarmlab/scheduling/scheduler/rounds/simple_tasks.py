@@ -6,7 +6,7 @@ Most rounds of a workload have one such task. `StepPlacer` would order, tie and 
 from collections.abc import Sequence
 
 from swarmlab.plugin import Group
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.scheduling.scheduler.rounds.placer import UnplacedTasks
 from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.plugin import FAILURES, Group
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.constraint import meets_constraints
 from swarmlab.scheduling.facts.data_nodes import DataHome
 from swarmlab.scheduling.facts.pending_causes import DATA, waits_for_data

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Sequence, Set
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import OWN, ClusterView, Group, ResolvedTerm, Term
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 
 #: Target of a term: the name or id of a service, or the key and value of a service label.

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.formats.kubernetes.rules import POD_LABEL
 from swarmlab.plugin import WHOLE, Flags, Group, Ints
-from swarmlab.plugin.hosting.discovery.registry import STRATEGY_LABEL
+from swarmlab.plugin_host.discovery.registry import STRATEGY_LABEL
 from swarmlab.scheduling.scheduler.columns.demand import has_cluster_volumes, to_group
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.rules.filters import resource_capacity

@@ -25,8 +25,8 @@ from swarmlab.plugin import (
     spread_keys,
 )
 from swarmlab.plugin.filling import first_places
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.stepwise_view import StepwiseView
 from swarmlab.scheduling.scheduler.columns.demand import group_prefix
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.rules.filters import count_shortages, refusal_texts, unmasked

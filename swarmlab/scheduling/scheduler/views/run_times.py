@@ -28,7 +28,7 @@ from swarmlab.framework.component import (
 )
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, Snapshot
 from swarmlab.plugin import AGE_CLASSES, Reservation, RunTimeHistory, RunTimes
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 from swarmlab.scheduling.moves import MOVE_FROM, is_move, running_since

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot, diff_snapshots
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns, RepeatedFailure
 from swarmlab.scheduling.scheduler.columns.node_tasks import NodeTaskLists

@@ -23,8 +23,8 @@ from swarmlab.plugin import (
     Usage,
     read_only,
 )
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
 from swarmlab.plugin.nodes import INTERVALS
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.task_rows import RowField, RowStore, TaskRows

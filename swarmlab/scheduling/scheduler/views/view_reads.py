@@ -28,12 +28,12 @@ from swarmlab.plugin import (
     TaskView,
     Usage,
 )
-from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
-from swarmlab.plugin.hosting.stepwise_view import StepwiseView
 from swarmlab.plugin.names import to_only_service
 from swarmlab.plugin.nodes import UsageSource
 from swarmlab.plugin.standalone_tasks import TemplateCache
 from swarmlab.plugin.views import ServiceChanges
+from swarmlab.plugin_host.hooks.shortcuts import find_changing
+from swarmlab.plugin_host.stepwise_view import StepwiseView
 from swarmlab.scheduling.allocator import future_networks
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service, occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable

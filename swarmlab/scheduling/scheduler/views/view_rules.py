@@ -28,9 +28,9 @@ from swarmlab.plugin import (
     read_only,
 )
 from swarmlab.plugin.decisions import TermScores
-from swarmlab.plugin.hosting.calls.failing_rules import RuleState
-from swarmlab.plugin.hosting.hooks.shortcuts import find_changing
 from swarmlab.plugin.precedence import has_nested_preferences
+from swarmlab.plugin_host.calls.failing_rules import RuleState
+from swarmlab.plugin_host.hooks.shortcuts import find_changing
 from swarmlab.scheduling.scheduler.pods.group_rules import NO_RULES, GroupRules, condition_mask, rules_of
 from swarmlab.scheduling.scheduler.pods.pod_batches import split_batch
 from swarmlab.scheduling.scheduler.rules import affinity, filters

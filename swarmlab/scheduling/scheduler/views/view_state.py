@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Group, MoveRules, Placement, Refusals, ResolvedTerm, RunTimeHistory, ServiceView, TaskView
-from swarmlab.plugin.hosting.host import Host
 from swarmlab.plugin.views import EqualTargets
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable

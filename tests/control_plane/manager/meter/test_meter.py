@@ -6,7 +6,7 @@ from swarmlab.api import Instant, ProposalDropped, ProposalUnknown, seconds
 from swarmlab.control_plane.manager.meter import ManagerMeter
 from swarmlab.framework.component import derived_rng
 from swarmlab.framework.metrics.registry import Distribution
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.scheduling.scheduler import Scheduler
 from swarmlab.sim import SimCluster, run_scenario

@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.players import player
 from swarmlab.laboratory.experiment.runs import CandidateLimits, Run
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.traces.sources import as_pool
-from swarmlab.plugin.hosting.calls.circuit_breaker import LimitExceeded
+from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
 
 POOL_STRATEGIES = ("balanced", "best-fit", "binpack", "first-fit", "least-allocated", "nilas", "spread")
 POOL = "1x8cpu/16GiB/gpu=4"

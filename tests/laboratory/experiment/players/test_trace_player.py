@@ -27,8 +27,8 @@ from swarmlab.framework.store import Committed
 from swarmlab.laboratory.experiment.players.trace_objects import task_spec
 from swarmlab.laboratory.experiment.players.trace_player import TracePlayer
 from swarmlab.laboratory.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.sim import ExecutorModel, NetworkModel, SimCluster, SimClusterConfig, TaskModel
 
 CPU, MIB = 10**9, 1 << 20

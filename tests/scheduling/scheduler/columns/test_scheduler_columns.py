@@ -23,7 +23,7 @@ from swarmlab.api import (
     parse_generic_resources,
 )
 from swarmlab.plugin import Placement
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns.node_columns import CopyOnWriteCounters
 from swarmlab.scheduling.scheduler.views.view import SchedulerView

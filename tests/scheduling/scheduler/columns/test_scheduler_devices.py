@@ -21,7 +21,7 @@ from swarmlab.plugin import (
     split_device_request,
     tightest,
 )
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.devices import FEW, WHOLES, WIDEST, DeviceTable
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 

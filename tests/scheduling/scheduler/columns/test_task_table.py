@@ -14,10 +14,10 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 from swarmlab import api
 from swarmlab.api import MINUTE, SECOND, Node, Service, Task, TaskState
 from swarmlab.plugin import Move, Placement, Trigger
-from swarmlab.plugin.hosting.host import Host
-from swarmlab.plugin.hosting.processes.plugin_process import PluginProcess
-from swarmlab.plugin.hosting.processes.remote_objects import RemoteView
-from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.plugin_host.host import Host
+from swarmlab.plugin_host.processes.plugin_process import PluginProcess
+from swarmlab.plugin_host.processes.remote_objects import RemoteView
+from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns import task_rows
 from swarmlab.scheduling.scheduler.views import usage as usage_module

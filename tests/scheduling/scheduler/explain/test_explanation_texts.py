@@ -24,8 +24,8 @@ from swarmlab.api import (
 )
 from swarmlab.cli.diagnosis.explain import explanation_text, service_text
 from swarmlab.plugin import ClusterView, Plan, Strategy
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.rules.filters import REASONS
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_spec, a_task, an_endpoint, tasks_of
 

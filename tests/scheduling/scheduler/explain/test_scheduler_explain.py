@@ -25,7 +25,7 @@ from swarmlab.api import (
     parse_cpus,
 )
 from swarmlab.plugin import Scores, Strategy
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.explain.suggestions import format_bytes_rounded_down
 from swarmlab.scheduling.scheduler.views.decision_history import DecisionHistory, DecisionRecord, LazyDecisionRecord
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_spec, a_task, an_endpoint, tasks_of

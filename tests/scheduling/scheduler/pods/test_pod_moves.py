@@ -12,7 +12,7 @@ from swarmlab_strategies.rebalance.plan_report import explain_uneven_services
 
 from swarmlab import api
 from swarmlab.plugin import ClusterView, Move, Moves, Placement, Strategy, Trigger
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.planner import plan_moves
 from swarmlab.scheduling.rebalancer.state import RebalancerState

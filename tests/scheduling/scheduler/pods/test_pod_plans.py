@@ -14,7 +14,7 @@ from support.kubernetes.random_pods import NAMESPACES, RandomPods
 from swarmlab import api
 from swarmlab.formats.kubernetes.workloads import ClusterKnowledge
 from swarmlab.plugin import ClusterView, Group, Placement, Plan, Strategy
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.columns import node_traits
 from swarmlab.scheduling.scheduler.pods import pod_counts

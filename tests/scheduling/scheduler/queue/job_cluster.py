@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.control_plane.manager.controlapi.services import create_service, remove_service
 from swarmlab.framework.component.virtual_time import RandomDuration
-from swarmlab.plugin.hosting.discovery.loading import with_default_plugins
-from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin_host.discovery.loading import with_default_plugins
+from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.facts.job_labels import STOPPED
 from swarmlab.scheduling.facts.task_states import is_live, node_is_lost
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node

@@ -1,0 +1,93 @@
+"""Formats the traceback of a strategy or plugin: only the author's frames, with the tasks and nodes in them."""
+
+from collections.abc import Iterator
+from itertools import islice
+from traceback import FrameSummary, extract_tb, walk_tb
+from types import FrameType
+
+from swarmlab import api
+from swarmlab.api.errors import find_user_frames
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.objects import NodeView, TaskView
+
+#: Frames at each end of a long traceback, variables of one frame, and exceptions of a chain.
+_END_FRAMES, _MOST_VARIABLES, _MOST_CAUSES = 10, 6, 3
+_FRAME = "  File "
+
+
+class PluginTraceback(Exception):
+    """The cause of an error whose frames are gone, or in another process. Its text is from `format_traceback`."""
+
+
+def with_traceback[E: Exception](error: E, text: str) -> E:
+    """Return the error with this text as its cause, where `format_traceback` and Python find it."""
+    error.__cause__ = PluginTraceback(text) if text else None
+    return error
+
+
+def format_traceback(error: BaseException) -> str:
+    """Return the traceback of an exception, or of the one behind swarmlab's error; empty without an author's frame."""
+    while isinstance(error, api.SwarmlabError) and error.__cause__ is not None:
+        error = error.__cause__
+    if isinstance(error, PluginTraceback):
+        return str(error)
+    if not _is_from_plugin_call(error) or not (frames := _format_frames(error)):
+        return ""
+    lines = [f"Traceback{_describe_group(error)} (most recent call last):", *frames]
+    for cause in islice(_list_causes(error), _MOST_CAUSES):
+        if frames := _format_frames(cause):
+            lines += [f"It followed {api.summarize_exception(cause)}:", *frames]
+    return "\n".join(lines).encode(errors="backslashreplace").decode()  # A path need not be UTF-8.
+
+
+def list_locations(text: str) -> tuple[str, ...]:
+    """Return those lines of a traceback that are the same for any task and node."""
+    return tuple(line for line in text.splitlines() if line.startswith(_FRAME))
+
+
+def _is_from_plugin_call(error: BaseException) -> bool:
+    """Return whether the caller of a plugin has caught it. In a client, the cause of an error is that of gRPC."""
+    if isinstance(error, api.PluginError) or error.__traceback__ is None:
+        return False
+    return str(error.__traceback__.tb_frame.f_globals.get("__name__")).startswith(
+        ("swarmlab.plugin.", "swarmlab.plugin_host.")
+    )
+
+
+def _list_causes(error: BaseException) -> Iterator[BaseException]:
+    while (cause := error.__cause__ if error.__suppress_context__ else error.__context__) is not None:
+        yield cause
+        error = cause
+
+
+def _format_frames(error: BaseException) -> list[str]:
+    summaries = extract_tb(error.__traceback__)
+    own_files = {summary.filename for summary in find_user_frames(summaries)}
+    texts = []
+    for summary, (frame, _) in zip(summaries, walk_tb(error.__traceback__), strict=False):
+        if summary.filename in own_files:
+            texts.append(_format_frame(summary, frame))
+    if omitted := texts[_END_FRAMES:-_END_FRAMES]:
+        texts[_END_FRAMES:-_END_FRAMES] = [f"  [{len(omitted)} more]"]
+    return texts
+
+
+def _format_frame(summary: FrameSummary, frame: FrameType) -> str:
+    place = f'{_FRAME}"{summary.filename}", line {summary.lineno}, in {summary.name}'
+    variables = ", ".join(islice(_describe_variables(frame), _MOST_VARIABLES))
+    return "\n    ".join(filter(None, (place, summary.line, variables and f"# {variables}")))
+
+
+def _describe_variables(frame: FrameType) -> Iterator[str]:
+    """Yield the names of tasks and nodes. Other values may be secret."""
+    for name, value in frame.f_locals.items():
+        if issubclass(type(value), NodeView | TaskView):  # `isinstance` would run the code of a lazy proxy.
+            yield f"{name} = {value.name}"
+
+
+def _describe_group(error: BaseException) -> str:
+    """Return whose task was being placed. A hook that takes only `node` lacks it, but its caller has the group."""
+    for frame, _ in walk_tb(error.__traceback__):
+        if type(group := frame.f_locals.get("group")) is Group:
+            return f" for a task of {group.service_name or group.id}"
+    return ""

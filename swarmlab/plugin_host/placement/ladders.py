@@ -1,0 +1,83 @@
+"""Computes the *ladder* of a filter or a score: its results for each node with one more task, two more, and so on.
+
+This runs in the process of the author's code. Only a pure function whose result for a node follows from that node
+alone has a ladder.
+"""
+
+import inspect
+import time
+from collections.abc import Mapping
+from types import MethodType
+from typing import Any, cast
+
+import numpy as np
+
+from swarmlab.plugin.decisions import Floats, Ints, Placement
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin_host.calls.plugin_options import PluginOptions
+from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
+from swarmlab.plugin_host.hooks.validation import call_located, validate_refusals, validate_scores
+from swarmlab.plugin_host.inspection.purity import find_doubt
+from swarmlab.plugin_host.plain.plain_calls import LONGEST_LADDER, PlainCalls, ResultLadder
+
+_UNEVEN = "it is slow, fails for some nodes, depends on time, or the tasks need devices"
+
+
+def compute_ladder(
+    hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, is_filter: bool
+) -> ResultLadder:
+    """Return the ladder of a hook or of a strategy's `score`, with up to `depths` more tasks on each node."""
+    function: Any = hook.function
+    owner = (function.__self__,) if inspect.ismethod(function) else ()
+    if hasattr(function, "compute_ladder"):  # It stands for one in another process.
+        return cast("ResultLadder", function.compute_ladder(*owner, group, view, options, depths, is_filter))
+    options = PluginOptions(options, hook.plugin)
+    if hook.is_plain:
+        calls: PlainCalls = function.find_calls(*owner)
+        return calls.look_ahead(group, view, options, depths, is_filter=is_filter)
+    written = MethodType(function.__wrapped__, *owner) if hasattr(function, "find_calls") else function
+    if doubt := find_doubt(written, is_plain=False):
+        return ResultLadder(doubt=doubt, is_pure=False)
+    try:
+        with np.errstate(all="ignore"):
+            return _climb(hook, group, view, options, depths, is_filter)
+    except Exception:  # The call for each task raises it again, if the tasks get that far.
+        return ResultLadder(doubt=_UNEVEN)
+
+
+def score_node(
+    hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], node: int
+) -> tuple[float, ...]:
+    """Return `PlainCalls.score_node` for a plugin's plain score."""
+    function: Any = hook.function
+    if hasattr(function, "score_node"):  # It stands for one in another process.
+        return cast("tuple[float, ...]", function.score_node(group, view, options, node))
+    calls: PlainCalls = function.find_calls(*((function.__self__,) if inspect.ismethod(function) else ()))
+    return call_located(calls.score_node, group, view, PluginOptions(options, hook.plugin), node)
+
+
+def _climb(
+    hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, is_filter: bool
+) -> ResultLadder:
+    """Call a function over columns once for each level."""
+    rows, forms, end = list[Floats](), list[dict[str, Any]](), time.monotonic() + LONGEST_LADDER
+    for level in range(depths.max(initial=0) + 1):
+        if group.reservation.devices or (level and time.monotonic() > end):  # A scale-down decides by the first row.
+            return ResultLadder(doubt=_UNEVEN)
+        branch = view.after(Placement.of(group.id, np.minimum(depths, level))) if level else view
+        arguments = {"group": group, "nodes": branch.nodes, "view": branch, "options": options}
+        result = hook.function(*map(arguments.__getitem__, hook.arguments))
+        if result is None:
+            forms.append({})
+        elif is_filter:
+            [refusals] = validate_refusals(result, len(depths), hook.plugin)
+            rows.append(np.where(refusals.mask, 0.0, 1.0))
+            forms.append({"doubt": _UNEVEN} if refusals.is_timed else {"reason": refusals.reason})
+        else:
+            scores = validate_scores(result, len(depths), hook.plugin)
+            rows.append(scores.values)
+            forms.append({"weight": scores.weight, "decides": scores.decides})
+    if any(form != forms[0] for form in forms):
+        return ResultLadder(doubt=_UNEVEN)
+    return ResultLadder(rows=np.array(rows) if rows else None, **forms[0])

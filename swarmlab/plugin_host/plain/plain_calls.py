@@ -1,0 +1,390 @@
+"""Calls a plain function for a hook or method over columns: gives it its objects, and checks what it returns."""
+
+import inspect
+import math
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
+from itertools import compress, repeat, zip_longest
+from numbers import Real
+from typing import Any, cast
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.plugin.decisions import Floats, Ints, Move, Moves, Placement, Plan, Refusals, Scores, Trigger
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.node_contents import NodeContents
+from swarmlab.plugin.objects import NodeView, TaskView
+from swarmlab.plugin.plain_cluster import PlainCluster
+from swarmlab.plugin.strategy import is_node_local
+from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
+from swarmlab.plugin_host.calls.debugger_search import is_debugged
+from swarmlab.plugin_host.calls.result_forms import (
+    fill_undefined,
+    find_refused,
+    raise_apart,
+    resolve_moves,
+    to_moves,
+)
+from swarmlab.plugin_host.inspection.filter_returns import only_refuses
+from swarmlab.plugin_host.inspection.named_values import list_keys
+from swarmlab.plugin_host.inspection.purity import find_doubt
+from swarmlab.plugin_host.plain.goal_candidates import CandidateReader, ServiceRows
+from swarmlab.plugin_host.plain.node_probe import NodeCases, SharedResults
+from swarmlab.plugin_host.plain.plain_objects import PlainObjects
+from swarmlab.plugin_host.plain.view_reader import ViewReader
+
+_NUMBER = "a number; float() reads one from a label"
+#: Most candidates whose costs are cached.
+MOST_COSTS = 200_000
+#: With fewer nodes, calling a function for each takes less time than finding the equal ones.
+LEAST_SHARING = 64
+#: A call with a probe takes so many times as long, unless it loops over the cluster.
+PROBE_COST = 3
+#: After a search for equal nodes has found too few, so many calls make none.
+UNSHARED_CALLS = 16
+#: Seconds after which the computation of a ladder is given up. That changes no decision.
+LONGEST_LADDER = 0.25
+#: Why a pure function has no ladder.
+READS_OTHERS = "it reads other nodes, measured usage or, as a filter, a time"
+NEEDS_NODES = "it is slow, fails for some nodes, or uses a node itself, as in `node == other`"
+#: A score may raise these for a node that is refused.
+_EXCUSABLE = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
+#: The result of such a call.
+_FAILED = object()
+
+
+class ResultLadder(api.Value, frozen=True, eq=False, kw_only=True):
+    """The results of a filter or a score for each node (columns) with 0, 1, 2 or more further tasks (rows)."""
+
+    #: Why the function has no ladder; then there are no rows.
+    doubt: str = ""
+    is_pure: bool = True
+    #: For a filter 1 or 0, to allow or refuse. NaN where the result is unknown.
+    rows: Floats | None = None
+    #: As in `Refusals` and `Scores`.
+    reason: str = ""
+    weight: float = 1.0
+    decides: bool = True
+    #: The scores stand for tuples. They have the right order, but must not be added to others.
+    has_tuples: bool = False
+    #: The function reads single tasks of its node. The rows have stand-ins for those, so they fit only new tasks.
+    reads_tasks: bool = False
+    #: Of a score that is not pure: its last call has read nothing but the task and the node.
+    was_local: bool = False
+
+
+class PlainCalls:
+    """Calls one plain function. Each method with the name of a hook is its implementation over columns."""
+
+    def __init__(self, function: Callable[..., Any], names: Sequence[str], plugin: str) -> None:
+        self.function, self._names, self._plugin = function, names, plugin
+        self._objects = PlainObjects[ViewReader](partial(list_keys, function))
+        #: The costs of candidates, and the version of the cluster and the rows for which they hold.
+        self._costs: dict[Any, float] = {}
+        self._costs_key: object = None
+        self._service_rows: ServiceRows | None = None
+        #: Calls until the next search for equal nodes.
+        self._unshared = 0
+        #: The version of the cluster that was measured last.
+        self._measured = -1
+        #: As `ResultLadder.was_local`.
+        self._was_local = False
+
+    def __deepcopy__(self, _: object) -> None:
+        """Leave a copy of the strategy without calls, so that it creates its own."""
+
+    @property
+    def reader(self) -> ViewReader:
+        """The reader of the running call."""
+        return self._objects.reader
+
+    @cached_property
+    def allows_by_none(self) -> bool:
+        """Whether None from this filter allows a node. Otherwise None is invalid."""
+        return only_refuses(self.function)
+
+    def prepare(self, view: ClusterView, group: Group | None = None, **others: Any) -> dict[str, Any]:
+        """Begin a call, and return its arguments except for the node."""
+        reader = ViewReader(self._objects, view, group)
+        task = reader.bind_next_task(group) if group and "task" in self._names else None
+        return {"cluster": PlainCluster(reader), "task": task, **others}
+
+    def call(self, arguments: Mapping[str, Any]) -> Any:
+        """Call the function with those of the arguments that it takes."""
+        return self.function(*[arguments[name] for name in self._names])
+
+    def _list_usable(self) -> Ints:
+        """Return the nodes that may get a task."""
+        table = self.reader.table
+        return (table.ready | table.asleep).nonzero()[0]
+
+    def _list_calls(self, arguments: Mapping[str, Any], places: Ints) -> Iterator[tuple[Any, ...]]:
+        """Return the arguments for each of these nodes."""
+        nodes = self._objects.nodes.all
+        usable = nodes if len(places) == len(nodes) else [nodes[at] for at in places.tolist()]
+        columns = [usable if name == "node" else repeat(arguments[name], len(usable)) for name in self._names]
+        return zip(*columns, strict=True)
+
+    def _call_probes(
+        self, arguments: Mapping[str, Any], cases: NodeCases, is_useless: Callable[[int], bool]
+    ) -> SharedResults | None:
+        """Return `NodeCases.call` for a pure function. A call that raises an excusable error has `_FAILED`."""
+        if is_debugged():  # A breakpoint must show a real node.
+            return None
+        function, given = self.function, [arguments.get(name) for name in self._names]
+        at = self._names.index("node") if "node" in self._names else len(given)
+        before, after, takes_node = given[:at], given[at + 1 :], at < len(given)
+
+        def call(probe: object) -> Any:
+            try:
+                return function(*before, probe, *after) if takes_node else function(*given)
+            except _EXCUSABLE:
+                return _FAILED
+
+        try:
+            return cases.call(call, is_useless)
+        except Exception:  # The calls for the real nodes raise it again, if they get that far.
+            return None
+
+    def _share_calls(self, arguments: Mapping[str, Any], group: Group, places: Ints) -> SharedResults | None:
+        """Return the results of a pure function for these nodes, if that saves many calls."""
+        self._unshared -= 1
+        if len(places) < LEAST_SHARING or self._unshared > 0 or find_doubt(self.function, is_plain=True):
+            return None
+        cases = NodeCases(self.reader, group, places, np.zeros_like(places))
+        cost = 1 if "cluster" in self._names else PROBE_COST
+        shared = self._call_probes(arguments, cases, lambda classes: cost * classes > len(places))
+        self._unshared = UNSHARED_CALLS if shared is None and cost > 1 else 0
+        return shared
+
+    def _check_results(self, results: Sequence[Any], places: Iterable[int], kinds: Any, wanted: str) -> None:
+        for at, result in zip(places, results, strict=True):
+            if not isinstance(result, kinds) or result != result:  # Only NaN differs from itself.
+                raise InvalidResult(
+                    f"gave {result!r:.60} for the node {self._objects.nodes.all[at].name}, wanted {wanted}"
+                )
+
+    def filter(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Refusals | None:
+        """Refuse the nodes for which the function returns False. Its docstring is the reason."""
+        arguments, places, function = self.prepare(view, group, options=options), self._list_usable(), self.function
+        refused = np.zeros(len(self.reader.table), np.bool_)
+        shared = self._share_calls(arguments, group, places)
+        if shared is not None and {*map(type, shared.results)} == {bool}:
+            refused[places] = ~np.array(shared.results, np.bool_)[shared.classes]
+        else:
+            results = [function(*each) for each in self._list_calls(arguments, places)]
+            if {*map(type, results)} != {bool}:
+                if self.allows_by_none:
+                    results = [True if each is None else each for each in results]
+                self._check_results(results, places, int | np.bool_, "True to allow it, or False to refuse it")
+            refused[places] = ~np.array(results, np.bool_)
+        return Refusals(refused, self.read_reason(), is_timed=self.reader.has_read_time)
+
+    def read_reason(self) -> str:
+        """Return the reason of a filter."""
+        reason = (self.function.__doc__ or "").strip().partition("\n")[0].removesuffix(".")
+        return reason or f"refused by {self._plugin}"
+
+    def score(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Scores:
+        """Return the results as scores that decide. Nodes that can get no task need none, and have the lowest."""
+        arguments, places = self.prepare(view, group, options=options), self._list_usable()
+        shared = self._share_calls(arguments, group, places)
+        scores = None if shared is None else self._spread_scores(shared, places)
+        if scores is None or not _are_refused(places[np.isnan(scores)], group, view):
+            scores = self._score_each(arguments, places, group, view)
+        # The reader does not notice what is read through `cluster.view`.
+        self._was_local = not (self.reader.has_read_others or "cluster" in self._names)
+        values = np.full(len(self.reader.table), np.nan)
+        values[places] = scores
+        return Scores(fill_undefined(values), decides=True)
+
+    def score_node(self, group: Group, view: ClusterView, options: Mapping[str, Any], node: int) -> tuple[float, ...]:
+        """Return the entries of one node's score, which can be compared among calls; none if it has no score."""
+        arguments, places = self.prepare(view, group, options=options), np.array([node])
+        if node not in self._list_usable():
+            return ()
+        [result] = self._call_each(arguments, places, group, view)
+        if _is_undefined(result) and _are_refused(places, group, view):
+            return ()
+        self._to_scores([result], places)  # That checks it.
+        return tuple(map(float, result if type(result) is tuple else (result,)))
+
+    def _call_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: ClusterView) -> list[Any]:
+        """Return the score's result for each node; `_FAILED` for a refused one for which it fails."""
+        function, results = self.function, list[Any]()
+        for each in self._list_calls(arguments, places):
+            try:
+                results.append(function(*each) or 0)
+            except _EXCUSABLE:
+                if not _are_refused(places[[len(results)]], group, view):
+                    raise
+                results.append(_FAILED)
+        return results
+
+    def _score_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: ClusterView) -> Floats:
+        """Call the function for each node, since moves also need the score of a full one.
+
+        A score may rely on the filters, as in kube-scheduler. If it fails for a refused node, the result has NaN.
+        """
+        results = self._call_each(arguments, places, group, view)
+        with suppress(InvalidResult):
+            return self._to_scores(results, places)
+        counts = ~(np.array([*map(_is_undefined, results)]) & find_refused(group, view)[places])
+        scores = np.full(len(places), np.nan)
+        scores[counts] = self._to_scores([*compress(results, counts)], places[counts])
+        return scores
+
+    def _spread_scores(self, shared: SharedResults, places: Ints) -> Floats | None:
+        """Return the score of each case, NaN if its call has failed; None if a result is not valid."""
+        results, has_result = shared.results, np.ones(len(shared.results), np.bool_)
+        try:
+            if {*map(type, results)} <= {bool, int, float}:
+                return np.array(results, np.float64).take(shared.classes)
+            kinds = {type(entry) for each in results for entry in (each if type(each) is tuple else (each,))}
+            if not kinds <= {bool, int, float, complex, type(None), object}:
+                return None
+            if kinds & {complex, object}:
+                has_result = ~np.array([*map(_is_undefined, results)])
+            scores, defined = np.full(len(results), np.nan), [each or 0 for each in compress(results, has_result)]
+            scores[has_result] = self._to_scores(defined, places[shared.firsts[has_result]])
+        except InvalidResult, OverflowError:
+            return None  # The calls for the real nodes name the first one with such a result.
+        spread: Floats = scores[shared.classes]
+        return spread
+
+    def _to_scores(self, results: Sequence[Any], places: Ints) -> Floats:
+        kinds = {*map(type, results)}
+        if tuple in kinds:
+            results = self._flatten_tuples(results, places)
+        elif not kinds <= {bool, int, float} or math.isnan(sum(results)):
+            self._check_results(results, places, Real | np.bool_, _NUMBER)
+        return np.array(results, np.float64)
+
+    def _flatten_tuples(self, results: Sequence[Any], places: Ints) -> list[float]:
+        """Return the first entry of each tuple, raised a little to keep their order. Missing entries are 0."""
+        if is_node_local(type(getattr(self.function, "__self__", None))):
+            raise InvalidResult("gave a tuple, wanted a number, since the strategy declares is_node_local")
+        columns = [*zip_longest(*(each if type(each) is tuple else (each,) for each in results), fillvalue=0)]
+        for column in columns:
+            if not {*map(type, column)} <= {bool, int, float} or math.isnan(sum(column)):
+                self._check_results(column, places, Real | np.bool_, f"in its tuple {_NUMBER}")
+        rows = [*zip(*columns, strict=True)]
+        distinct = sorted(set(rows))
+        values = dict(zip(distinct, raise_apart(row[0] for row in distinct), strict=True))
+        return [values[row] for row in rows]
+
+    def look_ahead(
+        self, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, *, is_filter: bool
+    ) -> ResultLadder:
+        """Return the ladder of a filter or a score, with up to `depths` more tasks on each node."""
+        if doubt := find_doubt(self.function, is_plain=True):
+            return ResultLadder(doubt=doubt, is_pure=False, was_local=self._was_local)
+        arguments, usable, reader = (
+            self.prepare(view, group, options=options),
+            self._list_usable(),
+            self.reader,
+        )
+        levels, columns = (np.arange(depths.max(initial=0) + 1)[:, None] <= depths[usable]).nonzero()
+        # A scale-down asks for one row, and decides by the answer. So only higher ladders may be given up.
+        places, end = usable[columns], time.monotonic() + (LONGEST_LADDER if depths.any() else math.inf)
+        cases = NodeCases(reader, group, places, levels)
+        shared = self._call_probes(arguments, cases, lambda _: reader.has_read_others or time.monotonic() > end)
+        if reader.has_read_others or (is_filter and reader.has_read_time):
+            return ResultLadder(doubt=READS_OTHERS)
+        if shared is None or (is_filter and {*map(type, shared.results)} != {bool}):
+            return ResultLadder(doubt="it runs under a debugger" if is_debugged() else NEEDS_NODES)
+        if (values := self._spread_scores(shared, places)) is None:
+            return ResultLadder(doubt=NEEDS_NODES)
+        rows = np.full((depths.max(initial=0) + 1, len(depths)), np.nan)
+        rows[levels, places] = values
+        has_tuples, reads_tasks = tuple in map(type, shared.results), "tasks" in cases.whole
+        return ResultLadder(rows=rows, reason=self.read_reason(), has_tuples=has_tuples, reads_tasks=reads_tasks)
+
+    def place(self, groups: Sequence[Group], view: ClusterView, options: Mapping[str, Any]) -> Plan:
+        """Return the plan for one task, which is all that the host passes."""
+        [group] = groups
+        arguments, nodes = self.prepare(view, group, options=options), self._objects.nodes
+        places = view.capacity(group).nonzero()[0].tolist()
+        chosen = self.call(arguments | {"nodes": [*map(nodes.all.__getitem__, places)]}) if places else None
+        if chosen is None:
+            return Plan()
+        node = nodes.by_name.get(chosen) if isinstance(chosen, str) else chosen
+        node = nodes.by_name.get(node.id) if isinstance(node, NodeView) else None
+        if node is None or (at := vars(node)["_at"]) not in places:
+            raise InvalidResult(f"gave {chosen!r:.60}, wanted one of `nodes`, on which the task fits, or None")
+        return Plan((Placement(group.id, np.array([at]), np.ones(1, np.int64)),))
+
+    def scale_down(
+        self, group: Group, tasks: Sequence[Any], node_indexes: Ints, view: ClusterView, options: Mapping[str, Any]
+    ) -> Scores:
+        """Return the results for the replicas as scores that decide."""
+        arguments, nodes, results = self.prepare(view, group, options=options), self._objects.nodes.all, []
+        replicas = {task.id: task for task in self.reader.list_replicas(group.service, only_movable=False)}
+        for name, at in zip(tasks, node_indexes.tolist(), strict=True):
+            # The lists lack a replica that a move is replacing.
+            task = replicas.get(name) or self._objects.bind_task(cast("TaskView", view.task(name)))
+            results.append(self.call(arguments | {"task": task, "node": nodes[at]}) or 0)
+        return Scores(self._to_scores(results, node_indexes), decides=True)
+
+    score_removals = scale_down
+
+    def affinity(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Any:
+        """Return the terms for the service of the group."""
+        arguments, reader = self.prepare(view, group, options=options), self.reader
+        return self.call(arguments | {"service": "service" in self._names and reader.find_service_of(group)})
+
+    def measure(self, view: ClusterView, options: Mapping[str, Any]) -> Any:
+        """Return the measures."""
+        result = self.call(self.prepare(view, options=options))
+        is_idle, self._measured = view.version == self._measured, view.version  # Otherwise the proof seldom pays.
+        if is_idle and not (self.reader.has_read_time or find_doubt(self.function, is_plain=True)):
+            view._mark_lasting()
+        return result
+
+    def rebalance(self, view: ClusterView, trigger: Trigger, options: Mapping[str, Any]) -> Moves:
+        """Return the moves. After each one that a generator yields, the objects show the cluster with it."""
+        result = self.call(self.prepare(view, trigger=trigger, options=options))
+        moves = to_moves(follow_yields(self.reader, result) if inspect.isgenerator(result) else result)
+        self.reader.end_call()
+        return moves
+
+    def cost(self, contents: NodeContents, view: ClusterView, options: Mapping[str, Any]) -> Floats:
+        """Return the cost of each candidate. A search tries the same ones again and again, so they are cached."""
+        serial = view._serials[0]
+        if not serial or self._costs_key != (serial, contents.rows) or len(self._costs) >= MOST_COSTS:
+            self._costs, self._costs_key = {}, (serial, contents.rows)
+            self._service_rows = None
+        reader = CandidateReader(self._objects, view, contents, self._service_rows)
+        self._service_rows = reader.rows
+        columns = (each.tolist() for each in (contents.node, contents.tasks, contents.cpu, contents.memory))
+        counts = map(bytes, np.ascontiguousarray(contents.counts.T))
+        keys = list(zip(*columns, counts, reader.templates, strict=True))
+        for number, key in enumerate(keys):
+            if key not in self._costs:
+                cost = self.call({"node": reader.select(number), "options": options}) or 0
+                self._check_results([cost], key[:1], Real | np.bool_, _NUMBER)
+                self._costs[key] = cost
+        return np.array([self._costs[key] for key in keys], np.float64)
+
+
+def follow_yields(reader: ViewReader, results: Iterable[object]) -> Iterator[Move]:
+    """Yield the moves of a generator. Before it continues, the objects of the reader show the cluster with them."""
+    for result in results:
+        moves = resolve_moves(to_moves(result), reader.find_latest().view)
+        yield from moves.moves
+        reader.find_latest().follow_moves(moves)
+
+
+def _is_undefined(score: Any) -> bool:
+    """Return whether a call has failed, or has returned NaN or the root of a negative number."""
+    if type(score) is tuple:
+        return any(map(_is_undefined, score))
+    return score is _FAILED or isinstance(score, complex) or (isinstance(score, Real) and math.isnan(score))
+
+
+def _are_refused(places: Ints, group: Group, view: ClusterView) -> bool:
+    return not len(places) or bool(find_refused(group, view)[places].all())

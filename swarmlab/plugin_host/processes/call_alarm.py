@@ -1,0 +1,87 @@
+"""Ends calls of strategies and plugins that run inside the manager: those that ship with swarmlab.
+
+A signal interrupts the main thread, which is the one that decides. Only code of strategies is ended, at its next step
+in Python: what belongs to the manager is finished first, and so is a call in C, for example of numpy.
+"""
+
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+from types import FrameType
+
+from swarmlab import api
+from swarmlab.plugin_host.calls.caller import PluginCaller
+from swarmlab.plugin_host.calls.circuit_breaker import CallCancelled
+
+#: Seconds until the next attempt if the manager's own code runs at the deadline.
+_RETRY_SECONDS = 0.002
+_LIBRARIES = sys.stdlib_module_names | {"msgspec", "numpy", "pluggy"}
+#: Code of the manager that has no state, and runs for a strategy.
+_FOR_STRATEGIES = tuple(f"swarmlab.plugin.{name}" for name in ("filling", "groups", "placing", "resource_shares"))
+_BASE_CLASSES = ("swarmlab.plugin.strategy", "swarmlab.plugin.sorting_strategy")
+#: It decides if another strategy fails, so nothing could replace it.
+_LAST_RESORT = "spread"
+
+
+class CallInterrupted(CallCancelled):
+    """The deadline of a call inside the manager has passed."""
+
+
+def run_interruptible[T](work: Callable[[], T], due: Callable[[], api.Instant], now: Callable[[], api.Instant]) -> T:
+    """Return the result of `work`. Raise `CallInterrupted` in it after `due()`.
+
+    Time in which this thread did not run does not count: a busy or suspended machine is no fault of a strategy. Other
+    threads than the main one are never interrupted.
+    """
+    if threading.current_thread() is not threading.main_thread():
+        return work()
+    began, began_running = now(), time.thread_time_ns()
+
+    def seconds_left() -> float:
+        stalled = now() - began - (time.thread_time_ns() - began_running)
+        return (due() + max(stalled, 0) - now()) / api.SECOND
+
+    def on_alarm(_: int, frame: FrameType | None) -> None:
+        left = seconds_left()
+        if left <= 0 and _is_of_strategy(frame) and _find_called(frame) != _LAST_RESORT:
+            raise CallInterrupted
+        signal.setitimer(signal.ITIMER_REAL, max(left, _RETRY_SECONDS))
+
+    handler = signal.signal(signal.SIGALRM, on_alarm)
+    earlier, _ = signal.setitimer(signal.ITIMER_REAL, max(seconds_left(), _RETRY_SECONDS))
+    try:
+        return work()
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, handler)
+        if earlier:
+            signal.setitimer(signal.ITIMER_REAL, max(earlier - (now() - began) / api.SECOND, _RETRY_SECONDS))
+
+
+def _find_called(frame: FrameType | None) -> str:
+    """Return the strategy or plugin of the innermost call. Any other code may run within it, such as a finalizer."""
+    while frame is not None:
+        if frame.f_code is PluginCaller.call_with_timeout.__code__:
+            return str(frame.f_locals["plugin"])
+        frame = frame.f_back
+    return ""
+
+
+def _is_of_strategy(frame: FrameType | None) -> bool:
+    """Return whether the code that runs belongs to a strategy or plugin that another one can replace."""
+    is_of_strategy = False
+    while frame is not None:
+        module = str(frame.f_globals.get("__name__"))
+        if module in _BASE_CLASSES and "self" in frame.f_locals:
+            module = type(frame.f_locals["self"]).__module__
+        if module == f"swarmlab_strategies.{_LAST_RESORT}":
+            return False
+        is_library = module.partition(".")[0] in _LIBRARIES or module.startswith("namedtuple_")
+        if not is_library and module not in (*_FOR_STRATEGIES, *_BASE_CLASSES):
+            if module.startswith("swarmlab."):
+                break
+            is_of_strategy = True
+        frame = frame.f_back
+    return is_of_strategy

@@ -1,0 +1,299 @@
+"""The manager's end of the connection to a plugin process, through which that process reads the cluster."""
+
+import itertools
+import os
+import signal
+import socket
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from swarmlab.framework.process.message_socket import MessageSocket, OversizedMessage
+from swarmlab.framework.process.owned_process import OwnedProcess, StartProcess
+from swarmlab.plugin import ClusterView, Group, MoveRules, NodeTable, Placement, Plan, PluginError
+from swarmlab.plugin_host.calls.circuit_breaker import CallCancelled
+from swarmlab.plugin_host.processes.debuggers import without_debugger
+from swarmlab.plugin_host.processes.plugin_wire import (
+    BRANCHES,
+    LADDER,
+    READ_VERSION,
+    RULES,
+    SERVER,
+    TABLES,
+    TRACE,
+    Answer,
+    Call,
+    CallError,
+    LoadedPlugin,
+    PluginConnection,
+    RngState,
+    members_of,
+    types_of,
+)
+from swarmlab.plugin_host.queues.job_placer import ClusterPlacer, JobPlacer
+
+#: Seconds until a new process must answer. They do not count as time of a plugin.
+START_SECONDS = 60.0
+#: Seconds between two checks of the deadline.
+CHECK_SECONDS = 0.1
+#: Seconds after a deadline until the process ends itself, if no manager is left to end it.
+GRACE_SECONDS = 10.0
+#: Most bytes of a message, so that a process cannot fill the memory of the manager.
+LARGEST_MESSAGE = 1 << 28
+#: Numbers of the strategies, plugins and connections.
+NUMBERS = itertools.count(SERVER + 1)
+
+
+class InvalidMessage(ConnectionError):
+    """The process sent what a plugin server does not send."""
+
+
+class RemotePlugin(NamedTuple):
+    """A strategy or a plugin in the process. A new process creates it again at its next call."""
+
+    number: int
+    name: str
+    #: A name, "./file.py" or "./file.py:Class".
+    spec: str
+    #: Its file and the neighbours as they were loaded. A new process gets the same, whatever they have become.
+    source: bytes
+    #: Parameters of a strategy; None: it is a plugin.
+    parameters: Mapping[str, Any] | None = None
+    #: `Strategy.deadline_seconds`
+    deadline_seconds: float = 0.0
+    #: Nanoseconds that the first import of a plugin took.
+    import_time: int = 0
+
+
+class ProcessConnection(PluginConnection):
+    """A running process. It may read the views that it was called with, until the outermost call ends."""
+
+    ending_errors = (CallCancelled, KeyboardInterrupt)
+
+    def __init__(self, start: StartProcess, seconds_left: Callable[[], float]) -> None:
+        super().__init__()
+        #: Whether the process has answered.
+        self.is_ready = False
+        #: Number of nested calls.
+        self.depth = 0
+        #: Numbers of the strategies and plugins that it has.
+        self.created: dict[int, RemotePlugin] = {}
+        #: Numbers of those whose state it has recorded for a dry run.
+        self.recorded: set[int] = set()
+        #: Tells it from earlier processes.
+        self.number = next(NUMBERS)
+        #: Counts the messages before which code may have changed what a pure function reads.
+        self.activity = 0
+        self._is_in_pure_call = False
+        self._time_left = seconds_left
+        #: {number: view or node table}
+        self._objects: dict[int, Any] = {}
+        self._object_numbers = itertools.count()
+        #: Numbers of the views and node tables in the arguments that were encoded last.
+        self._sent: list[int] = []
+        #: {number: (object, method, its place in the arguments)} of these, for the calls that are under way.
+        self._roles: dict[int, tuple[int, str, int]] = {}
+        #: {(object, method, place): the members that earlier calls have read}
+        self._habits: dict[tuple[int, str, int], dict[str, None]] = {}
+        #: Groups and placements that were sent or received. A view has caches for exactly these objects.
+        self._groups: dict[str, list[Group]] = {}
+        self._placements: dict[Any, Placement] = {}
+        try:
+            with without_debugger():
+                self._process = OwnedProcess(start)
+        except OSError as error:
+            raise PluginError("plugin process", "", f"cannot be started: {error.strerror}") from error
+        self._messages = MessageSocket(self._process.connection)
+        self.pid = self._process.pid
+        #: Whether the process has yet to react to the last message.
+        self._is_busy = False
+
+    def close(self, seconds: float) -> bool:
+        """End the process, whatever it does. It gets these seconds to exit. Return whether it has exceeded them."""
+        try:
+            if not (seconds and self.is_ready and self._process.is_running):
+                return False
+            with suppress(OSError):  # It may have ended.
+                self._process.connection.shutdown(socket.SHUT_RDWR)
+                if self._is_busy:
+                    os.kill(self.pid, signal.SIGINT)
+            return self._process.wait(seconds) is None
+        finally:
+            self._process.end()
+
+    def wait_until_ready(self, sources: Mapping[str, bytes], seed: int | None = None) -> None:
+        """Wait until a new process answers, and send it the frozen sources and the seed. Raises PluginError."""
+        seconds_left, started_by = self._time_left, time.monotonic() + START_SECONDS
+        self._time_left = lambda: started_by - time.monotonic()
+        try:
+            self.call(SERVER, "hello", (), None)
+            if sources:
+                self.call(SERVER, "freeze", ({os.fsencode(path): code for path, code in sources.items()},), None)
+            if seed is not None:  # As a string, since it may have over 64 bits.
+                self.call(SERVER, "seed_generators", (str(seed),), None)
+        except (TimeoutError, EOFError, ConnectionError) as error:
+            timed_out = isinstance(error, TimeoutError)
+            why = f"no answer for {START_SECONDS:g} s" if timed_out else describe_end(self.wait())
+            raise PluginError("plugin process", "", f"cannot be started: {why}") from error
+        self._time_left, self.is_ready = seconds_left, True
+
+    def wait(self) -> int | None:
+        """Return the exit code of the process, which has closed the connection, and may be about to end."""
+        return self._process.wait(CHECK_SECONDS)
+
+    def create(self, remote: RemotePlugin) -> tuple[str, str, int]:
+        """Create the strategy or plugin in the process. Return the same as `PluginProcess.create`."""
+        if remote.parameters is None:
+            self.load_plugin(remote.number, remote.spec, remote.source)
+            return "", "", 0
+        arguments = (remote.number, remote.spec, remote.source, remote.parameters)
+        found: tuple[str, str, int] = self.call(SERVER, "create_strategy", arguments, tuple[str, str, int])
+        self.created[remote.number] = remote
+        return found
+
+    def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:
+        """Load a plugin in the process, from its present file if `source` is empty."""
+        found: LoadedPlugin = self.call(SERVER, "load_plugin", (number, spec, source), LoadedPlugin)
+        self.created[number] = RemotePlugin(number, found.name, spec, found.source)
+        return found
+
+    def record_state(self, number: int) -> None:
+        """Let the process make a `StateRecord` of a strategy or plugin."""
+        self.call(SERVER, "record_state", (number,), None)
+        self.recorded.add(number)
+
+    def forget_plugins(self, numbers: Sequence[int]) -> list[RemotePlugin]:
+        """Drop what is known about strategies and plugins that the process has released, and return them."""
+        self._habits = {role: members for role, members in self._habits.items() if role[0] not in numbers}
+        return [self.created.pop(number) for number in numbers if number in self.created]
+
+    def forget(self) -> None:
+        """Drop the views and groups of a call that ended."""
+        self._objects.clear()
+        self._roles.clear()
+        self._groups.clear()
+        self._placements.clear()
+
+    def seconds_left(self) -> float:
+        return max(self._time_left(), 0.0) + GRACE_SECONDS
+
+    def write(self, message: bytes) -> None:
+        self._is_busy = True
+        self._messages.send(message, max(self._time_left(), 0.001))
+
+    def call(self, target: int, name: str, arguments: Sequence[Any], result: Any) -> Any:
+        before, self._is_in_pure_call = self._is_in_pure_call, name.endswith((LADDER, TRACE, READ_VERSION))
+        try:
+            return super().call(target, name, arguments, result)
+        finally:
+            self._is_in_pure_call = before
+
+    def receive(self) -> Call | Answer | CallError:
+        if not self._is_in_pure_call:
+            self.activity += 1
+        try:
+            return super().receive()
+        except msgspec.DecodeError as error:
+            raise InvalidMessage(f"sent an invalid message to swarmlab: {error}") from None
+
+    def read(self) -> bytes:
+        try:
+            message = self._messages.receive(self._time_left, LARGEST_MESSAGE)
+        except OversizedMessage as error:
+            raise InvalidMessage(
+                f"sent a result of {error.size:,} bytes, wanted: at most {LARGEST_MESSAGE:,}"
+            ) from None
+        self._is_busy = False
+        if message is None:
+            raise EOFError
+        return message
+
+    def to_number(self, value: object) -> int:
+        number = self._register(value)
+        self._sent.append(number)
+        return number
+
+    def _register(self, value: object) -> int:
+        number = next(self._object_numbers)
+        self._objects[number] = value
+        return number
+
+    def values_for(self, target: int, name: str) -> Mapping[int, Mapping[str, msgspec.Raw]]:
+        # Each value that the process has to ask for costs as much as the call itself.
+        values = {}
+        for place, number in enumerate(self._sent):
+            role = self._roles[number] = target, name, place
+            values[number] = {path: self.encode(self._read(number, path)) for path in self._habits.get(role, ())}
+        self._sent.clear()
+        return values
+
+    def execute(self, call: Call) -> Any:
+        """Read a view or node table for the process. It may use the public members, as inside the manager."""
+        for number in call.released:
+            self._objects.pop(number, None)
+        if call.target not in self._objects:
+            raise ValueError("this view is from an earlier call, and has expired; keep its values instead")
+        target, name = self._objects[call.target], call.name
+        if isinstance(target, JobPlacer):
+            types, result = types_of(members_of(ClusterPlacer)[name][0])
+            answer = getattr(target, name)(*self.decode(call.arguments, types))
+            return self._register(answer) if result is NodeTable else answer
+        if name in BRANCHES:
+            return self._register(target.after(self.same(*self.decode(call.arguments, (BRANCHES[name],)))))
+        if name.startswith(RULES):
+            return self._read_rules(target.move_rules, name.removeprefix(RULES), call)
+        if name == "rng":
+            return target.rng.getstate()
+        if name == "set_rng":
+            return target.rng.setstate(*self.decode(call.arguments, (RngState,)))
+        table, _, member = name.rpartition(".")
+        own_class = NodeTable if isinstance(target, NodeTable) else ClusterView
+        function, is_property = members_of(TABLES[table] if table else own_class)[member]
+        found = self._read(call.target, name)
+        if not is_property:
+            return found(*map(self.same, self.decode(call.arguments, types_of(function)[0])))
+        if call.target in self._roles:
+            self._habits.setdefault(self._roles[call.target], {})[name] = None
+        return found
+
+    def _read_rules(self, rules: MoveRules, method: str, call: Call) -> Any:
+        """Return the result of a public method of the rules; without a method, their settings."""
+        if not method:
+            return rules.allowed, rules.shared, rules.trigger
+        types = types_of(members_of(MoveRules)[method][0])[0]
+        return getattr(rules, method)(*self.decode(call.arguments, types))
+
+    def _read(self, number: int, path: str) -> Any:
+        """Return a member of a view or node table, or of one of the `TABLES` of a view."""
+        return attrgetter(path)(self._objects[number])
+
+    def same(self, value: Any) -> Any:
+        """Return the equal group or placement that was sent or received before, else `value`."""
+        match value:
+            case Group():
+                known = self._groups.setdefault(value.id, [])
+                found = next((one for one in known if one is value or one == value), None)
+                if found is None:
+                    known.append(value)
+                return found or value
+            case Placement():
+                key = value.group, value.nodes.tobytes(), value.counts.tobytes(), tuple(sorted(value.devices.items()))
+                return self._placements.setdefault(key, value)
+            case Plan():
+                return replace(value, placements=tuple(map(self.same, value.placements)))
+            case list() | tuple() if not hasattr(value, "_fields"):  # Named tuples have only plain values.
+                return type(value)(map(self.same, value))
+        return value
+
+
+def describe_end(code: int | None) -> str:
+    """Return what an exit code says about the end of the process."""
+    if code is None or code >= 0:
+        return f"ended its process with exit code {code}"
+    cause = ", perhaps because of its memory" if -code == signal.SIGKILL else ""
+    return f"its process was killed by signal {-code} ({signal.strsignal(-code)}){cause}"

@@ -1,0 +1,265 @@
+"""Node profile: when each node has room for tasks, and the times for which it is reserved.
+
+**The problem.** Backfilling as in Slurm reserves nodes for hundreds of jobs in a turn, so a search may take only a few
+operations on arrays.
+
+**The idea.** A reservation holds whole nodes. So the room of a node only grows, in steps at the ends of its running
+jobs, and the reservations cut its time into gaps. A step and a gap of one node give an interval in which some tasks can
+start. A job can start at the first time that lies in intervals for all its tasks.
+"""
+
+import itertools
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab.plugin.decisions import Flags, Ints
+from swarmlab.plugin_host.queues.job_placer import NodeUnits, TaskDemand
+
+#: End of the last gap of a node.
+FOREVER = 2**63 - 1
+#: Number of sizes of tasks whose first room is cached.
+_MOST_SIZES = 512
+
+
+def count_room(free: Ints, units: NodeUnits, most: int) -> Ints:
+    """Return how many tasks fit into each column of `free`, which has a row for each resource; at most `most`."""
+    if most == 1:
+        fits = free[0] >= (units[0] or -FOREVER)
+        for resource in range(1, len(units)):
+            if units[resource]:
+                fits &= free[resource] >= units[resource]
+        return np.asarray(fits, np.int64)
+    room = np.full(free.shape[1], most)
+    for resource, need in enumerate(units):
+        if need:
+            np.minimum(room, free[resource] // need, out=room)
+    np.maximum(room, 0, out=room)
+    return room
+
+
+class RoomSteps(NamedTuple):
+    """The times at which nodes get room for more tasks of one size, sorted by node."""
+
+    times: Ints
+    tasks: Ints
+    #: For each node, the place of its first step, and the number of its steps.
+    first: Ints
+    counts: Ints
+
+
+class NodeLevels:
+    """Free units of nodes over time, if no further job starts. The present has the time 0.
+
+    Args:
+        free: A row for each resource, a column for each node.
+        nodes: The node of each release.
+        ends: The time of each.
+        units: A row for each resource, a column for each release.
+    """
+
+    def __init__(self, free: Ints, nodes: Ints, ends: Ints, units: Ints) -> None:
+        size = free.shape[1]
+        nodes, times = np.concatenate((np.arange(size), nodes)), np.concatenate((np.zeros(size, np.int64), ends))
+        order = np.lexsort((times, nodes))
+        self._nodes, self._times = nodes[order], times[order]
+        #: Place of the first level of each node.
+        self._first = (order < size).nonzero()[0]
+        sums = np.concatenate((free, units), axis=1).take(order, axis=1).cumsum(axis=1)
+        self._levels = np.maximum(sums - (sums.take(self._first, axis=1) - free).take(self._nodes, axis=1), 0)
+        self._steps: dict[tuple[NodeUnits, int], RoomSteps] = {}
+
+    def first_room(self, sizes: Ints) -> Ints:
+        """Return, for each row of units, when each node has room for such a task; `FOREVER` if it never has."""
+        levels = self._levels
+        fits = (levels[0] >= sizes[:, :1]) & (levels[1] >= sizes[:, 1:2]) & (levels[2] >= sizes[:, 2:3])
+        if len(levels) > 3:
+            fits &= levels[3] >= sizes[:, 3:]
+        return np.minimum.reduceat(np.where(fits, self._times, FOREVER), self._first, axis=1)
+
+    def steps(self, units: NodeUnits, most: int) -> RoomSteps:
+        """Return the steps up to `most` tasks on a node."""
+        if (units, most) not in self._steps:
+            room = count_room(self._levels, units, most)
+            added = room.copy()
+            added[1:] -= room[:-1]
+            added[self._first] = room[self._first]
+            rows = added.nonzero()[0]
+            counts = np.bincount(self._nodes[rows], minlength=len(self._first))
+            self._steps[units, most] = RoomSteps(self._times[rows], added[rows], counts.cumsum() - counts, counts)
+        return self._steps[units, most]
+
+
+class NodeProfile:
+    """The levels of all nodes, kept between turns. A change computes only its own nodes again."""
+
+    def __init__(self, free: Ints) -> None:
+        self._free = free
+        #: {running job: (its number, its expected end)}
+        self.jobs: dict[str, tuple[int, int]] = {}
+        self._numbers = itertools.count()
+        #: A column for each node of each of these jobs, in their order: its number, its end, the node and the units.
+        self._releases = np.zeros((3 + len(free), 0), np.int64)
+        self._levels: NodeLevels | None = None
+        #: {units of a task: their row in the next two}, these units, and their `NodeLevels.first_room`.
+        self._rows: dict[NodeUnits, int] = {}
+        self._sizes = np.zeros((_MOST_SIZES, len(free)), np.int64)
+        self._first_room = np.empty((_MOST_SIZES, free.shape[1]), np.int64)
+
+    def update(self, free: Ints, removed: Iterable[str], added: Iterable[tuple[str, int, Ints]]) -> None:
+        """Set the free units, remove jobs, and then add (job, expected end, its `JobPlacer.held_units`)."""
+        is_changed, releases = np.logical_or.reduce(free != self._free), self._releases
+        parts, kept_from = [], 0
+        for number in sorted(self.jobs.pop(job)[0] for job in removed if job in self.jobs):
+            first, last = releases[0].searchsorted((number, number + 1)).tolist()
+            is_changed[releases[2, first:last]] = True
+            parts.append(releases[:, kept_from:first])
+            kept_from = last
+        rows = []
+        for job, end, held in added:
+            entry = self.jobs[job] = next(self._numbers), end
+            rows += [(*entry, *row) for row in held.tolist()]
+        new = np.array(rows, np.int64).reshape(-1, len(releases)).T
+        is_changed[new[2]] = True
+        nodes, sizes = is_changed.nonzero()[0], len(self._rows)
+        if len(nodes):
+            self._releases = releases = np.concatenate((*parts, releases[:, kept_from:], new), axis=1)
+            self._free, self._levels = free, None
+            own = releases.compress(is_changed[releases[2]], axis=1)
+            levels = NodeLevels(free.take(nodes, axis=1), nodes.searchsorted(own[2]), own[1], own[3:])
+            self._first_room[:sizes, nodes] = levels.first_room(self._sizes[:sizes])
+
+    @property
+    def levels(self) -> NodeLevels:
+        if self._levels is None:
+            self._levels = NodeLevels(self._free, self._releases[2], self._releases[1], self._releases[3:])
+        return self._levels
+
+    def first_room(self, units: NodeUnits) -> Ints:
+        """Return when each node has room for one task."""
+        if units not in self._rows:
+            if len(self._rows) == _MOST_SIZES:
+                self._rows.clear()
+            row = self._rows[units] = len(self._rows)
+            self._sizes[row] = units
+            self._first_room[row] = self.levels.first_room(self._sizes[row : row + 1])
+        times: Ints = self._first_room[self._rows[units]]
+        return times
+
+
+class NodeBooking(NamedTuple):
+    """Nodes that are held for a job."""
+
+    begin: int
+    end: int
+    nodes: Ints
+
+
+class NodeOrder(NamedTuple):
+    """The nodes that a reservation may get."""
+
+    #: `FOREVER` for each other node, and 0 for these; None: there is no other node.
+    excluded: Ints | None
+    #: Lower ones are taken first.
+    ranks: Ints
+
+
+class NodeReservations:
+    """The reservations of one turn, on `size` nodes. None begins before the end of a node's boot."""
+
+    def __init__(self, now: int, size: int, boot_ends: Ints | None = None) -> None:
+        self._now, self._size = now, size
+        self.bookings: dict[str, NodeBooking] = {}
+        #: A column for each gap: node, beginning, end. The first ones are the earliest of each node, and may be
+        #: empty. There are spare columns.
+        self._gaps = np.empty((3, 2 * size), np.int64)
+        self._use_gaps(size)
+        self._nodes[:], self._begins[:], self._ends[:] = np.arange(size), now, FOREVER
+        if boot_ends is not None:
+            self._begins[:] = np.maximum(boot_ends, now)
+
+    def _use_gaps(self, count: int) -> None:
+        if count > self._gaps.shape[1]:
+            self._gaps = np.concatenate((self._gaps, self._gaps), axis=1)
+        self._nodes: Ints = self._gaps[0, :count]
+        self._begins: Ints = self._gaps[1, :count]
+        self._ends: Ints = self._gaps[2, :count]
+
+    def open_until(self, end: int) -> Flags:
+        """Return the nodes that are not reserved before this time."""
+        return self._ends[: self._size] >= end
+
+    def without(self, job: str) -> NodeReservations:
+        """Return the reservations of all other jobs."""
+        if job not in self.bookings:
+            return self
+        rest = NodeReservations(self._now, self._size)
+        rest.bookings = {name: booking for name, booking in self.bookings.items() if name != job}
+        begin, end, nodes = self.bookings[job]
+        is_own = np.isin(self._nodes, nodes)
+        # Each of its nodes has a gap that ends at its beginning, and a later one that begins at its end.
+        before, after = ((is_own & side).nonzero()[0] for side in (self._ends == begin, self._begins == end))
+        ends = self._ends.copy()
+        ends[before[self._nodes[before].argsort()]] = ends[after[self._nodes[after].argsort()]]
+        rest._gaps = np.delete(np.array([self._nodes, self._begins, ends]), after, axis=1)
+        rest._use_gaps(rest._gaps.shape[1])
+        return rest
+
+    def find(
+        self, demand: TaskDemand, duration: int, latest: int, profile: NodeProfile, order: NodeOrder
+    ) -> tuple[int, Ints] | None:
+        """Return the earliest start of a job, and its gaps; None if there is none until `latest`."""
+        if demand.most > 1:
+            return self._find_shared(demand, duration, latest, profile, order)
+        first, count = profile.first_room(demand.units), demand.count
+        if order.excluded is not None:
+            first = np.maximum(first, order.excluded)
+        first, last = np.maximum(first[self._nodes], self._begins), self._ends - duration
+        first[first > last] = FOREVER
+        if len(first) < count:
+            return None
+        # This bound is the start, unless one of the intervals before it has ended by then.
+        start = first.item(first.argmin()) if count == 1 else np.partition(first, count - 1).item(count - 1)
+        if start > latest:
+            return None
+        gaps = (first <= start).nonzero()[0]
+        if count > 1 and len(gaps := gaps[last[gaps] >= start]) < count:
+            gaps = ((first <= latest) & (last >= start)).nonzero()[0]
+            first, last = first[gaps], last[gaps]
+            times = np.sort(first)
+            enough = (np.arange(1, len(times) + 1) - np.sort(last).searchsorted(times) >= count).nonzero()[0]
+            if not len(enough):
+                return None
+            start = times.item(enough[0])
+            gaps = gaps[(first <= start) & (last >= start)]
+        return start, gaps if len(gaps) == count else gaps[order.ranks[self._nodes[gaps]].argsort()[:count]]
+
+    def _find_shared(
+        self, demand: TaskDemand, duration: int, latest: int, profile: NodeProfile, order: NodeOrder
+    ) -> tuple[int, Ints] | None:
+        """Return `find` for a job that may have several tasks on a node. Each gap has an interval for each step."""
+        steps = profile.levels.steps(demand.units, demand.most)
+        counts = (steps.counts if order.excluded is None else steps.counts * (order.excluded == 0))[self._nodes]
+        gaps = np.arange(len(counts)).repeat(counts)
+        places = np.arange(len(gaps)) + (steps.first[self._nodes] - counts.cumsum() + counts)[gaps]
+        first, last = np.maximum(steps.times[places], self._begins[gaps]), self._ends[gaps] - duration
+        rows = ((first <= last) & (first <= latest)).nonzero()[0]
+        gaps, tasks, first, last = gaps[rows], steps.tasks[places[rows]], first[rows], last[rows]
+        times = np.concatenate((first, last))
+        by_time = times.argsort(kind="stable")
+        enough = (np.concatenate((tasks, -tasks))[by_time].cumsum() >= demand.count).nonzero()[0]
+        if not len(enough):
+            return None
+        start = times.item(by_time[enough[0]])
+        rows = ((first <= start) & (last >= start)).nonzero()[0]
+        rows = rows[order.ranks[self._nodes[gaps[rows]]].argsort()]
+        return start, np.unique(gaps[rows[: tasks[rows].cumsum().searchsorted(demand.count) + 1]])
+
+    def add(self, job: str, gaps: Ints, begin: int, end: int) -> None:
+        """Hold the nodes of these gaps for this time, as far as it lies in all of them."""
+        begin, nodes, old = max(begin, *self._begins[gaps].tolist()), self._nodes[gaps], len(self._nodes)
+        self.bookings[job] = NodeBooking(begin, end, nodes)
+        self._use_gaps(old + len(gaps))
+        self._nodes[old:], self._begins[old:], self._ends[old:] = nodes, end, self._ends[gaps]
+        self._ends[gaps] = begin
