@@ -33,7 +33,7 @@ OPTIONS = (
 _TALKS = "talks."
 _MISSPELLED = re.compile(r"talk\..+|talks([-_].*)?|work[-.]?ms|request")
 #: Terms of Erlang's formula. Later ones are negligible below 40,000 cores.
-_MOST_TERMS = 1024
+_MAX_TERMS = 1024
 #: Stands for 0 in divisions and logarithms.
 _TINY = 1e-12
 #: For so long a new service may wait for its first scheduling round, and is left out.
@@ -99,7 +99,7 @@ class CallModel:
         cpus = np.maximum(nodes.cpu_total, 1) / 1e9
         self._cores = np.ceil(cpus)
         self._speed = cpus / self._cores * [_read_label(node, "speed", 1) for node in machines]
-        self._terms = np.arange(1, 1 + min(self._cores.max(initial=1), _MOST_TERMS))
+        self._terms = np.arange(1, 1 + min(self._cores.max(initial=1), _MAX_TERMS))
         with np.errstate(divide="ignore"):
             self._log_factors = np.log(np.maximum(self._cores[:, None] + 1 - self._terms, 0)).cumsum(1)
 

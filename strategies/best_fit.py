@@ -21,7 +21,7 @@ from swarmlab.plugin import (
 #: Up to so many changed nodes are updated one by one; with more it is faster to compute all nodes at once.
 FEW = 16
 #: Maximum score. An array, because numpy would convert a plain number at each use.
-_MOST = np.array(1.0)
+_MAX_SCORE = np.array(1.0)
 
 
 class _Weights(NamedTuple):
@@ -91,7 +91,7 @@ class BestFit(Strategy):
             width, depth = split_device_request(wanted.devices.get(family, 0))
             taken += width * depth * weight
         values = (1.0 + taken) - self._left(weights, nodes)
-        return build_scores(np.minimum(values, _MOST, out=values), group, view, self._steps)
+        return build_scores(np.minimum(values, _MAX_SCORE, out=values), group, view, self._steps)
 
     def _left(self, weights: _Weights, nodes: NodeTable) -> Floats:
         """Return the weighted mean of the free resources of each node, at most 1.0."""

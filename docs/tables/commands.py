@@ -12,7 +12,7 @@ from swarmlab.settings import SERVICE_SETTINGS
 from tables.markdown import code_list, table
 
 #: A flag that this many commands describe in the same words is listed once.
-_LEAST_COMMON = 8
+_MIN_COMMON = 8
 #: {command: the one under which the flags that they share are listed}
 _BASES = {
     "service update": "service create",
@@ -38,7 +38,7 @@ def all_commands() -> str:
     uses = Counter(row for parser in parsers.values() for row in _flag_rows(parser))
     common: dict[str, HelpRow] = {}
     for row, count in uses.most_common():
-        if count >= _LEAST_COMMON:
+        if count >= _MIN_COMMON:
             common.setdefault(row.flag, row)
     index, parts = [], []
     for section in commands.SECTIONS:

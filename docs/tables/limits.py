@@ -54,17 +54,17 @@ def _workloads() -> list[_Row]:
         ("tasks of a generator, table, stack or manifest", f"{generators.MAX_TASKS:,}", "sample a log with `?thin=`"),
         ("tasks after `inflate` or `+`", f"{generators.MAX_TASKS:,}", "add `thin` or `slice` before it"),
         ("services of a generator", f"{generators.MAX_SERVICES:,}", ""),
-        ("dependencies from `workflows`", f"{job_groups.MOST_DEPENDENCIES:,}", "lower `needs`"),
+        ("dependencies from `workflows`", f"{job_groups.MAX_DEPENDENCIES:,}", "lower `needs`"),
         ("machines of `--cluster`", f"{machines.MAX_MACHINES:,}", ""),
         ("time in a trace", f"{trace.LONGEST // _YEAR} years", "check the column's unit"),
         ("`count` of one row", f"{ROW_COUNT:,}", "use several rows"),
-        ("a job's `node_count`", f"{jobs.MOST_TASKS:,}", ""),
-        ("outages from `failures`", f"{transforms._MOST_FAILURES:,}", "raise `mtbf`"),
-        ("samples from `usage`", f"{usage_generator.MOST_ROWS:,}", "raise `every`"),
-        ("nodes of a scenario", f"{scenario_loader._MOST_NODES:,}", "simulate a workload"),
-        ("`until` of a scenario", f"{scenario_loader._MOST_DAYS} days", "simulate a workload"),
-        ("heartbeats of all nodes in a scenario", f"{scenario_loader._MOST_HEARTBEATS:,}", "raise `heartbeat`"),
-        ("`times` of an event, `clients` of a load", f"{scenario_loader._MOST_REPEATS:,}", ""),
+        ("a job's `node_count`", f"{jobs.MAX_JOB_TASKS:,}", ""),
+        ("outages from `failures`", f"{transforms._MAX_FAILURES:,}", "raise `mtbf`"),
+        ("samples from `usage`", f"{usage_generator.MAX_ROWS:,}", "raise `every`"),
+        ("nodes of a scenario", f"{scenario_loader._MAX_NODES:,}", "simulate a workload"),
+        ("`until` of a scenario", f"{scenario_loader._MAX_DAYS} days", "simulate a workload"),
+        ("heartbeats of all nodes in a scenario", f"{scenario_loader._MAX_HEARTBEATS:,}", "raise `heartbeat`"),
+        ("`times` of an event, `clients` of a load", f"{scenario_loader._MAX_REPEATS:,}", ""),
         ("managers of a scenario", f"{SCENARIO_MANAGERS}", ""),
     ]
 
@@ -77,21 +77,21 @@ def _files() -> list[_Row]:
         ("YAML nesting", f"{yaml_limits.MAX_DEPTH} levels", ""),
         ("values that YAML aliases repeat", f"{yaml_limits.MAX_REPEATED:,}", ""),
         ("nested Compose variables", f"{interpolation._MAX_DEPTH} levels", ""),
-        ("includes of a `slurm.conf`", f"{slurm_conf_text.MOST_INCLUDES:,}", ""),
-        ("nested Slurm accounts", f"{accounting.MOST_LEVELS} levels", ""),
-        ("distinct attributes in a PBS log", f"{pbs._MOST_ATTRIBUTES}", ""),
+        ("includes of a `slurm.conf`", f"{slurm_conf_text.MAX_INCLUDES:,}", ""),
+        ("nested Slurm accounts", f"{accounting.MAX_LEVELS} levels", ""),
+        ("distinct attributes in a PBS log", f"{pbs._MAX_ATTRIBUTES}", ""),
         ("GPUs of one kind per Kubernetes node", f"{resources.MAX_GPUS:,}", "further ones are ignored"),
     ]
 
 
 def _experiments() -> list[_Row]:
-    animation = f"{scene_observer.MOST_NODES:,} nodes, {scene_observer.MOST_CHANGES:,} task changes"
+    animation = f"{scene_observer.MAX_NODES:,} nodes, {scene_observer.MAX_CHANGES:,} task changes"
     return [
         ("`ab --seeds`, `--windows`", f"{SEEDS:,}", ""),
-        ("candidates times workloads of `ab`, with `--sweep`", f"{sweeps.MOST_COMBINATIONS:,}", "split the sweep"),
-        ("`sim soak --seeds`", f"{sim_arguments.MOST_SOAK_SEEDS:,}", ""),
-        ("nodes or services of `bench`", f"{bench_arguments.MOST_NODES:,}", ""),
-        ("tasks of `bench`", f"{bench_arguments.MOST_TASKS:,}", ""),
+        ("candidates times workloads of `ab`, with `--sweep`", f"{sweeps.MAX_COMBINATIONS:,}", "split the sweep"),
+        ("`sim soak --seeds`", f"{sim_arguments.MAX_SOAK_SEEDS:,}", ""),
+        ("nodes or services of `bench`", f"{bench_arguments.MAX_NODES:,}", ""),
+        ("tasks of `bench`", f"{bench_arguments.MAX_TASKS:,}", ""),
         ("playback of a run", animation, "later changes are not played; choose a period with `slice`"),
     ]
 
@@ -108,25 +108,25 @@ def _plugins() -> list[_Row]:
         ),
         ("plugin memory, on Linux", memory, "in a simulation, set `--memory-limit`"),
         ("result of a plugin call", _size(process_connection.LARGEST_MESSAGE), ""),
-        ("custom metrics per plugin", f"{measure_names.MOST_MEASURES}", ""),
-        ("distinct notes of a queue", f"{hook_calls.MOST_NOTES}", ""),
+        ("custom metrics per plugin", f"{measure_names.MAX_MEASURES}", ""),
+        ("distinct notes of a queue", f"{hook_calls.MAX_NOTES}", ""),
     ]
 
 
 def _cluster() -> list[_Row]:
     connections = ConnectionLimits()
-    replicas = f"{services.MOST_TASKS:,}, or {services.MOST_TASKS_PER_NODE:,} per node if larger"
+    replicas = f"{services.MAX_TASKS:,}, or {services.MAX_TASKS_PER_NODE:,} per node if larger"
     registrations = f"{assignments.RATE_LIMIT} in {api.format_duration(assignments.RATE_PERIOD)}"
     return [
-        ("local cluster", f"{run_arguments.MOST_WORKERS:,} workers, {run_arguments.MOST_MANAGERS} managers", ""),
+        ("local cluster", f"{run_arguments.MAX_WORKERS:,} workers, {run_arguments.MAX_MANAGERS} managers", ""),
         ("replicas of a service", replicas, ""),
-        ("placement preferences of a service", f"{api.MOST_PREFERENCES}", "of a stored service, the rest is ignored"),
+        ("placement preferences of a service", f"{api.MAX_PREFERENCES}", "of a stored service, the rest is ignored"),
         ("service name", f"{validation.SERVICE_NAME_LENGTH} characters", ""),
         ("secret or config name", f"{validation.PAYLOAD_NAME_LENGTH} characters", ""),
         ("secret", f"under {_size(validation.SECRET_SIZE)}", "use a volume"),
         ("config", f"under {_size(validation.CONFIG_SIZE)}", "use a volume"),
         ("range in `--publish`", f"{ports._RANGE_LIMIT:,} ports", "repeat the flag"),
-        ("nodes that a forecast adds", f"{what_if.MOST_NODES:,}", ""),
+        ("nodes that a forecast adds", f"{what_if.MAX_NODES:,}", ""),
         ("holders of a rebalancer pause", f"{pauses.MAX_HOLDERS}", "run `rebalance resume`"),
         ("socket path", f"{sockets.MAX_PATH_BYTES} bytes", "pass a shorter `--socket`"),
         ("gRPC or Docker API request", _size(socket_server.MAX_REQUEST_BYTES), ""),

@@ -67,9 +67,9 @@ HORIZON = 250.0
 #: Added to both sides of a scarcity, so that the last room for a task has a finite price.
 RESERVE = 2.0 * WHOLE
 #: Maximum number of shapes with one device, and with several; the rarer ones are left out.
-MOST_SHAPES = 16
+MAX_SHAPES = 16
 #: Maximum number of sets of constraints; tasks with rarer ones are left out.
-MOST_CONSTRAINTS = 64
+MAX_CONSTRAINTS = 64
 #: Maximum number of nodes whose tasks without a service are read for one plan.
 SAMPLED_NODES = 64
 #: Costs are compared with so many digits, and scores in so many steps. Then the lower id wins.
@@ -77,11 +77,11 @@ DIGITS, SCORE_STEPS = 2, 10**9
 #: Every amount of room on a device.
 GAPS = np.arange(WHOLE + 1)
 #: A share is worth at least this part of its size: one that is free in the best packing still needs CPU and memory.
-LEAST_WORTH = 0.5
+MIN_WORTH = 0.5
 #: Shapes for each doubling of a need of CPU or memory. Wide tasks fit on few nodes, so their steps are finer.
 NARROW_STEPS, WIDE_STEPS = 1, 4
 #: Width and both steps form one key of 64 bits. A need is below 2**64, so a step is below `WIDE_STEPS` * 64.
-_MOST_WIDTH, _STEP_RANGE = 1 << 20, 256
+_MAX_WIDTH, _STEP_RANGE = 1 << 20, 256
 #: Slightly more than 1, so that rounding errors do not take a task from a node that it fits exactly.
 ROUNDING_MARGIN = 1 + 1e-12
 #: Smallest divisor. It turns 0 / 0 into 0, for a node without worth and for a gap without takers.
@@ -193,7 +193,7 @@ def _to_columns(weights: Weights, constraints: Sequence[tuple[str, ...]]) -> _Ta
 
 def _merge_into_shapes(tasks: _TaskColumns, gap_worth: Floats, set_count: int) -> _ShapeColumns:
     """Return the shapes of the tasks. `gap_worth`: the worth of each amount of room on a device."""
-    worth = tasks.width * np.maximum(gap_worth[tasks.depth], tasks.depth * LEAST_WORTH)
+    worth = tasks.width * np.maximum(gap_worth[tasks.depth], tasks.depth * MIN_WORTH)
     shape = _number_shapes(tasks.cpu / worth, tasks.memory / worth, tasks.width)
     shape_count = int(shape.max()) + 1
     part = tasks.weight * worth / (tasks.weight * worth).sum()
@@ -215,7 +215,7 @@ def _number_shapes(cpu: Floats, memory: Floats, width: Ints) -> Ints:
     """Return the number of each task's shape, from its width and its needs for a thousandth of worth."""
     steps = np.where(width > 1, WIDE_STEPS, NARROW_STEPS)
     cpu_step, memory_step = ((steps * np.log2(1 + need)).astype(np.int64) for need in (cpu, memory))
-    keys = (np.minimum(width, _MOST_WIDTH) * _STEP_RANGE + cpu_step) * _STEP_RANGE + memory_step
+    keys = (np.minimum(width, _MAX_WIDTH) * _STEP_RANGE + cpu_step) * _STEP_RANGE + memory_step
     return np.unique(keys, return_inverse=True)[1]
 
 
@@ -223,9 +223,9 @@ def _choose_most_demanded(shapes: _ShapeColumns) -> tuple[Ints, Ints, Ints]:
     """Return the narrow shapes, the wide shapes and the sets of constraints that have the most demand."""
     by_shape = shapes.demand.sum(axis=0)
     return (
-        _find_largest(by_shape * ~shapes.is_wide, MOST_SHAPES),
-        _find_largest(by_shape * shapes.is_wide, MOST_SHAPES),
-        _find_largest(shapes.demand.sum(axis=1), MOST_CONSTRAINTS),
+        _find_largest(by_shape * ~shapes.is_wide, MAX_SHAPES),
+        _find_largest(by_shape * shapes.is_wide, MAX_SHAPES),
+        _find_largest(shapes.demand.sum(axis=1), MAX_CONSTRAINTS),
     )
 
 

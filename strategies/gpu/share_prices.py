@@ -18,7 +18,7 @@ from swarmlab.plugin import WHOLE, Floats, Ints
 #: about 4 %.
 LEVELS = 16
 #: Above this number of different shares, they are rounded up to hundredths of a device.
-MOST_SHARES = 100
+MAX_SHARES = 100
 #: Limit on the steps of the simplex method, for each share. The prices that it has then are used.
 STEPS = 30
 #: Prices and amounts that differ by less are equal.
@@ -30,7 +30,7 @@ def price_room(shares: Mapping[int, float]) -> Floats:
 
     The worth of some room is the highest sum of prices of shares that fit into it. That of an idle device is 1000.
     """
-    step = 1 if len(shares) <= MOST_SHARES else WHOLE // MOST_SHARES
+    step = 1 if len(shares) <= MAX_SHARES else WHOLE // MAX_SHARES
     total = sum(shares.values())
     parts: dict[int, float] = {}
     for share, weight in sorted(shares.items()):

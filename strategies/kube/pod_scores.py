@@ -30,7 +30,7 @@ from swarmlab.plugin import (
 )
 
 from . import score_plugins as kube_scores
-from .score_plugins import MIB, MOST, SpreadConstraint
+from .score_plugins import MAX_SCORE, MIB, SpreadConstraint
 
 REQUESTS, SPREAD, IMAGES = "swarmlab.kube.requests", "swarmlab.kube.spread", "swarmlab.kube.images"
 #: Label of the services whose tasks are pods.
@@ -99,7 +99,7 @@ class PodScores:
     def by_plugin(self, feasible: Flags) -> dict[str, Ints]:
         """Return {plugin: score of each node}. `feasible`: nodes with room. Plugins that skip the task are missing."""
         found = {"NodeResourcesFit": self._fit}
-        found["TaintToleration"] = MOST - kube_scores.share_of_highest(self._taints, feasible)
+        found["TaintToleration"] = MAX_SCORE - kube_scores.share_of_highest(self._taints, feasible)
         if self._preferred is not None:
             found["NodeAffinity"] = kube_scores.share_of_highest(self._preferred, feasible)
         if self._attraction is not None:

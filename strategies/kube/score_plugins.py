@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from swarmlab.plugin import Counts, Flags, Floats, Ints
 
 #: Highest score.
-MOST = 100
+MAX_SCORE = 100
 MIB = 2**20
 #: Images below the first size score 0. Above the second one, for each container, they score 100.
 IMAGE_SIZES = 23 * MIB, 1000 * MIB
@@ -25,7 +25,7 @@ IMAGE_SIZES = 23 * MIB, 1000 * MIB
 
 def least_allocated(requested: Ints, allocatable: Ints) -> Ints:
     """Return the mean free share of the resources that a node has. The arguments have a row for each resource."""
-    scores = np.maximum(allocatable - requested, 0) * MOST // np.maximum(allocatable, 1)
+    scores = np.maximum(allocatable - requested, 0) * MAX_SCORE // np.maximum(allocatable, 1)
     return _mean(scores, allocatable > 0)
 
 
@@ -41,7 +41,7 @@ def requested_to_capacity_ratio(requested: Ints, allocatable: Ints, shape: Ints)
 
 
 def _shares(requested: Ints, allocatable: Ints) -> Ints:
-    shares: Ints = np.minimum(requested, allocatable) * MOST // np.maximum(allocatable, 1)
+    shares: Ints = np.minimum(requested, allocatable) * MAX_SCORE // np.maximum(allocatable, 1)
     return shares
 
 
@@ -53,7 +53,7 @@ def _mean(scores: Ints, counted: Flags) -> Ints:
 
 def interpolate(points: Sequence[tuple[int, int]]) -> Ints:
     """Return a score for each percentage from 0 to 100: straight lines between `points`, constant outside."""
-    scores = np.zeros(MOST + 1, np.int64)
+    scores = np.zeros(MAX_SCORE + 1, np.int64)
     scores[: points[0][0]] = points[0][1]
     scores[points[-1][0] :] = points[-1][1]
     for (start, low), (end, high) in pairwise(points):
@@ -67,25 +67,25 @@ def balance(requested: Ints, allocatable: Ints) -> Ints:
     """Return how close the requested shares of two resources are: 100 if equal, 50 for 0 % and 100 %."""
     shares = np.minimum(requested / np.maximum(allocatable, 1), 1.0)
     deviation = np.where((allocatable > 0).all(axis=0), np.abs(shares[0] - shares[1]) / 2, 0.0)
-    return _truncate((1 - deviation) * MOST)
+    return _truncate((1 - deviation) * MAX_SCORE)
 
 
 def balance_change(before: Ints, after: Ints) -> Ints:
     """Return the score for a change of `balance`: 75 if it stays, 100 for the best change."""
-    return MOST // 2 + (MOST // 2 + after - before) // 2
+    return MAX_SCORE // 2 + (MAX_SCORE // 2 + after - before) // 2
 
 
 def share_of_highest(counts: Ints | Floats, feasible: Flags) -> Ints:
     """Return 0 for the count 0, and 100 for the highest count of a feasible node."""
     highest = counts[feasible].max()
-    return _truncate(MOST * counts // (highest or 1))
+    return _truncate(MAX_SCORE * counts // (highest or 1))
 
 
 def share_of_range(values: Floats, feasible: Flags) -> Ints:
     """Return 0 for the lowest value of a feasible node, and 100 for the highest; 0 for all if they are equal."""
     low, high = values[feasible].min(), values[feasible].max()
     # The quotient comes first: 29 of 50 gives 57, not 58.
-    return _truncate(MOST * ((values - low) / ((high - low) or 1.0)))
+    return _truncate(MAX_SCORE * ((values - low) / ((high - low) or 1.0)))
 
 
 class SpreadConstraint(NamedTuple):
@@ -128,7 +128,7 @@ def topology_spread(
         sums += np.where(labelled, matching * weight + (max_skew - 1), 0.0)
     raw = _round(sums)
     low, high = int(raw[feasible].min()), int(raw[feasible].max())
-    scores = MOST * (high + low - raw) // high if high else np.full(len(tasks), MOST)
+    scores = MAX_SCORE * (high + low - raw) // high if high else np.full(len(tasks), MAX_SCORE)
     return np.where(feasible, scores, 0)
 
 
@@ -138,7 +138,7 @@ def image_locality(sizes: Sequence[Ints], containers: int) -> Ints:
     for size in sizes:
         there += _truncate(size * (np.count_nonzero(size) / len(size)))
     low, high = IMAGE_SIZES[0], IMAGE_SIZES[1] * containers
-    return MOST * (np.clip(there, low, high) - low) // (high - low)
+    return MAX_SCORE * (np.clip(there, low, high) - low) // (high - low)
 
 
 def _round(values: Floats) -> Ints:

@@ -41,7 +41,7 @@ WEIGHTS = {
     "ImageLocality": 1,
 }
 #: Highest total.
-HIGHEST = kube_scores.MOST * sum(WEIGHTS.values())
+HIGHEST = kube_scores.MAX_SCORE * sum(WEIGHTS.values())
 #: First version of Kubernetes that scores the change of the balance.
 BALANCE_CHANGE = (1, 36)
 #: Version if neither the parameter nor a node gives one.

@@ -21,7 +21,7 @@ from .label_spread import LabelSpread
 from .objectives import COST, UNEVENNESS, BatchObjective
 
 #: Most numbers of tasks in one call of the hook.
-MOST_COUNTS = 250_000
+MAX_COUNTS = 250_000
 _OBJECTIVE = SearchProblem.OBJECTIVE
 _LEVEL = _OBJECTIVE + 1
 
@@ -107,7 +107,7 @@ class SearchGoals:
         totals = held.sum(axis=0)
         for among in self._members.values():
             totals[among[0]] += sum(problem.groups[at].count for at in among)
-        size = max(1, MOST_COUNTS // held.shape[1])
+        size = max(1, MAX_COUNTS // held.shape[1])
         alone = [at for at, group in enumerate(problem.groups) if not group.service]
         standalone = now.standalone
         if alone:

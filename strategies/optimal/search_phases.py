@@ -10,7 +10,7 @@ from .objectives import COST
 from .proofs import count_needed
 
 #: Larger problems are not searched: their matrices would take a gigabyte. The unit is a pair of a group and a node.
-MOST_PAIRS = 25_000_000
+MAX_PAIRS = 25_000_000
 #: Nodes in a row that cannot be emptied before the search stops trying. With rules, more are tried.
 FAILURES = 3
 #: Batches up to this size are annealed so often, for so many steps each.

@@ -44,7 +44,7 @@ WARM, NEARLY_FULL = 0.7, 0.9
 #: Weights beyond the slack, above `WARM`, and above `NEARLY_FULL`. With equal ones, spreading could keep an overload.
 HOT_WEIGHT, WARM_WEIGHT, FULL_WEIGHT = 0.5, 0.5, 100.0
 #: What arrives on a node counts a quarter more, up to 3 % of the node, so that noise moves nothing back.
-CAUTION, MOST_CAUTION = 0.25, 0.03
+CAUTION, MAX_CAUTION = 0.25, 0.03
 #: Least fair share of a resource. Without it, tiny differences in an idle cluster would make nodes cold.
 QUIET = 0.1
 #: A refilled node below the first part of its fair usage should get the second. Otherwise it may get only idle tasks.
@@ -201,7 +201,7 @@ class MeasuredLoad(NodeLoadModel):
             each.take(nodes, axis=1) for each in (self._total, self._start, self._idle, self._fair)
         )
         fill = ((amounts - idle) / fair).max(axis=0)
-        shares = amounts[:2] / total + (CAUTION * (amounts[:2] - start) / total).clip(0, MOST_CAUTION)
+        shares = amounts[:2] / total + (CAUTION * (amounts[:2] - start) / total).clip(0, MAX_CAUTION)
         hot = measure_heat(shares, self._targets.take(nodes, axis=1), self._slack)
         found: Floats = np.maximum(1 - self._slack - fill, 0) ** 2 + hot + within * np.minimum(fill, 5) ** 2
         return found * self.usable[nodes]

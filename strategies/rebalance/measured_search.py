@@ -27,7 +27,7 @@ from .measured_load import MeasuredLoad
 #: Tasks within this factor, or this share of the smallest node, form a group. Single tasks would make the search slow.
 RATIO, TINY = 1.05, 0.001
 #: The factor grows until there are at most so many pairs of a group and a node. More would take too much memory.
-MOST_PAIRS = 2_000_000
+MAX_PAIRS = 2_000_000
 
 
 class _UsageGroup(NamedTuple):
@@ -50,7 +50,7 @@ class MeasuredSearch(BalanceSearch):
         #: The nodes that tasks may leave, and whether they are the overloaded ones.
         self._is_giving, self._ends_overload = branch.nodes.ready, False
         ratio = RATIO
-        while len(groups := [*self._divide(ratio)]) * len(branch.nodes) > MOST_PAIRS and ratio < 1 / TINY:
+        while len(groups := [*self._divide(ratio)]) * len(branch.nodes) > MAX_PAIRS and ratio < 1 / TINY:
             ratio **= 4
         self._groups = groups
 

@@ -20,9 +20,9 @@ NOTHING = 1e-9
 #: A lighter node is worth this part of a move's price. Without it, all nodes within the slack would tie.
 TIE_DIVISOR = 100
 #: Least scale of the resources other than memory. Without it, a few small reservations would outweigh memory.
-LEAST_SCALE = 0.5
+MIN_SCALE = 0.5
 #: Least scale of memory, as a part of the highest target. Without it, a target of 0 would divide by zero.
-LEAST_MEMORY_SCALE = 0.005
+MIN_MEMORY_SCALE = 0.005
 #: No load moves to a node with so many times the target of its own. Otherwise it would join a database's full node.
 CLEARLY_FULLER = 1.25
 #: Leveling fills a small node at most so far above the cluster's share. Equal task counts would fill it completely.
@@ -154,8 +154,8 @@ class ReservedLoad(NodeLoadModel):
 
 def find_scales(shares: Floats, levels: Floats) -> Floats:
     """Return what the distances from these `NodeTargets` are divided by."""
-    scales = np.tile(levels.max(axis=0, initial=LEAST_SCALE), (len(levels), 1))
-    scales[0] = np.maximum(levels[0], LEAST_MEMORY_SCALE * shares[0].max(initial=1e-16))
+    scales = np.tile(levels.max(axis=0, initial=MIN_SCALE), (len(levels), 1))
+    scales[0] = np.maximum(levels[0], MIN_MEMORY_SCALE * shares[0].max(initial=1e-16))
     return scales
 
 

@@ -9,7 +9,7 @@ from swarmlab.plugin import Flags, NodeTable, Refusals
 #: {unit of refusals: (divisor, unit in messages)}
 UNITS = {"nano-CPUs": (10**9, "CPUs"), "bytes": (2**20, "MiB")}
 #: Names that a reason lists, so that it stays one line in a large cluster.
-MOST_NAMES = 3
+MAX_NAMES = 3
 
 
 def shortage(refusal: Refusals, among: Flags, nodes: NodeTable) -> str:
@@ -32,7 +32,7 @@ def format_count(count: int, noun: str) -> str:
 
 
 def format_names(names: Iterable[str]) -> str:
-    """Return at most `MOST_NAMES` names, and the number of the others."""
+    """Return at most `MAX_NAMES` names, and the number of the others."""
     every = list(names)
-    more = len(every) - MOST_NAMES
-    return ", ".join(every[:MOST_NAMES]) + (f" and {more} more" if more > 0 else "")
+    more = len(every) - MAX_NAMES
+    return ", ".join(every[:MAX_NAMES]) + (f" and {more} more" if more > 0 else "")

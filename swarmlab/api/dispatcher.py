@@ -14,7 +14,7 @@ NO_CONTACT = "no contact since a manager became leader"
 #: Time between two measurements of the tasks of a worker.
 USAGE_PERIOD = Duration(10 * SECOND)
 #: Largest usage: a million CPUs, or about a petabyte. Sums of such amounts are exact as floats.
-MOST_USAGE = 10**15
+MAX_USAGE = 10**15
 #: In place of the CPU or the memory of a sample, if only the other one is known.
 UNMEASURED = -1
 

@@ -73,7 +73,7 @@ class PlacementPreference(Value, frozen=True):
 
 
 #: Most placement preferences of a service. Each is a level of a tree that every decision for the service descends.
-MOST_PREFERENCES = 32
+MAX_PREFERENCES = 32
 
 
 class Placement(Value, frozen=True, kw_only=True):
@@ -91,4 +91,4 @@ class Placement(Value, frozen=True, kw_only=True):
 
 def spread_descriptors(placement: Placement) -> tuple[str, ...]:
     """Return the descriptors of the preferences that count. A stock Swarm or an earlier release may store more."""
-    return tuple(each.spread.spread_descriptor for each in placement.preferences[:MOST_PREFERENCES] if each.spread)
+    return tuple(each.spread.spread_descriptor for each in placement.preferences[:MAX_PREFERENCES] if each.spread)

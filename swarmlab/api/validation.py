@@ -32,7 +32,7 @@ from swarmlab.api.enums import (
 from swarmlab.api.errors import InvalidSpec, Unsupported
 from swarmlab.api.networks import NetworkAttachmentConfig, PortConfig
 from swarmlab.api.quantities import MAX_INT64, format_cpus, format_duration
-from swarmlab.api.resources import MOST_PREFERENCES, GenericResource, Placement, ResourceRequirements
+from swarmlab.api.resources import MAX_PREFERENCES, GenericResource, Placement, ResourceRequirements
 from swarmlab.api.specs import (
     ClusterSpec,
     ConfigSpec,
@@ -178,9 +178,9 @@ def _check_preference_count(spec: ServiceSpec, stored: ServiceSpec | None) -> No
     """Check the limit of preferences. A service that was stored with more may keep them, but gets no further ones."""
     count = len((spec.task.placement or Placement()).preferences)
     before = 0 if stored is None else len((stored.task.placement or Placement()).preferences)
-    if count > max(MOST_PREFERENCES, before):
+    if count > max(MAX_PREFERENCES, before):
         way_out = "" if stored is None else "; remove others with --placement-pref-rm"
-        raise_invalid("task.placement.preferences", f"{count} preferences", f"at most {MOST_PREFERENCES}{way_out}")
+        raise_invalid("task.placement.preferences", f"{count} preferences", f"at most {MAX_PREFERENCES}{way_out}")
 
 
 def check_task_spec(spec: TaskSpec) -> None:

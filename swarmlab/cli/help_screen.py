@@ -10,7 +10,7 @@ from typing import NamedTuple
 from swarmlab.cli.output.table import on_terminal
 
 #: A command with more flags shows them in groups.
-MOST_UNGROUPED = 16
+MAX_UNGROUPED = 16
 #: Column at which the description of a flag begins.
 _COLUMN = 28
 
@@ -67,7 +67,7 @@ def group_rows(command: str, actions: Sequence[argparse.Action]) -> dict[str, li
     """Return {title: rows} for the arguments and flags of a command, without --help and hidden flags."""
     rows = [_to_row(action) for action in actions if action.help is not argparse.SUPPRESS and action.dest != "help"]
     patterns: dict[str, str] = {}
-    if sum(bool(row.flag) for row in rows) > MOST_UNGROUPED:
+    if sum(bool(row.flag) for row in rows) > MAX_UNGROUPED:
         patterns = next((groups for commands, groups in _GROUPS.items() if re.fullmatch(commands, command)), {})
     rest = "other flags" if patterns else "flags"
     groups: dict[str, list[HelpRow]] = {title: [] for title in ("arguments", *patterns, rest)}

@@ -157,13 +157,13 @@ class Parser(argparse.ArgumentParser):
     def _advise(self, word: str) -> str:
         """Return the hint for a flag or an `<argument>`; without one, what the command accepts."""
         from swarmlab.cli.help_examples import format_examples
-        from swarmlab.cli.help_screen import MOST_UNGROUPED
+        from swarmlab.cli.help_screen import MAX_UNGROUPED
         from swarmlab.cli.hints import suggest_usage
 
         if hint := suggest_usage(self.command, word, self.flags()):
             return hint
         flags = [flag for flag in self.flags() if flag.startswith("--") and flag != "--help"]
-        listed = f"flags: {', '.join(flags)}" if word.startswith("-") and 0 < len(flags) <= MOST_UNGROUPED else ""
+        listed = f"flags: {', '.join(flags)}" if word.startswith("-") and 0 < len(flags) <= MAX_UNGROUPED else ""
         lines = self.format_usage().rstrip(), listed, format_examples(self.command, 1)
         return "".join(f"\n{line}" for line in lines if line)
 

@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 #: Up to so many values are read as a list.
-MOST_LISTED = 40
+MAX_LISTED = 40
 
 
 def has_room(capacity: NDArray[np.int64 | np.bool_]) -> bool:
@@ -16,19 +16,19 @@ def has_room(capacity: NDArray[np.int64 | np.bool_]) -> bool:
 
 def add_up(column: NDArray[np.int64 | np.int32]) -> int:
     """Return the sum."""
-    total: int = sum(column.tolist()) if len(column) <= MOST_LISTED else int(np.add.reduce(column))
+    total: int = sum(column.tolist()) if len(column) <= MAX_LISTED else int(np.add.reduce(column))
     return total
 
 
 def find_least(column: NDArray[np.int64]) -> int:
     """Return the minimum; 0 without nodes."""
-    least: int = min(column.tolist() or [0]) if len(column) <= MOST_LISTED else column.item(column.argmin())
+    least: int = min(column.tolist() or [0]) if len(column) <= MAX_LISTED else column.item(column.argmin())
     return least
 
 
 def find_range(column: NDArray[np.float64]) -> tuple[float, float]:
     """Return the minimum and the maximum: both NaN if any value is, and 0 without nodes."""
-    if len(column) <= MOST_LISTED:
+    if len(column) <= MAX_LISTED:
         values = column.tolist() or [0.0]
         if not math.isnan(sum(values)):
             return min(values), max(values)

@@ -58,7 +58,7 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
     if count == 1 and (node := first_node(capacity, (height, *columns))) is not None:
         counts[node] = 1
         return counts
-    if len(capacity) <= MOST_SORTED and add_up(capacity) <= count:  # A backlog takes all room.
+    if len(capacity) <= MAX_SORTED and add_up(capacity) <= count:  # A backlog takes all room.
         return capacity.astype(np.int64)
     with_room = capacity > 0
     bottom = with_room & (height == height[height.argmin()])
@@ -95,7 +95,7 @@ def first_nodes(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...], count:
 
 
 #: Up to so many nodes, it is faster to sort all than to search for the first.
-MOST_SORTED = 40
+MAX_SORTED = 40
 
 
 def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int | None:
@@ -105,7 +105,7 @@ def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int 
     """
     if not len(capacity):
         return None
-    if len(capacity) <= MOST_SORTED:
+    if len(capacity) <= MAX_SORTED:
         for node in np.lexsort(keys[::-1]).tolist():
             if capacity.item(node) > 0:
                 return int(node)

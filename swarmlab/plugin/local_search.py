@@ -27,13 +27,13 @@ from swarmlab.plugin.tied_tasks import TiedTasks
 #: So many candidates take as long as the fixed part of a step.
 STEP = 1500
 #: Fewest and most candidates of a sample.
-FEWEST, MOST = 2000, 30_000
+MIN_SAMPLE, MAX_SAMPLE = 2000, 30_000
 #: A descent ends after so many samples in a row without a gain.
 IDLE = 6
 #: So many sets of tied tasks are compared at a time, and a descent ends after `IDLE` such turns without a gain.
 SETS = 100
 #: Most numbers in all placements together for which `try_all` lists them.
-MOST_LISTED = 1_500_000
+MAX_LISTED = 1_500_000
 #: Weight of the tiers above the objective in the price of a swap: at least, and in costs of the costliest node.
 _ABOVE, _ABOVE_NODES = 1e12, 1e6
 
@@ -150,7 +150,7 @@ class LocalSearch:
         for _ in range(IDLE):
             gaining = []
             turn = islice(sets, SETS if self.steps > 0 else 0)
-            for batch in batched(turn, 1 + MOST // len(state.nodes), strict=False):
+            for batch in batched(turn, 1 + MAX_SAMPLE // len(state.nodes), strict=False):
                 sums = state.price_sets(batch)
                 for at, cells in enumerate(batch):
                     price, _ = choose_node(cells, sums[:, :, at])
@@ -182,10 +182,10 @@ class LocalSearch:
         is_running, is_large = state.problem.home is not None, len(state.nodes) > self.LARGE
         while idle < IDLE and self.steps > 0:
             rng = Random((int(state.cells.sum()) * IDLE + idle << 32) + self._seed)
-            size = min(MOST, max(FEWEST, 2 * len(state.nodes)) * (1 + idle))
+            size = min(MAX_SAMPLE, max(MIN_SAMPLE, 2 * len(state.nodes)) * (1 + idle))
             # A swap restarts two running tasks, so moves come first.
             only_moves = is_running and idle in (0, 2)
-            listed = self._list_swaps(state.nodes, MOST if idle else size, only_moves)
+            listed = self._list_swaps(state.nodes, MAX_SAMPLE if idle else size, only_moves)
             if heights and self._is_even_enough():
                 break
             if listed is None and heights and not idle:
@@ -223,9 +223,9 @@ class LocalSearch:
     def anneal(self, steps: float) -> Iterator[None]:
         """Make random swaps for so many steps, also with losses, which get smaller (Kirkpatrick et al., 1983)."""
         state, rng, end = self.state, self._rng, self.steps - steps
-        prices = self._price(self._sample_swaps(*self._draw_nodes(FEWEST, rng), rng))[1]
+        prices = self._price(self._sample_swaps(*self._draw_nodes(MIN_SAMPLE, rng), rng))[1]
         changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < self._above / 2)])
-        size, total = min(FEWEST, max(16, 3 * len(state.nodes))), 0.0
+        size, total = min(MIN_SAMPLE, max(16, 3 * len(state.nodes))), 0.0
         best, heat = state.cells, float(changes.mean()) if len(changes) else 0.0
         while self.steps > end and heat:
             swaps, prices, costs = self._price(self._sample_neighbours(size))
@@ -249,7 +249,7 @@ class LocalSearch:
         places, numbers = nodes + bool((state.placed[:-1] < state.wanted).any()), nodes * state.none
         for count in state.wanted.tolist():
             numbers *= math.comb(count + places - 1, count)
-            if numbers > min(MOST_LISTED, self.steps * 4 * STEP):
+            if numbers > min(MAX_LISTED, self.steps * 4 * STEP):
                 return False
         found = np.zeros((1, nodes, 0), np.int32)
         for group, count in enumerate(state.wanted.tolist()):
@@ -395,7 +395,7 @@ class LocalSearch:
             least, idle = (now, 0) if now < 0.95 * least else (least, idle + 1)
             if idle > patience or self.steps <= 0:
                 return False
-            size = min(MOST, max(FEWEST, 100 * len(full)))
+            size = min(MAX_SAMPLE, max(MIN_SAMPLE, 100 * len(full)))
             swaps = self._list_swaps(full, size) or self._sample_swaps(
                 _draw(full, size, rng), _draw(others, size, rng), rng
             )
@@ -452,11 +452,11 @@ class LocalSearch:
         if (takes_part := (state.sizes[order] > 1) | (heights[order] <= 0)).any():
             order = order[takes_part]  # A full node may have nothing to give.
         count = max(1, len(order) // 6)
-        size = max(FEWEST, 12 * count)
+        size = max(MIN_SAMPLE, 12 * count)
         pairs = np.arange(size) % count
         sources, targets = order[-1 - pairs], order[(pairs + _draw(np.arange(3), size, rng)) % count]
         if 0 < len(costly := (state.node_costs() > state.problem.price).nonzero()[0]) < count:
-            own = costly.repeat(max(12, FEWEST // 2 // len(costly)))
+            own = costly.repeat(max(12, MIN_SAMPLE // 2 // len(costly)))
             ranks, is_full = _draw(np.arange(1 + len(order) // 2), len(own), rng), heights[own] > 0
             sources, targets = np.where(is_full, own, order[-1 - ranks]), np.where(is_full, order[ranks], own)
         return self._sample_swaps(sources, targets, rng, only_moves=True)

@@ -16,7 +16,7 @@ from swarmlab.plugin.groups import Group
 #: A "remark" is no name, but a whole note.
 NameKind = Literal["service", "service label", "kind of task", "node", "node label", "resource", "remark"]
 #: Most names that are recorded for one plugin.
-MOST_NAMES = 200
+MAX_NAMES = 200
 #: The names that the running plugin has used.
 USED_NAMES: ContextVar[set[tuple[NameKind, str]] | None] = ContextVar("used names", default=None)
 
@@ -24,13 +24,13 @@ USED_NAMES: ContextVar[set[tuple[NameKind, str]] | None] = ContextVar("used name
 def record_name(kind: NameKind, name: object) -> None:
     """Record that the running plugin has used this name."""
     used = USED_NAMES.get()
-    if used is not None and type(name) is str and name and len(used) < MOST_NAMES:
+    if used is not None and type(name) is str and name and len(used) < MAX_NAMES:
         used.add((kind, name[:100]))
 
 
 def record_remark(text: str) -> None:
     """Record a note about the running plugin."""
-    if (used := USED_NAMES.get()) is not None and len(used) < MOST_NAMES:
+    if (used := USED_NAMES.get()) is not None and len(used) < MAX_NAMES:
         used.add(("remark", text))
 
 

@@ -19,7 +19,7 @@ from swarmlab.plugin.groups import Group
 from swarmlab.plugin.objects import TaskView
 
 #: Most templates that are cached in decoded form.
-MOST_TEMPLATES = 20_000
+MAX_TEMPLATES = 20_000
 
 
 def to_template(task: TaskView) -> str:
@@ -39,7 +39,7 @@ def to_template(task: TaskView) -> str:
     return msgspec.json.encode(template, order="deterministic", enc_hook=dict).decode()
 
 
-@lru_cache(MOST_TEMPLATES)
+@lru_cache(MAX_TEMPLATES)
 def decode_template(template: str) -> TaskView:
     """Return the task of a template."""
     return msgspec.json.decode(template, type=TaskView)

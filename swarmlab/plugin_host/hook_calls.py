@@ -80,7 +80,7 @@ from swarmlab.plugin_host.notes.slow_hooks import TIMED_HOOKS, SlowHooks
 from swarmlab.plugin_host.queues.job_placer import JobPlacer, TurnUpdate
 
 #: Most notes of a queue, and most characters of one.
-MOST_NOTES, LONGEST_NOTE = 100, 2000
+MAX_NOTES, LONGEST_NOTE = 100, 2000
 #: A timed filter is called again after a twentieth of the wait so far, between these times.
 FIRST_RETRY, LAST_RETRY = 5 * api.SECOND, 24 * api.HOUR
 #: In `missing_hooks`: the leader had no copy of the plugin, or another one; or its code was not loaded.
@@ -306,8 +306,8 @@ class HookCalls:
         """Store a note of the queue, once and as one line. Raises InvalidResult if there are too many."""
         line = "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_NOTE])
         if line not in self.notes:
-            if len(self.notes) == MOST_NOTES:
-                raise InvalidResult(f"gives {MOST_NOTES + 1} different notes, wanted: at most {MOST_NOTES}")
+            if len(self.notes) == MAX_NOTES:
+                raise InvalidResult(f"gives {MAX_NOTES + 1} different notes, wanted: at most {MAX_NOTES}")
             self.notes.append(line)
             if is_unmodelled:
                 self.unmodelled.append(line)

@@ -71,7 +71,7 @@ from swarmlab.plugin_host.notes.scale_down_notes import warn_of_movers
 from swarmlab.plugin_host.placement.stepwise import StepwisePlanner
 from swarmlab.plugin_host.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
 from swarmlab.plugin_host.queues.job_placer import RunFacts
-from swarmlab.plugin_host.queues.queue_runner import MOST_QUICK_TURNS
+from swarmlab.plugin_host.queues.queue_runner import MAX_QUICK_TURNS
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 from swarmlab.plugin_host.usage_history import UsageHistory
 
@@ -485,8 +485,8 @@ class Host(HookCalls):
     def _keep_retry(self, at: float, now: api.Instant) -> None:
         """Store a plan's request for a round. Raises InvalidResult if time nearly stands."""
         self._quick_retries = self._quick_retries + 1 if at - now < api.MILLISECOND else 0
-        if self._quick_retries > MOST_QUICK_TURNS:
-            raise InvalidResult(f"retry_at was less than 1 ms ahead {MOST_QUICK_TURNS:,} times; it is nanoseconds")
+        if self._quick_retries > MAX_QUICK_TURNS:
+            raise InvalidResult(f"retry_at was less than 1 ms ahead {MAX_QUICK_TURNS:,} times; it is nanoseconds")
         self._request_round(at)
 
     def think(self, groups: Sequence[Group], view: ClusterView, called: set[Strategy] | None = None) -> DeferredGroups:

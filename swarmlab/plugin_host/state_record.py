@@ -32,7 +32,7 @@ import numpy as np
 from swarmlab.plugin_host.discovery.loading import SHIPPED
 
 #: Most values in the record of one strategy or plugin. That takes a fraction of a second.
-MOST_VALUES = 200_000
+MAX_VALUES = 200_000
 #: Bytes of an array that count as one value, and the values of a `Random`.
 _ARRAY_BYTES, _RANDOM_VALUES = 1000, 625
 #: Packages whose classes may be the bases of a recorded object.
@@ -75,12 +75,12 @@ class ReplayingIterator:
 class StateRecord:
     """The contents of all that the attributes and the code of `owner` lead to, the nearest first.
 
-    A container that would exceed `MOST_VALUES` is left out, with all that it holds.
+    A container that would exceed `MAX_VALUES` is left out, with all that it holds.
     """
 
     def __init__(self, owner: object, thread_globals: dict[int, set[str]] | None = None) -> None:
         self._owner = owner
-        self._room = MOST_VALUES
+        self._room = MAX_VALUES
         self._undo: list[Callable[[], object]] = []
         #: These follow the others, since the hash of a key may depend on its attributes.
         self._refills: list[Callable[[], object]] = []

@@ -6,7 +6,7 @@ from swarmlab.settings.setting import ServiceSetting, SettingType
 
 _MILLISECOND = 1_000_000
 #: Smallest reservations and limits of SwarmKit: a thousandth of a CPU, and 4 MiB.
-_LEAST_CPUS, _LEAST_MEMORY = 1_000_000, 4 * 1024 * 1024
+_MIN_CPUS, _MIN_MEMORY = 1_000_000, 4 * 1024 * 1024
 _FILE = "(NAME, or source=NAME,target=FILE,uid=0,gid=0,mode=0444)"
 
 #: What `service create` takes as arguments.
@@ -386,7 +386,7 @@ _RESOURCES = (
         help="CPU limit, such as 0.5; 0: no limit",
         default="0",
         key="deploy.resources.limits.cpus, cpus",
-        least=_LEAST_CPUS,
+        least=_MIN_CPUS,
         container_only="the CPU limit",
     ),
     ServiceSetting(
@@ -397,7 +397,7 @@ _RESOURCES = (
         help="memory limit, such as 512m or 1g; 0: no limit",
         default="0",
         key="deploy.resources.limits.memory, mem_limit",
-        least=_LEAST_MEMORY,
+        least=_MIN_MEMORY,
     ),
     ServiceSetting(
         field="task.resources.swap_bytes",
@@ -436,7 +436,7 @@ _RESOURCES = (
         help="CPUs to reserve for each task on its node",
         default="0",
         key="deploy.resources.reservations.cpus",
-        least=_LEAST_CPUS,
+        least=_MIN_CPUS,
     ),
     ServiceSetting(
         field="task.resources.reservations.memory_bytes",
@@ -446,7 +446,7 @@ _RESOURCES = (
         help="memory to reserve for each task on its node, such as 512m",
         default="0",
         key="deploy.resources.reservations.memory, mem_reservation",
-        least=_LEAST_MEMORY,
+        least=_MIN_MEMORY,
     ),
     ServiceSetting(
         field="task.container.capability_add",

@@ -15,7 +15,7 @@ from swarmlab.testing.desk import SchedulerHarness
 #: Ended tasks of a service with run times.
 ENDED = 30
 #: Cases with more CPUs than this test for overflows.
-_MOST_REAL_CPUS = 1_000_000
+_MAX_REAL_CPUS = 1_000_000
 
 
 class Machine(api.Value, frozen=True, kw_only=True):
@@ -29,7 +29,7 @@ class Machine(api.Value, frozen=True, kw_only=True):
 
     def __str__(self) -> str:
         size = f"{self.cpus:,} CPUs, {self.memory_mib} MiB"
-        if self.cpus > _MOST_REAL_CPUS:
+        if self.cpus > _MAX_REAL_CPUS:
             size = f"{self.cpus:,} CPUs, {self.memory_mib:,} MiB (huge on purpose: sums and products overflow int64)"
         words = [f"{size}, zone {self.zone}"]
         words += [f"{self.gpus} gpus"] if self.gpus else []
@@ -68,7 +68,7 @@ class ServiceCase(api.Value, frozen=True, kw_only=True):
         words = [f"{self.count} to place"]
         words += [f"{', '.join(map(str, self.running))} running on the nodes"] if any(self.running) else []
         words += [
-            f"{amount:,} {what}" if amount > _MOST_REAL_CPUS else f"{amount} {what}"
+            f"{amount:,} {what}" if amount > _MAX_REAL_CPUS else f"{amount} {what}"
             for what, amount in asks.items()
             if amount
         ]

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from swarmlab.laboratory.experiment.runs import Run
 
 #: Most nodes that one answer names.
-MOST_NAMED = 50
+MAX_NAMED = 50
 #: Three equal nodes, a service with one running task, and a new service.
 SMALL = Case((Machine(),) * 3, (ServiceCase(count=2, running=(1,), cpus=1), ServiceCase(count=1, memory_mib=512)))
 #: For plugins that move tasks: also a service whose tasks are all on the first node.
@@ -127,7 +127,7 @@ def draw_variation(run: Run, catalog: Catalog | None) -> tuple[SampledCase, Host
 def _to_named_call(hook: str, plugin: str, arguments: Mapping[str, Any], answer: object) -> HookCall:
     group, view = arguments.get("group"), cast("Any", arguments.get("view"))
     if "tasks" in arguments and isinstance(answer, Scores):
-        tasks = map(view.snapshot.task, arguments["tasks"][:MOST_NAMED])
+        tasks = map(view.snapshot.task, arguments["tasks"][:MAX_NAMED])
         text = " ".join(f"{slot_name(task)}={value:.6g}" for task, value in zip(tasks, answer.values, strict=False))
     else:
         text = _name_answer(answer, view, arguments.get("groups", ())) if view is not None else summarize_answer(answer)
@@ -140,8 +140,8 @@ def _name_answer(answer: object, view: SchedulerView, groups: Sequence[Group]) -
 
     def by_node(values: Mapping[int, str]) -> str:
         words = [f"{names[at]}{values[at]}" for at in sorted(values, key=lambda at: api.natural_sort_key(names[at]))]
-        more = f" and {len(words) - MOST_NAMED:,} more" if len(words) > MOST_NAMED else ""
-        return " ".join(words[:MOST_NAMED]) + more
+        more = f" and {len(words) - MAX_NAMED:,} more" if len(words) > MAX_NAMED else ""
+        return " ".join(words[:MAX_NAMED]) + more
 
     if isinstance(answer, Scores):
         values = {at: f"={answer.values[at]:.6g}" for at in view.nodes.ready.nonzero()[0].tolist()}

@@ -19,7 +19,7 @@ from swarmlab.testing.cases import Case
 from swarmlab.testing.desk import SchedulerHarness
 
 #: A cluster with more nodes or services is described without its placement.
-_MOST_LISTED = 8
+_MAX_LISTED = 8
 
 
 @dataclass(frozen=True, eq=False)
@@ -40,7 +40,7 @@ class SampledCase:
 
     def __str__(self) -> str:
         story = ", then ".join(self.story)
-        if max(self.snapshot.count(api.Node), self.snapshot.count(api.Service)) > _MOST_LISTED:
+        if max(self.snapshot.count(api.Node), self.snapshot.count(api.Service)) > _MAX_LISTED:
             return story
         nodes = sorted(self.snapshot.nodes(), key=lambda node: api.natural_sort_key(api.node_name(node)))
         running = [task for task in self.snapshot.tasks() if task.status.state is api.TaskState.RUNNING]

@@ -23,12 +23,12 @@ from swarmlab.scheduling.moves import MOVE_FROM
 from swarmlab.scheduling.rebalancer.guards.proposer_rules import ProposerRules
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 from swarmlab.testing.sampled_case import SampledCase
-from swarmlab.testing.variations import MOST_PENDING, SETTLE
+from swarmlab.testing.variations import MAX_PENDING, SETTLE
 
 #: States that are kept of each kind: placements, plans with moves, and plans without any.
 STATES = 4
 #: Of a larger cluster, the checks get a part. Each check decides about each variation several times.
-MOST_NODES, MOST_RUNNING = 30, 200
+MAX_NODES, MAX_RUNNING = 30, 200
 
 
 class SampledRun(NamedTuple):
@@ -197,18 +197,18 @@ def _cut(case: SampledCase, first: Collection[api.NodeId], rng: random.Random) -
     nodes = rng.sample(view.nodes(), view.count(api.Node))
     nodes.sort(key=lambda node: node.id not in first)
     actions: list[api.Action] = []
-    room, count = MOST_RUNNING, 0
+    room, count = MAX_RUNNING, 0
     for node in nodes:
         tasks = view.tasks_on(node.id)
         # Two nodes are needed for any choice, however many tasks they have.
-        if count < 2 or (count < MOST_NODES and len(tasks) <= room):
+        if count < 2 or (count < MAX_NODES and len(tasks) <= room):
             count, room = count + 1, room - len(tasks)
-            actions += [api.Delete(api.Task, task.id) for task in tasks[MOST_RUNNING:]]
+            actions += [api.Delete(api.Task, task.id) for task in tasks[MAX_RUNNING:]]
         else:
             actions += [*(api.Delete(api.Task, task.id) for task in tasks), api.Delete(api.Node, node.id)]
     oddity = "only a part of its nodes and tasks" if actions else ""
     pending = sorted((task for task in view.tasks() if not task.node_id), key=lambda task: (task.slot, age_key(task)))
-    actions += [api.Delete(api.Task, task.id) for task in pending[MOST_PENDING:]]
+    actions += [api.Delete(api.Task, task.id) for task in pending[MAX_PENDING:]]
     if not actions:
         return case
     cut = case.with_change("", actions, oddity=oddity)

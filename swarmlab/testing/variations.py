@@ -19,8 +19,8 @@ from swarmlab.testing.reference_checker import NodeAccounting
 from swarmlab.testing.sampled_case import SampledCase
 
 #: Most changes of one variation, and most tasks that one change has placed again.
-MOST_CHANGES = 3
-MOST_PENDING = 40
+MAX_CHANGES = 3
+MAX_PENDING = 40
 #: Time between the last change and the checks, so that no guard finds a task too young.
 SETTLE = api.MINUTE
 
@@ -41,7 +41,7 @@ def vary(states: Sequence[SampledCase], rng: random.Random) -> SampledCase:
     """
     moving = [state for state in states if state.has_moves]
     case = rng.choice(moving if moving and rng.random() < 0.5 else list_busy(states))
-    wanted = len(case.story) + rng.randint(1, MOST_CHANGES)
+    wanted = len(case.story) + rng.randint(1, MAX_CHANGES)
     for change in rng.sample(_CHANGES, len(_CHANGES)):
         if len(case.story) < wanted and (changed := change(case, rng)) is not None:
             case = changed.with_wait(SETTLE)
@@ -165,8 +165,8 @@ def _place_again(case: SampledCase, rng: random.Random) -> SampledCase | None:
     name = rng.choice(tasks).service_annotations.name
     own = [task for task in tasks if task.service_annotations.name == name]
     chosen, what = rng.choice(((tasks, "all tasks"), (own, f"the tasks of {name}")))
-    if len(chosen) > MOST_PENDING:
-        chosen, what = rng.sample(chosen, MOST_PENDING), f"{MOST_PENDING} of {what}"
+    if len(chosen) > MAX_PENDING:
+        chosen, what = rng.sample(chosen, MAX_PENDING), f"{MAX_PENDING} of {what}"
     actions: list[api.Action] = [api.Delete(api.Task, task.id) for task in chosen]
     actions += [api.Create(_to_pending(case, task)) for task in chosen]
     return case.with_change(f"{what} are placed again", actions)

@@ -344,7 +344,7 @@ def test_a_replica_that_a_move_is_replacing_is_scored_on_its_old_node():
     ("most", "sizes"), [(193, [*range(16, 4, -1)]), (192, [16, *range(14, 4, -1)]), (1, [16, 10, 7, 5])]
 )
 def test_from_the_limit_on_one_answer_serves_several_removals(monkeypatch, most, sizes):
-    monkeypatch.setattr(scale_down, "MOST_EXACT", most)
+    monkeypatch.setattr(scale_down, "MAX_EXACT", most)
     seen = []
     lab = Lab(lambda tasks: seen.append(len(tasks)), strategy="binpack")
     assert len(shrink(lab)) == 1

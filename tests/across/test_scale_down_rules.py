@@ -183,14 +183,14 @@ def test_replicas_that_a_hook_spares_count_for_their_node(busy):
     ],
 )
 def test_a_batch_empties_no_domain(monkeypatch, labels):
-    monkeypatch.setattr(scale_down, "MOST_EXACT", 1)
+    monkeypatch.setattr(scale_down, "MAX_EXACT", 1)
     counts = {zone + str(number): 1 for zone in "abcdef" for number in range(8)}
     left, _ = remove(counts, 6, strategy=BinPack, labels=labels)
     assert sorted(node[0] for node in left) == [*"abcdef"]
 
 
 def test_a_batch_empties_no_node(monkeypatch):
-    monkeypatch.setattr(scale_down, "MOST_EXACT", 1)
+    monkeypatch.setattr(scale_down, "MAX_EXACT", 1)
     plugins = {"p": hooks(score=lambda task, node: -node.count(task.service))}
     left, _ = remove(dict.fromkeys(("a1", "a2", "a3", "a4"), 10), 16, strategy=BinPack, plugins=plugins)
     assert [*left.values()] == [4] * 4
@@ -419,7 +419,7 @@ def test_a_tuple_breaks_no_tie_that_its_first_entry_has_with_another_rule(other)
 
 
 def test_a_scale_down_keeps_no_ladder_above_the_limit_of_entries(monkeypatch):
-    monkeypatch.setattr(replica_scores, "MOST_ENTRIES", 7)
+    monkeypatch.setattr(replica_scores, "MAX_ENTRIES", 7)
     monkeypatch.setattr(replica_scores, "_ScoreLadders", None)
     assert remove({"a1": 6, "b1": 6}, 6, plugins={"p": hooks(score=lambda node: node.id == "b1")})[0] == {"b1": 6}
 

@@ -361,7 +361,7 @@ def test_the_volume_of_a_service_outranks_those_of_other_jobs(crowded, before, n
 
 @pytest.mark.parametrize(("run", "exit_code", "follows"), [("1s", 0, True), ("1s", 1, True), ("1h", 0, False)])
 def test_finished_jobs_do_not_count_toward_the_limit_of_mounts(crowded, monkeypatch, run, exit_code, follows):
-    monkeypatch.setattr("swarmlab.scheduling.facts.shared_volumes.MOST_MOUNTS", 2)
+    monkeypatch.setattr("swarmlab.scheduling.facts.shared_volumes.MAX_MOUNTS", 2)
     cluster = crowded(VOLUME)
     cluster.model("earlier", "tar", run=run, exit_code=exit_code)
     cluster.type(create_job("earlier", f"{VOLUME} --restart-condition none"), create_job("backup"))

@@ -26,7 +26,7 @@ from swarmlab.plugin_host.host import Host
 from swarmlab.plugin_host.placement.correction import PlacementCorrection, to_counts
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
 from swarmlab.scheduling.rebalancer.guards.score_guard import ScoreGuard
-from swarmlab.scheduling.scheduler.removal.holder_scores import MOST_SCORED
+from swarmlab.scheduling.scheduler.removal.holder_scores import MAX_SCORED
 from swarmlab.scheduling.scheduler.removal.replica_scores import ReplicaScorer
 from swarmlab.scheduling.scheduler.removal.scale_down import choose_removals
 from swarmlab.scheduling.scheduler.views import view as scheduler_view
@@ -215,7 +215,7 @@ def test_one_node_stands_for_its_zone_under_a_smooth_score(score):
     counts = {zone + str(number): 3 for zone in "ab" for number in range(10)}
     zones = np.arange(2).repeat(10)
     _, calls = count_calls(lambda tasks: score(np.bincount(zones, tasks))[zones], counts, 40)
-    assert calls <= MOST_SCORED + 3 * 20
+    assert calls <= MAX_SCORED + 3 * 20
 
 
 def test_a_batch_counts_no_starting_replica_for_a_protected_zone():

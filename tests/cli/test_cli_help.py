@@ -11,7 +11,7 @@ from support.command_line import run_command
 from swarmlab.cli import help_screen, help_topics
 from swarmlab.cli.commands import COMMANDS, FIRST_WORDS, GROUPS
 from swarmlab.cli.help_examples import EXAMPLES
-from swarmlab.cli.help_screen import MOST_UNGROUPED, group_rows
+from swarmlab.cli.help_screen import MAX_UNGROUPED, group_rows
 from swarmlab.cli.help_topics import list_topics, read_topic
 from swarmlab.cli.main import build_call
 from swarmlab.cli.output import table
@@ -37,7 +37,7 @@ def test_each_flag_is_in_a_short_group_and_in_the_reference():
     for command in COMMANDS:
         parser = Parser(f"swarmlab {command.words}", "")
         command.declare(parser)
-        assert max(map(len, group_rows(command.words, parser._actions).values())) <= MOST_UNGROUPED, command.words
+        assert max(map(len, group_rows(command.words, parser._actions).values())) <= MAX_UNGROUPED, command.words
         section = page.partition(f"### {parser.prog}\n")[2].partition("\n#")[0]
         flags = {flag for flag in parser.flags() if flag.startswith("--")} - {"--help"}
         assert flags <= set(re.findall(r"--[\w-]+", section)), command.words

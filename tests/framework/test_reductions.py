@@ -3,11 +3,11 @@
 import numpy as np
 import pytest
 
-from swarmlab.framework.reductions import MOST_LISTED, add_up, find_least, find_range, has_room
+from swarmlab.framework.reductions import MAX_LISTED, add_up, find_least, find_range, has_room
 from swarmlab.plugin import share
 
 
-@pytest.mark.parametrize("size", [3, MOST_LISTED + 1])
+@pytest.mark.parametrize("size", [3, MAX_LISTED + 1])
 def test_reductions(size):
     column = np.random.default_rng(size).permutation(size) * 256
     assert (add_up(column), find_least(column - 5)) == (column.sum(), -5)

@@ -37,7 +37,7 @@ def a_standalone(name, kind, cpus, node="", team="red"):
 
 @pytest.mark.search(5)
 def test_the_tasks_of_each_node_are_those_of_the_cluster(seed, monkeypatch):
-    monkeypatch.setattr(goal_candidates, "MOST_TEMPLATES", 3)
+    monkeypatch.setattr(goal_candidates, "MAX_TEMPLATES", 3)
     rng, seen, web = random.Random(seed), {}, a_service("web", cpus=2, labels={"team": "blue"})
 
     def cost(node):

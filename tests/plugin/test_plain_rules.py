@@ -287,7 +287,7 @@ def test_a_cost_must_be_a_number_that_follows_from_its_candidate(cost, words):
 def test_a_full_cache_of_costs_begins_again(monkeypatch):
     calls = []
     view, _ = read_view(a_host(cost=lambda node: calls.append(node.id)))
-    monkeypatch.setattr(plain_calls, "MOST_COSTS", 3)
+    monkeypatch.setattr(plain_calls, "MAX_COSTS", 3)
     assert [view.node_costs(view.node_contents()).tolist() for _ in range(2)] == [[0, 0, 0]] * 2
     assert calls == ["n0", "n1", "n2"] * 2
 

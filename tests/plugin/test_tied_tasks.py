@@ -145,9 +145,9 @@ def create_pairs(pairs, nodes):
     return LocalSearch(problem, start, steps=10_000)
 
 
-@pytest.mark.parametrize(("most", "wanted"), [(local_search.MOST, [100, 20]), (4 * 59, [60, 40, 20])])
+@pytest.mark.parametrize(("most", "wanted"), [(local_search.MAX_SAMPLE, [100, 20]), (4 * 59, [60, 40, 20])])
 def test_a_turn_prices_its_sets_at_once_unless_they_are_too_many_candidates(monkeypatch, most, wanted):
-    monkeypatch.setattr(local_search, "MOST", most)
+    monkeypatch.setattr(local_search, "MAX_SAMPLE", most)
     search, batches = create_pairs(120, nodes=4), []
     price_sets = search.state.price_sets
     search.state.price_sets = lambda sets: batches.append(len(sets)) or price_sets(sets)

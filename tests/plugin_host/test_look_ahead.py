@@ -187,11 +187,11 @@ def play(seed):
 @pytest.mark.search(60, quick=10)
 @with_tiny(SHORTCUTS)
 def test_the_fast_way_decides_as_the_obvious_loop(seed, monkeypatch):
-    monkeypatch.setattr(plain_calls, "LEAST_SHARING", 1)
-    monkeypatch.setattr(look_ahead, "MOST_ENTRIES", random.Random(seed).choice([30, 200_000]))
+    monkeypatch.setattr(plain_calls, "MIN_SHARING", 1)
+    monkeypatch.setattr(look_ahead, "MAX_ENTRIES", random.Random(seed).choice([30, 200_000]))
     fast = play(seed)
-    monkeypatch.setattr(plain_calls, "LEAST_SHARING", 10**9)
-    monkeypatch.setattr(stepwise, "LEAST_AHEAD", 10**9)
+    monkeypatch.setattr(plain_calls, "MIN_SHARING", 10**9)
+    monkeypatch.setattr(stepwise, "MIN_AHEAD", 10**9)
     monkeypatch.setattr(SchedulerView, "_serials", (0, 0, 0))  # Each call gets new objects.
     assert fast == play(seed)
 

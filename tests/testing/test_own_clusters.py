@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.testing import CHECKS, conformance
 from swarmlab.testing.reference_checker import NodeAccounting
-from swarmlab.testing.sampled_run import MOST_NODES, create_run, sample_run
+from swarmlab.testing.sampled_run import MAX_NODES, create_run, sample_run
 from swarmlab.testing.variations import list_unusual, vary
 
 QUICK = sorted(CHECKS.keys() - {"hash-seed"})
@@ -164,8 +164,8 @@ def test_jobs_that_wait_as_a_whole_are_no_fault():
 def test_a_large_cluster_is_cut():
     run = create_run("services:count=2,replicas=60", "spread", (), {}, cluster="50x8cpu/16GiB")
     for state in sample_run(run, None).states:
-        assert state.snapshot.count(api.Node) == MOST_NODES
-        assert f"cut to {MOST_NODES} nodes" in str(state)
+        assert state.snapshot.count(api.Node) == MAX_NODES
+        assert f"cut to {MAX_NODES} nodes" in str(state)
 
 
 def test_the_hash_seed_is_tried_on_the_scenario():

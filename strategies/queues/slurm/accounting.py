@@ -31,7 +31,7 @@ _QOS_FLAGS = (
     *("partitionmaxnodes", "partitionminnodes", "partitiontimelimit"),
 )
 #: Maximum depth of the tree.
-MOST_LEVELS = 100
+MAX_LEVELS = 100
 _NO_ROW = ExportRow("", {})
 
 
@@ -145,10 +145,10 @@ class SlurmAccounting:
             if key not in self.associations:
                 (account, user, _), row = key, described.get(key, _NO_ROW)
                 above = account if user else parents.get(account, "root")
-                is_top = depth > MOST_LEVELS or key == ("root", "", "")
+                is_top = depth > MAX_LEVELS or key == ("root", "", "")
                 parent = None if is_top else add((above, "", ""), depth + 1)
-                if depth > MOST_LEVELS or (parent and len(parent.path) > MOST_LEVELS):
-                    raise InvalidSpec(f"{row.where}: {account} is below itself, or below over {MOST_LEVELS} accounts")
+                if depth > MAX_LEVELS or (parent and len(parent.path) > MAX_LEVELS):
+                    raise InvalidSpec(f"{row.where}: {account} is below itself, or below over {MAX_LEVELS} accounts")
                 self.associations[key] = Association(account, user, row, parent)
             return self.associations[key]
 

@@ -9,13 +9,13 @@ Tres = dict[str, float]
 #: The resources that jobs have here.
 MODELLED_TRES = re.compile(r"cpu|mem|node|billing|gres/gpu(:.+)?")
 #: Slurm's priorities and counts have 32 bits.
-_MOST = 2**32 - 1
+_MAX_VALUE = 2**32 - 1
 
 
 def parse_count(what: str, text: str, least: int = 0) -> int:
     """Parse a whole number."""
-    if not re.fullmatch(r"-?[0-9]{1,20}", text) or not least <= int(text) <= _MOST:
-        raise InvalidSpec(f"{what} is {text!r}, wanted: a whole number from {least} to {_MOST}")
+    if not re.fullmatch(r"-?[0-9]{1,20}", text) or not least <= int(text) <= _MAX_VALUE:
+        raise InvalidSpec(f"{what} is {text!r}, wanted: a whole number from {least} to {_MAX_VALUE}")
     return int(text)
 
 

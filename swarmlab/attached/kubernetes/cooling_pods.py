@@ -10,7 +10,7 @@ failure, and the ReplicaSet never replaces the pod.
 | cooling | the cool-down is over, or the pod is deleted | the move has held |
 | cooling | the pod restarts a container or has been unready for `UNREADY_TIME` in all | failed |
 | cooling | the pod ends, as when its kubelet evicts it | reported; its ReplicaSet replaces it |
-| failed | the pod is gone, or after `MOST_RETURNS` moves or `RETURN_TIME` | nothing more |
+| failed | the pod is gone, or after `MAX_RETURNS` moves or `RETURN_TIME` | nothing more |
 
 A new process reads the moves from the saved state, and finds their failures again.
 """
@@ -32,7 +32,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 #: Pause between two attempts to move a failed pod back, and for how long they are made.
 RETURN_BACKOFF, RETURN_TIME = api.Duration(10 * api.SECOND), api.Duration(10 * api.MINUTE)
 #: Most of these attempts that create a pod.
-MOST_RETURNS = 3
+MAX_RETURNS = 3
 #: A kubelet that restarts reports its pods as unready until their next probe, which by default comes within 10 s.
 UNREADY_TIME = api.Duration(15 * api.SECOND)
 
@@ -112,7 +112,7 @@ class CoolingPods:
     def failed(self) -> list[tuple[PodFacts, CoolingPod]]:
         """The pods that have to move back."""
         failed = ((self._pods.get(uid), each) for uid, each in self._cooling.items() if each.failure is not None)
-        return [(pod, each) for pod, each in failed if pod is not None and each.returns < MOST_RETURNS]
+        return [(pod, each) for pod, each in failed if pod is not None and each.returns < MAX_RETURNS]
 
 
 def find_way_back(view: SchedulerView, uid: str, move: Move) -> api.NodeId | None:

@@ -25,7 +25,7 @@ from swarmlab.attached.kubernetes.asking_pod import was_rejected
 from swarmlab.attached.kubernetes.messages import ActingChanged, KubernetesAnswer, PodsSeen, patch_request
 from swarmlab.attached.kubernetes.mirror import pod_name
 from swarmlab.attached.kubernetes.preemptions import PREEMPTION_TIME, is_victim
-from swarmlab.attached.kubernetes.write_queue import MOST_SENT
+from swarmlab.attached.kubernetes.write_queue import MAX_SENT
 from swarmlab.formats.kubernetes.decoding import ObjectDecoder
 from swarmlab.formats.kubernetes.objects import KubernetesValue, Pod
 from swarmlab.framework.component import Effect, Event, Record, SetTimer, TimerFired
@@ -166,7 +166,7 @@ class HintReclaimer:
     def _reclaim(self, hints: Sequence[_OpenHint], now: api.Instant) -> Iterator[Effect]:
         for hint in hints if self._is_acting else ():
             pod, uid = hint.pod, hint.pod.metadata.uid
-            if len(self._sent) >= MOST_SENT:
+            if len(self._sent) >= MAX_SENT:
                 return
             if uid in self._sent or now < hint.kept_until or now < self._expires_at(hint) or self._has_victims(pod):
                 continue

@@ -8,7 +8,7 @@ from swarmlab import api
 from swarmlab.attached.kubernetes.messages import KubernetesAnswer, KubernetesRequest
 
 #: Most requests of one component under way. They cannot be taken back, so there are few.
-MOST_SENT = 16
+MAX_SENT = 16
 #: The first pause after an error that may pass. It doubles up to the second.
 BACKOFF, MAX_BACKOFF = api.Duration(api.SECOND // 4), api.Duration(4 * api.SECOND)
 #: The pause after a refusal, and after a success, whose effect the watch is about to show.
@@ -97,7 +97,7 @@ class WriteQueue:
             self.add(entry[1])
         for line in self._lines:
             again = []
-            while line and len(self.sent) < MOST_SENT:
+            while line and len(self.sent) < MAX_SENT:
                 write = next(iter(line))
                 del line[write]
                 if write.tag in self.sent:

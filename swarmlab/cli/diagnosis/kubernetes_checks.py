@@ -15,7 +15,7 @@ from swarmlab.scheduling.facts.pending_causes import GATES, read_cause
 #: The versions of Kubernetes on which pods were placed and moved.
 TESTED_VERSIONS = ("1.31", "1.33", "1.34")
 #: A smaller share of followed hints is reported, once there are this many hints.
-FOLLOWED_SHARE, LEAST_HINTS = 0.9, 10
+FOLLOWED_SHARE, MIN_HINTS = 0.9, 10
 _GATE = "swarmlab.io/placement"
 _MANIFEST = "examples/kubernetes/swarmlab.yml"
 #: {pattern in the API server's refusal of a pod: remedy}. Webhooks and policies are first: their messages are any text.
@@ -170,7 +170,7 @@ def _binding(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
 
 def _hints(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     found = []
-    if status.hints >= LEAST_HINTS and status.followed_hints < FOLLOWED_SHARE * status.hints:
+    if status.hints >= MIN_HINTS and status.followed_hints < FOLLOWED_SHARE * status.hints:
         remedy = (
             "'swarmlab explain POD' names the hinted node; pods with what is not modeled may not fit there, and "
             f"versions after {TESTED_VERSIONS[-1]} may ignore hints"

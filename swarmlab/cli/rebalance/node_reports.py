@@ -9,7 +9,7 @@ from swarmlab.cli.connection.client import ObjectNames
 from swarmlab.cli.output.formats import count_text, print_line
 
 #: A suggested command names at most so many nodes.
-_MOST_NODES = 10
+_MAX_NODES = 10
 
 
 def to_nodes_document(nodes: Sequence[api.RebalanceNode], names: ObjectNames) -> dict[str, Any]:
@@ -55,8 +55,8 @@ def show_next_step(nodes: Sequence[api.RebalanceNode], names: ObjectNames, flags
     """Print the command that plans the moves from the spare nodes, if these have tasks."""
     spare = [each for each in nodes if each.can_go]
     if any(each.tasks for each in spare):
-        words = [word for each in spare[:_MOST_NODES] for word in ("--empty", names[each.node])]
-        which = "them" if len(spare) <= _MOST_NODES else f"the first {_MOST_NODES}"
+        words = [word for each in spare[:_MAX_NODES] for word in ("--empty", names[each.node])]
+        which = "them" if len(spare) <= _MAX_NODES else f"the first {_MAX_NODES}"
         print()
         print_line(f"To plan emptying {which}: swarmlab rebalance plan {shlex.join([*flags, *words])}")
 

@@ -13,7 +13,7 @@ DOCKER_API_PORT = 2376
 #: Value of --metrics that disables metrics.
 OFF = "off"
 #: Most nodes of a cluster in one process; more are a typing error, and take its memory.
-MOST_WORKERS, MOST_MANAGERS = 10_000, 100
+MAX_WORKERS, MAX_MANAGERS = 10_000, 100
 EXECUTORS = ("auto", "docker", "process", "sim")
 EXECUTOR_TEXT = (
     "docker (containers), process (host processes), sim (simulated) or auto (default: docker, or process if "
@@ -25,7 +25,7 @@ def run_arguments(parser: Parser) -> None:
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     add_strategies(parser)
     add_queue(parser)
-    parser.value("--workers", "N", "number of workers (default 4)", whole_number(0, MOST_WORKERS))
+    parser.value("--workers", "N", "number of workers (default 4)", whole_number(0, MAX_WORKERS))
     parser.value("--executor", EXECUTORS, f"task executor: {EXECUTOR_TEXT}")
     parser.value("--sim-gpus", "N", "give each node of --executor sim N GPUs that tasks can share", whole_number(1, 64))
     parser.value("--seed", "N", "random seed (default: random)", count)
@@ -40,7 +40,7 @@ def run_arguments(parser: Parser) -> None:
         "--managers",
         "N",
         "number of managers (default 1); several are separate nodes m1, m2, ..., connected over the loopback",
-        whole_number(1, MOST_MANAGERS),
+        whole_number(1, MAX_MANAGERS),
     )
     add_published_ports(parser, "127.0.0.1; 0.0.0.0 opens them to other machines")
     add_docker_api(parser)

@@ -12,7 +12,7 @@ from swarmlab.control_plane.virtual.virtual_cluster import VirtualCluster
 from swarmlab.framework.store import Snapshot
 
 #: Most nodes that may be added.
-MOST_NODES = 10_000
+MAX_NODES = 10_000
 #: Address of added nodes that carry overlays, which need one for their tunnels. No real node has it: RFC 5737.
 NEW_ADDRESS = "192.0.2.1"
 
@@ -118,8 +118,8 @@ def _scale(service_id: api.ServiceId, replicas: int, cluster: VirtualCluster) ->
 
 
 def _add_nodes(template: api.NodeTemplate, cluster: VirtualCluster) -> None:
-    if not 1 <= template.count <= MOST_NODES:
-        raise api.InvalidSpec(f"nodes to add: {template.count}, wanted: 1 to {MOST_NODES}")
+    if not 1 <= template.count <= MAX_NODES:
+        raise api.InvalidSpec(f"nodes to add: {template.count}, wanted: 1 to {MAX_NODES}")
     model = _find_model(template, cluster.view)
     names = {api.node_name(node) for node in cluster.view.nodes()}
     free = (name for number in range(1, len(names) + template.count + 1) if (name := f"new{number}") not in names)

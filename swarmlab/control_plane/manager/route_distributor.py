@@ -35,7 +35,7 @@ OVERLAY_GRACE = api.Duration(api.NAME_TTL * api.SECOND)
 #: would otherwise be sent again after each of them.
 SEND_PERIOD, SEND_PERIOD_PER_BACKEND = api.Duration(10 * api.MILLISECOND), api.Duration(20_000)
 #: Groups of ports of one node that are reported as failing. More would only fill lists and logs.
-MOST_FAILURES = 20
+MAX_FAILURES = 20
 #: States of nodes that may have a session with the last leader.
 _PRESENT = (api.NodeState.READY, api.NodeState.UNKNOWN)
 #: What may be due: a message, and the end of `CONFIRM_TIMEOUT` for the oldest withdrawn tasks, or for relays that have
@@ -372,7 +372,7 @@ class RouteDistributor:
                 if relay.confirmed < version <= message.version:
                     self._metrics.observe("swarmlab_route_update_duration_seconds", (now - changed_at) / api.SECOND)
             relay.confirmed = message.version
-        failures = api.group_port_failures(message.failures)[:MOST_FAILURES]
+        failures = api.group_port_failures(message.failures)[:MAX_FAILURES]
         if (failures, message.network) != (relay.failures, relay.network):
             effects += _failure_records(sender, relay.failures, failures)
             effects.append(PostEvent("dispatcher", RelayReported(sender, failures, message.network)))

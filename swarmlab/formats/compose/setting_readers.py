@@ -90,8 +90,8 @@ def _amount(section: Section) -> api.GenericResource:
 
 def _preferences(item: Item) -> tuple[api.PlacementPreference, ...]:
     found = tuple(one.parse(_preference) for one in item.items())
-    if len(found) > api.MOST_PREFERENCES:
-        raise item.error(f"{len(found)} preferences, wanted: at most {api.MOST_PREFERENCES}")
+    if len(found) > api.MAX_PREFERENCES:
+        raise item.error(f"{len(found)} preferences, wanted: at most {api.MAX_PREFERENCES}")
     return found
 
 

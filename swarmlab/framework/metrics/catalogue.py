@@ -77,7 +77,7 @@ HOOKS = (
     "import",
 )
 #: Series of `swarmlab_network_troubles` that name a network. Pairs of nodes grow faster than the cluster.
-MOST_NETWORK_TROUBLES = 100
+MAX_NETWORK_TROUBLES = 100
 
 TASK_STATE = Label("state", _state_names(api.TaskState))
 NODE_STATE = Label("state", _state_names(api.NodeState))
@@ -146,7 +146,7 @@ _DEFINITIONS = {
         "swarmlab_networks": _series("Networks of the cluster", swarmkit="swarm_manager_networks_total"),
         "swarmlab_network_troubles": _series(
             "Current problems of overlay networks. "
-            f"The first {MOST_NETWORK_TROUBLES} have all labels, and further ones are counted only by cause",
+            f"The first {MAX_NETWORK_TROUBLES} have all labels, and further ones are counted only by cause",
             Label("cause", get_args(api.NetworkCause)),
             Label("network", of="names of the networks"),
             HOSTNAME,

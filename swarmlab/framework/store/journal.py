@@ -14,7 +14,7 @@ from swarmlab.framework.store.store import Committed
 from swarmlab.framework.store.transaction import apply_changes, to_change
 
 #: After so many changes, a snapshot is built even without a reader. That frees the earlier states of the tasks.
-MOST_CHANGES = 20_000
+MAX_CHANGES = 20_000
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _CREATED, _UPDATED, _REMOVED = api.ChangeKind.CREATED, api.ChangeKind.UPDATED, api.ChangeKind.REMOVED
 _PENDING, _ASSIGNED, _RUNNING = api.TaskState.PENDING, api.TaskState.ASSIGNED, api.TaskState.RUNNING
@@ -57,7 +57,7 @@ class TaskJournal:
         self._commits.append(written)
         self._latest |= written
         self._size += len(written)
-        if self._size > MOST_CHANGES:
+        if self._size > MAX_CHANGES:
             self.is_spent = True
         return Committed(LazySnapshot(self), tuple(changes), is_routine=True)
 

@@ -20,9 +20,9 @@ type RunPairs = Sequence[tuple[RunResult, RunResult]]
 #: A metric is much worse from this factor on. Classes need a higher one: among many, chance finds an extreme.
 _METRIC_FACTOR, _CLASS_FACTOR = 1.25, 1.5
 #: A time must also grow by this many seconds, and that of a class by this share of its running time.
-_LEAST_SECONDS, _LEAST_SHARE = 1.0, 0.1
+_MIN_SECONDS, _MIN_SHARE = 1.0, 0.1
 #: A comparison says little if a greater share of the tasks fits on no machine.
-_MOST_REJECTED = 0.5
+_MAX_REJECTED = 0.5
 #: Of each row, the first metric that is much worse is named.
 _WATCHED = (
     (
@@ -88,7 +88,7 @@ def describe_setting(pairs: RunPairs) -> Iterator[str]:
     if starts[0] != starts[1]:
         yield f"tasks begin on their present nodes only for the {'baseline' if starts[0] else 'candidate'}"
     share = sum(min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs) / len(pairs)
-    if share > _MOST_REJECTED:
+    if share > _MAX_REJECTED:
         yield f"this says little, since {100 * share:.3g} % of the tasks fit on no machine"
 
 
@@ -105,7 +105,7 @@ def describe_obstacles(arm: str, runs: Sequence[RunResult]) -> Iterator[str]:
 
 def _is_much_worse(effect: MetricChange, pairs: RunPairs) -> bool:
     name = effect.metric
-    least = _LEAST_SECONDS if effect.info.unit == " s" else effect.info.floor or 0.0
+    least = _MIN_SECONDS if effect.info.unit == " s" else effect.info.floor or 0.0
     return (
         effect.candidate >= _METRIC_FACTOR * effect.baseline
         and effect.difference >= least
@@ -135,18 +135,18 @@ def _describe_classes(pairs: RunPairs) -> Iterator[str]:
         jobs, running = sum(row.jobs for row, _ in rows), sum(row.running_seconds for row, _ in rows)
         if (
             new >= _CLASS_FACTOR * old
-            and new - old >= max(_LEAST_SECONDS, _LEAST_SHARE * running / jobs)
+            and new - old >= max(_MIN_SECONDS, _MIN_SHARE * running / jobs)
             and _is_mostly_positive(after.delay_seconds - before.delay_seconds for before, after in rows)
         ):
             # The lost time alone would prefer a broad class, and the ratio alone a single job.
-            loss = jobs * (new - old) * math.log1p(new / (old + _LEAST_SECONDS))
+            loss = jobs * (new - old) * math.log1p(new / (old + _MIN_SECONDS))
             clause = f"{name} are delayed by {format_amount(new)} s on average instead of {format_amount(old)} s"
             losers[is_user].append((loss, clause))
         # A horizon cuts off the delays, so in a long queue they hide a class that never runs.
         old, new = (sum(row.running_seconds - row.unfinished_seconds for row in arm) for arm in zip(*rows, strict=True))
         if (
             old >= _CLASS_FACTOR * new
-            and old - new >= len(rows) * max(_LEAST_SECONDS, _LEAST_SHARE * running / jobs)
+            and old - new >= len(rows) * max(_MIN_SECONDS, _MIN_SHARE * running / jobs)
             and _is_mostly_positive(after.unfinished_seconds - before.unfinished_seconds for before, after in rows)
         ):
             shares = [format_amount(100 * seconds / running) for seconds in (new, old)]

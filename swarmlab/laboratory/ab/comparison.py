@@ -51,10 +51,10 @@ from swarmlab.laboratory.experiment.meters.measures import (
 from swarmlab.laboratory.experiment.runs import ArmAims
 
 #: Smallest relevant difference of a mean wait, in seconds.
-_LEAST_WAIT = 1.0
+_MIN_WAIT = 1.0
 #: Smallest relevant difference of the shares that show a general aim, unless the arms differ in their moves. Other
 #: ties alone change the balance by up to half of this; `bench verdicts` shows the effect.
-_LEAST_SHARE = 0.02
+_MIN_SHARE = 0.02
 _NO_AIMS = ArmAims()
 DOCKER_SWARM, KUBERNETES, OWN_CLUSTER = "docker-swarm", "kubernetes", "swarmlab"
 #: Value of `Comparison.basis`: no difference is shown, and the code under test never acted.
@@ -323,7 +323,7 @@ class _MetricRoles:
         runs = RunMeasures(self.shared, {name: rules.directions.get(name, "") for name in self.own}, rules.measured_by)
         #: {metric: the direction that the aim gives it; empty: its usual one}
         self._directions = {find_metric(one.name, first): one.better for one in rules.measures}
-        #: The metrics with `_LEAST_SHARE`.
+        #: The metrics with `_MIN_SHARE`.
         self._coarse = set[str]()
         if rules.measures:
             self.aim = Aim(names=tuple(self._directions), source="named")
@@ -360,7 +360,7 @@ class _MetricRoles:
             require_direction(name, better)
         if name in ADVISORY or not better:
             return None
-        floor = _LEAST_SHARE if name in self._coarse else info.floor
+        floor = _MIN_SHARE if name in self._coarse else info.floor
         return Measure(name, better, floor or 0.0)
 
     def apply_rule(self, effects: Sequence[MetricChange]) -> Ruling:
@@ -475,7 +475,7 @@ def compare_arms(
         effects = [
             replace(one, counts=True, verdict=wanted, role="harm") if one.metric in deciding else one for one in effects
         ]
-    groups = [Measure(group, "lower", _LEAST_WAIT) for old, new in waits[:1] for group in old if group in new]
+    groups = [Measure(group, "lower", _MIN_WAIT) for old, new in waits[:1] for group in old if group in new]
     comparison = Comparison(
         candidate=name,
         seeds=len(pairs),

@@ -34,7 +34,7 @@ _ENOUGH_DIFFERING = 50
 #: Rule of three: with 95 % confidence, what no seed of a sample shows occurs at fewer than three in such a sample.
 _UNSEEN_SEEDS = 3
 #: Largest factor by which an estimate exceeds the seeds that it rests on.
-_MOST_GROWTH = 10.0
+_MAX_GROWTH = 10.0
 
 
 class Interval(api.Value, frozen=True):
@@ -77,7 +77,7 @@ def rare_interval(differences: NDArray[np.float64], test: Interval) -> Interval:
 def estimate_seeds(count: int, half: float, distance: float) -> int:
     """Return at about how many seeds an interval shrinks from this half-width to `distance`, in tens."""
     growth = (half / distance) ** 2 if distance > 0.0 and half < math.inf else 0.0
-    return 10 * math.ceil(count * min(max(growth, 2.0), _MOST_GROWTH) / 10)
+    return 10 * math.ceil(count * min(max(growth, 2.0), _MAX_GROWTH) / 10)
 
 
 def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: int, error: float) -> list[Interval]:

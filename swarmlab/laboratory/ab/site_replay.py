@@ -17,11 +17,11 @@ from swarmlab.plugin import JobResult
 ALL_JOBS = "all jobs"
 #: A replay is far off beyond one of these. Two runs of a real Slurm differ by up to 19 % in the mean and by 13 % for
 #: users, and have a correlation of 0.87.
-_MOST_MEAN_ERROR, _MOST_USER_ERROR, _LEAST_CORRELATION = 0.25, 0.35, 0.6
+_MAX_MEAN_ERROR, _MAX_USER_ERROR, _MIN_CORRELATION = 0.25, 0.35, 0.6
 #: But not if its jobs miss their waits by fewer seconds on average: a log does not say when the cycles began.
 _NOISE = 30.0
 #: It is also far off if it leaves out a greater share of the jobs.
-_MOST_REJECTED = 0.05
+_MAX_REJECTED = 0.05
 
 
 class ReplayGap(api.Value, frozen=True, kw_only=True):
@@ -135,14 +135,14 @@ def measure_gap(runs: Sequence[RunWaits]) -> ReplayGap | None:
     simulated, job_error, user_error, rejected = (sum(column) / jobs for column in zip(*rows, strict=True))
     correlations = [run.rank_correlation for run in runs if run.rank_correlation is not None]
     correlation, real, objection = fmean(correlations) if correlations else None, recorded[ALL_JOBS], ""
-    if (share := rejected / (1 + rejected)) > _MOST_REJECTED:
+    if (share := rejected / (1 + rejected)) > _MAX_REJECTED:
         objection = f"{format_amount(100 * share)} % of the jobs fit on no machine"
     elif job_error >= _NOISE:
-        if abs(simulated - real) > _MOST_MEAN_ERROR * real:
+        if abs(simulated - real) > _MAX_MEAN_ERROR * real:
             objection = _describe_means(simulated, real)
-        elif user_error > _MOST_USER_ERROR * real:
+        elif user_error > _MAX_USER_ERROR * real:
             objection = "other users wait than in the log"
-        elif correlation is not None and correlation < _LEAST_CORRELATION:
+        elif correlation is not None and correlation < _MIN_CORRELATION:
             objection = "other jobs wait than in the log"
     return ReplayGap(
         recorded_seconds=recorded,

@@ -33,7 +33,7 @@ _NO_EFFECT = {
     "swarmlab_cost": "gave no cost",
 }
 #: Most names in a sentence that the workload lacks.
-_MOST_NAMES = 2
+_MAX_NAMES = 2
 
 
 def find_untested(plan: TrialPlan, baseline: Arm, candidate: Arm, runs: RunPairs) -> tuple[UntestedCode, ...]:
@@ -101,7 +101,7 @@ def _list_idle_plugins(names: Collection[str], runs: Sequence[RunResult]) -> Ite
         no_moves = _explain_no_moves(runs) if "swarmlab_rebalance" in hooks else ""
         if unknown := _list_unknown_names(plugin, runs):
             code = UNKNOWN_NAME
-            reason += f", and this workload lacks {join_texts(unknown[:_MOST_NAMES])}"
+            reason += f", and this workload lacks {join_texts(unknown[:_MAX_NAMES])}"
         elif no_moves:
             code = no_moves
             reason += f", and {_NO_MOVES[code]}"

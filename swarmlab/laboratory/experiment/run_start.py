@@ -13,7 +13,7 @@ from swarmlab.laboratory.traces import ENDLESS, Trace
 from swarmlab.laboratory.traces.nodes.start_nodes import REDEPLOY
 from swarmlab.laboratory.traces.pod_lifecycle import read_lifecycle
 from swarmlab.laboratory.traces.sources import list_steps
-from swarmlab.laboratory.traces.trace import MOST_LOST, NO_NODE, STACK_SERVICES, TraceStart, amounts, join_names
+from swarmlab.laboratory.traces.trace import MAX_LOST, NO_NODE, STACK_SERVICES, TraceStart, amounts, join_names
 from swarmlab.plugin_host.usage_history import slot_key
 from swarmlab.scheduling.facts.task_states import age_key, has_stopped, is_live, is_pending
 
@@ -22,7 +22,7 @@ SETTLING = api.HOUR
 #: Most nodes that a note lists.
 _LISTED = 12
 #: A run says little if this share of the reserved CPU or memory has no node.
-_MOST_LOAD_LOST = 0.25
+_MAX_LOAD_LOST = 0.25
 
 
 def is_static(run: Run, trace: Trace) -> bool:
@@ -132,7 +132,7 @@ def describe_placeless(trace: Trace, view: Snapshot, rejected: int, elapsed: int
     for resource in ("cpus", "memory") if count == len(waiting) else ():
         whole = np.array([amounts(kind.resources)[resource] for kind in trace.kinds])[trace.kind].sum()
         shares.append(sum(amounts(kinds[name].resources)[resource] * n for name, n in names.items()) / (whole or 1))
-    if count <= max(MOST_LOST * len(trace), 1) and max(shares) <= _MOST_LOAD_LOST:
+    if count <= max(MAX_LOST * len(trace), 1) and max(shares) <= _MAX_LOAD_LOST:
         return ""
     why = Counter(task.status.err for task in waiting).most_common(1)[0][0]
     return (

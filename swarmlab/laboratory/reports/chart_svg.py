@@ -15,7 +15,7 @@ from swarmlab.laboratory.reports.chart import FAINT, INK, Chart, ChartAxis, Char
 #: Units of an inch, of the width of a character, and of the height of a line of text.
 _INCH, _LETTER, _LINE = 100, 6.6, 16
 #: A chart beside others shrinks to this share of its width before it gets a row of its own.
-_LEAST_SCALE = 0.75
+_MIN_SCALE = 0.75
 #: Rows of pixels in a heat map. PDF viewers smooth an image, which blurs a node that has a single row.
 _MIN_IMAGE_ROWS = 400
 _DASHES = {"-": "none", "--": "7 3", "-.": "8 3 2 3", ":": "2 3"}
@@ -47,7 +47,7 @@ def to_html(grid: ChartGrid) -> str:
     )
     if grid.columns == 1:
         return elements
-    style = f"--columns:{grid.columns};--least:{_LEAST_SCALE * width:.0f}px"
+    style = f"--columns:{grid.columns};--least:{_MIN_SCALE * width:.0f}px"
     return f'<div class=cells style="{style}">{elements}</div>{common}'
 
 

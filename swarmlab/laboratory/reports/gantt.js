@@ -27,11 +27,11 @@ const BOXES_HEIGHT = 220;
 const STRIP_HEIGHT = 44;
 const AXIS_Y = BOXES_HEIGHT + 14 + STRIP_HEIGHT;
 const CHART_HEIGHT = AXIS_Y + 20;
-const LEAST_TICK_DISTANCE = 90;
+const MIN_TICK_DISTANCE = 90;
 /** A shorter drag is a click. */
-const LEAST_DRAG = 4;
+const MIN_DRAG = 4;
 
-const LEAST_SHOWN_SECONDS = 10;
+const MIN_SHOWN_SECONDS = 10;
 const DAY = 86_400;
 const UNIT_SECONDS = { d: DAY, h: 3600, min: 60, s: 1 };
 const TICK_SECONDS = [1, 5, 15, 60, 300, 900, 3600, 10_800, 21_600].concat(
@@ -203,7 +203,7 @@ class GanttView {
    * @param {number} seconds
    */
   zoomTo(middle, seconds) {
-    const shown = Math.min(Math.max(seconds, LEAST_SHOWN_SECONDS), this.end);
+    const shown = Math.min(Math.max(seconds, MIN_SHOWN_SECONDS), this.end);
     this.from = Math.min(Math.max(middle - shown / 2, 0), this.end - shown);
     this.until = this.from + shown;
   }
@@ -268,7 +268,7 @@ class GanttChart {
     canvas.onpointerup = () => {
       const { drag } = view;
       view.drag = null;
-      if (!drag || Math.abs(this.#toX(drag.from) - this.#toX(drag.to)) <= LEAST_DRAG) return;
+      if (!drag || Math.abs(this.#toX(drag.from) - this.#toX(drag.to)) <= MIN_DRAG) return;
       view.zoomTo((drag.from + drag.to) / 2, Math.abs(drag.from - drag.to));
       onZoom();
     };
@@ -391,7 +391,7 @@ class GanttChart {
     pen.fillText(mostWaiting.toLocaleString("en"), labelX, stripY + 10);
     pen.fillText("waiting", labelX, stripY + 24);
     pen.fillRect(LABELS_WIDTH, AXIS_Y, this.#width - LABELS_WIDTH, 0.5);
-    const step = TICK_SECONDS.find((seconds) => seconds * this.#pixelsPerSecond > LEAST_TICK_DISTANCE) ?? shownSeconds;
+    const step = TICK_SECONDS.find((seconds) => seconds * this.#pixelsPerSecond > MIN_TICK_DISTANCE) ?? shownSeconds;
     pen.textAlign = "left";
     for (let at = Math.ceil(from / step) * step; at <= until; at += step) {
       pen.fillRect(this.#toX(at), AXIS_Y, 1, 5);

@@ -12,7 +12,7 @@ from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.plugin import JobPeriod, JobResult
 
 #: A chart has the periods that begin first. A page with two such runs takes about 10 MB.
-MOST_PERIODS = 50_000
+MAX_PERIODS = 50_000
 #: Sizes are stacked in thousandths, so that their sums are exact.
 _UNIT = 1000
 
@@ -34,7 +34,7 @@ def stack_periods(periods: Sequence[JobPeriod], resource: str) -> list[GanttBox]
     """Return boxes that do not overlap, below the highest sum of the resource. `periods` are sorted by start."""
     sized = [
         (period, size)
-        for period in periods[:MOST_PERIODS]
+        for period in periods[:MAX_PERIODS]
         if (size := round(getattr(period, resource) * _UNIT)) and period.end_seconds > period.start_seconds
     ]
     changes = [change for one, size in sized for change in ((one.start_seconds, size), (one.end_seconds, -size))]
@@ -82,8 +82,8 @@ def gantt_html(runs: Mapping[str, RunResult]) -> str:
         "Point at a box or tap it for details, and drag to zoom in.",
     ]
     for name, run in runs.items():
-        if len(run.periods) > MOST_PERIODS:
-            notes.append(f"{name} shows the first {MOST_PERIODS:,} of {len(run.periods):,} starts.")
+        if len(run.periods) > MAX_PERIODS:
+            notes.append(f"{name} shows the first {MAX_PERIODS:,} of {len(run.periods):,} starts.")
     if any(job.resizes for run in runs.values() for job in run.jobs):
         notes.append("A resize begins a new box.")
     if hidden := max(sum(not getattr(job, resource) for job in run.jobs) for run in runs.values()):
@@ -98,7 +98,7 @@ def gantt_html(runs: Mapping[str, RunResult]) -> str:
 def _arm_data(name: str, run: RunResult, resource: str) -> dict[str, object]:
     """Return the rows that `gantt.js` describes."""
     boxes = stack_periods(run.periods, resource)
-    periods = run.periods[:MOST_PERIODS]
+    periods = run.periods[:MAX_PERIODS]
     last = periods[-1].start_seconds if len(periods) < len(run.periods) else float("inf")
     jobs = [job for job in run.jobs if job.arrival_seconds <= last]
     place = {job.job: number for number, job in enumerate(jobs)}

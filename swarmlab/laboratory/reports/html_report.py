@@ -17,7 +17,7 @@ from swarmlab.laboratory.reports import run_charts
 from swarmlab.laboratory.reports.aim_text import aim_lines, detail_lines, without_aims
 from swarmlab.laboratory.reports.chart import ChartGrid
 from swarmlab.laboratory.reports.chart_svg import to_html
-from swarmlab.laboratory.reports.gantt import MOST_PERIODS, gantt_html
+from swarmlab.laboratory.reports.gantt import MAX_PERIODS, gantt_html
 from swarmlab.laboratory.reports.mean_charts import bar_chart, choose_chart_metrics, describe_means, measure_bars
 from swarmlab.laboratory.reports.overview import ReportOverview, ResultCell, to_overview, to_sweep_overview
 from swarmlab.laboratory.reports.placement_charts import ShownLoad, distinguishes_nodes, placement_charts
@@ -45,12 +45,12 @@ if TYPE_CHECKING:
     from swarmlab.serving.page import Scene
 
 #: Boxes of all Gantt charts together. They take about 20 MB.
-MAX_GANTT_PERIODS = 4 * MOST_PERIODS
+MAX_GANTT_PERIODS = 4 * MAX_PERIODS
 #: Metrics with bars, and with lines over time, right below the verdict. The others are in the details.
 MAX_LEADING_CHARTS = 4
 _NO_PLAYBACK = "There is no playback with several workloads. To get one, repeat the command with a single --workload."
 #: Number of arms whose placements stand side by side.
-_MOST_COLUMNS = 4
+_MAX_COLUMNS = 4
 _FIGURES = "<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
 _SIDE_LOSS = "<span class=worse>(worse)</span>"
 _STYLE = """
@@ -200,7 +200,7 @@ def _has_jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> bool:
 def _gantt_section(outcomes: Mapping[str, Mapping[int, RunResult]], seed: int) -> list[str]:
     """Return the Gantt charts of as many arms as a page can hold, and the names of the others."""
     started = {arm: runs[seed] for arm, runs in outcomes.items() if seed in runs and runs[seed].periods}
-    sums = accumulate(min(len(run.periods), MOST_PERIODS) for run in started.values())
+    sums = accumulate(min(len(run.periods), MAX_PERIODS) for run in started.values())
     charted = {arm: started[arm] for arm, boxes in zip(started, sums, strict=True) if boxes <= MAX_GANTT_PERIODS}
     notes = []
     if idle := [arm for arm in outcomes if arm not in started]:
@@ -320,7 +320,7 @@ def _placements(runs: Mapping[str, RunResult], seed: int) -> list[str]:
     }
     grids = {load: placement_charts(runs, load) for load in texts}
     loads = sorted(texts, key=lambda load: (-len(grids[load].charts), not distinguishes_nodes(runs, load)))
-    return [_plot_section(*texts[load], grids[load], _MOST_COLUMNS) for load in loads]
+    return [_plot_section(*texts[load], grids[load], _MAX_COLUMNS) for load in loads]
 
 
 def _plot_section(title: str, note: str, grid: ChartGrid, most_columns: int) -> str:

@@ -37,13 +37,13 @@ from swarmlab.laboratory.traces.notes import (
     ABOUT_PLUGINS,
 )
 
-MOST_NOTES = 3
+MAX_NOTES = 3
 #: From this many rows on, a table of several candidates takes the room of one note, so that all fits a terminal.
 _LONG_TABLE = 7
 #: Fields of `MetricChange` that have the unit of the metric.
 _AMOUNTS = ("baseline", "candidate", "difference", "low", "high")
 #: Most accounts, and most users, whose waits have a row.
-_MOST_GROUPS = 3
+_MAX_GROUPS = 3
 #: The metric that those rows divide.
 _WAIT = "wait_seconds_mean"
 #: {verdict of a gate: its word}
@@ -101,7 +101,7 @@ def to_overview(report: TrialReport) -> ReportOverview:
     caption += _describe_hidden_waits(report)
     rows = list(_list_rows(report))
     is_long = len(report.comparisons) > 1 and len(rows) >= _LONG_TABLE
-    return _create(report, _write_headline(report), rows, caption, notes, MOST_NOTES - 1 if is_long else MOST_NOTES)
+    return _create(report, _write_headline(report), rows, caption, notes, MAX_NOTES - 1 if is_long else MAX_NOTES)
 
 
 def _with_short_names(report: TrialReport) -> tuple[TrialReport, str]:
@@ -146,7 +146,7 @@ def _create(
     rows: Sequence[ResultRow],
     caption: str,
     notes: Sequence[str],
-    most_notes: int = MOST_NOTES,
+    most_notes: int = MAX_NOTES,
 ) -> ReportOverview:
     arms = [*(arm.name for arm in report.plan.baselines), *(one.candidate for one in report.comparisons)]
     return ReportOverview(
@@ -167,9 +167,9 @@ def _describe_sample(report: TrialReport) -> str:
 def _describe_hidden_waits(*reports: TrialReport) -> str:
     """Return the end of a caption whose table lacks some accounts or users; otherwise nothing."""
     comparisons = [one for report in reports for one in report.comparisons]
-    if all(len(largest_groups(one, _MOST_GROUPS)) == len(one.waits) for one in comparisons):
+    if all(len(largest_groups(one, _MAX_GROUPS)) == len(one.waits) for one in comparisons):
         return ""
-    return f"; only the {_MOST_GROUPS} largest accounts and users have a row, the others are in the details"
+    return f"; only the {_MAX_GROUPS} largest accounts and users have a row, the others are in the details"
 
 
 def _write_headline(report: TrialReport) -> list[str]:
@@ -354,7 +354,7 @@ def _list_rows(report: TrialReport, metrics: Sequence[str] | None = None) -> Ite
     effects = [{each.metric: each for each in one.effects} for one in comparisons]
     known, waits = (
         _merge(effects),
-        [{each.metric: each for each in largest_groups(one, _MOST_GROUPS)} for one in comparisons],
+        [{each.metric: each for each in largest_groups(one, _MAX_GROUPS)} for one in comparisons],
     )
     for name in choose_table_metrics(comparisons) if metrics is None else metrics:
         if name in known and not (name == _WAIT and any(waits)):

@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.framework.output_files import write_output
 from swarmlab.laboratory.experiment.runs import RunResult
 from swarmlab.laboratory.reports.chart import ARMS, FAINT, INK, ChartGrid
-from swarmlab.laboratory.reports.gantt import MOST_PERIODS, gantt_resource, stack_periods
+from swarmlab.laboratory.reports.gantt import MAX_PERIODS, gantt_resource, stack_periods
 from swarmlab.laboratory.reports.run_charts import time_scale
 
 if TYPE_CHECKING:
@@ -130,7 +130,7 @@ def plot_gantt(arms: Mapping[str, RunResult]) -> Figure:
         axis.add_collection(PolyCollection(corners, fc=colours, ec="white", linewidths=edge, rasterized=is_large))
         if axis is not axes[0]:
             axis.sharex(axes[0])
-        cut = f", the first {MOST_PERIODS:,} starts" if len(run.periods) > MOST_PERIODS else ""
+        cut = f", the first {MAX_PERIODS:,} starts" if len(run.periods) > MAX_PERIODS else ""
         axis.set_title(arm + cut, loc="left")
         axis.set_ylabel(f"{resource[:3].upper()}s")
         axis.grid(visible=False)

@@ -29,7 +29,7 @@ NOTES = 10
 #: The same in a question about a site, where they name what the replay assumes or leaves out.
 _SITE_NOTES = 40
 #: Most accounts, and most users, in a short table.
-MOST_GROUPS = 20
+MAX_GROUPS = 20
 #: From this relative change on, the two values say more than a percentage.
 _HUGE_CHANGE = 10.0
 _CLUSTERS = {DOCKER_SWARM: "a Docker Swarm", KUBERNETES: "Kubernetes", OWN_CLUSTER: "the built-in orchestrator"}
@@ -140,7 +140,7 @@ def format_recorded(report: TrialReport, wait: MetricChange) -> str:
     return "" if recorded is None else format_number(recorded)
 
 
-def largest_groups(comparison: Comparison, most: int = MOST_GROUPS) -> list[MetricChange]:
+def largest_groups(comparison: Comparison, most: int = MAX_GROUPS) -> list[MetricChange]:
     """Return the waits of all jobs, and of the accounts and the users with the most jobs."""
     kinds = groupby(comparison.waits, key=lambda wait: wait.metric.partition(" ")[0])
     return [wait for _, waits in kinds for wait in islice(waits, most)]

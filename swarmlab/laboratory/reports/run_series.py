@@ -23,7 +23,7 @@ _NAME, _DIGEST = 48, 8
 _FORMAT = 4
 #: The time range continues after the run, for this share of it and at least these seconds. Grafana rounds the end of
 #: a range down to its step, and draws a value from its time onwards, so the final state needs two steps.
-_MARGIN_SHARE, _LEAST_MARGIN = 0.05, 30
+_MARGIN_SHARE, _MIN_MARGIN = 0.05, 30
 #: Least seconds of a time range that ends with tasks. The result of tasks that arrive together fills it.
 _SHORTEST_RANGE = 120
 #: Seconds for which a sample is sure to be shown: Prometheus looks back five minutes.
@@ -40,7 +40,7 @@ def unique_run_name(words: str, *content: object) -> str:
 
 def to_shown_seconds(length: float, *, ends_empty: bool = False) -> int:
     """Return the length of a time range that shows a run of so many seconds, and its final state."""
-    margin = max(_MARGIN_SHARE * length, _LEAST_MARGIN)
+    margin = max(_MARGIN_SHARE * length, _MIN_MARGIN)
     return max(math.ceil(length + margin), 0 if ends_empty else _SHORTEST_RANGE)
 
 

@@ -23,7 +23,7 @@ from swarmlab.laboratory.traces.trace import Trace, TraceJob, amounts, deduplica
 Tasks = Mapping[api.Resources, int]
 #: Weights of CPUs, memory and GPUs. The last ones are equal.
 _WEIGHTS = np.array(list(product((0, 1, 2, 5), repeat=3)))
-_MOST_BRANCHES = 100_000
+_MAX_BRANCHES = 100_000
 
 
 class NodeOffer(api.Value, frozen=True, eq=False):
@@ -157,7 +157,7 @@ def _find_covering_nodes(total: NDArray[np.int64], nodes: int, sizes: NDArray[np
         return np.sort(worth, axis=0)[::-1][:nodes].cumsum(axis=0)
 
     branches: list[tuple[tuple[int, ...], NDArray[np.int64]]] = [((), total)]
-    for _ in range(_MOST_BRANCHES):
+    for _ in range(_MAX_BRANCHES):
         if not branches:
             break
         taken, lacking = branches.pop()

@@ -10,7 +10,7 @@ from swarmlab import api
 #: Amount of CPU that counts as a processor.
 PROCESSOR = 10**9
 #: Maximum number of tasks of a job.
-MOST_TASKS = 1_000_000
+MAX_JOB_TASKS = 1_000_000
 
 
 class JobSplit(NamedTuple):
@@ -37,7 +37,7 @@ def parse_split(text: str) -> JobSplit:
     """
     if text in _NAMED:
         return _NAMED[text]
-    if text.isdecimal() and 0 < int(text) <= MOST_TASKS:
+    if text.isdecimal() and 0 < int(text) <= MAX_JOB_TASKS:
         return JobSplit(int(text))
     raise api.InvalidSpec(
         f"per={text}, wanted: node, processor, job, or a number of processors for each task such as 16"

@@ -21,7 +21,7 @@ from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.laboratory.traces.formats.slurm_conf import FEATURES, GPU_KINDS, PARTITIONS
 from swarmlab.laboratory.traces.formats.slurm_conf_text import expand_hosts
 from swarmlab.laboratory.traces.job_shapes import NodeOffer, shape_jobs, to_size_row
-from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.jobs import MAX_JOB_TASKS
 from swarmlab.laboratory.traces.nodes.machines import SLURM_SITE
 from swarmlab.laboratory.traces.notes import (
     Note,
@@ -86,7 +86,7 @@ def bind_to_site(trace: Trace, notes: Sequence[Note]) -> tuple[Trace, list[Note]
 def _with_exclusive_tasks(trace: Trace, is_exclusive: Sequence[bool]) -> Trace:
     """Return the trace with `NODE_SHARES`. The argument has a flag for each kind."""
     kinds = (
-        replace(kind, resources=_with_shares(kind.resources, MOST_TASKS if is_whole else 1))
+        replace(kind, resources=_with_shares(kind.resources, MAX_JOB_TASKS if is_whole else 1))
         for kind, is_whole in zip(trace.kinds, is_exclusive, strict=True)
     )
     jobs = (
@@ -97,7 +97,7 @@ def _with_exclusive_tasks(trace: Trace, is_exclusive: Sequence[bool]) -> Trace:
     return replace(trace, kinds=tuple(kinds), jobs=tuple(jobs), events=tuple(events))
 
 
-def _with_shares(resources: api.Resources, shares: int = MOST_TASKS) -> api.Resources:
+def _with_shares(resources: api.Resources, shares: int = MAX_JOB_TASKS) -> api.Resources:
     return replace(resources, generic=(*resources.generic, api.generic_amount(NODE_SHARES, shares)))
 
 

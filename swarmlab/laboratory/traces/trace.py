@@ -331,7 +331,7 @@ SKIPS_INVALID = "skips_invalid"
 #: Words in the names of stack files that do not name the stack.
 STACK_WORDS = ("docker", "compose", "stack", "swarm")
 #: Largest share of a user's table that may be lost without a doubt.
-MOST_LOST = 0.1
+MAX_LOST = 0.1
 #: Key of `Trace.about`: {text of a note: its `NoteCode`}, unless that is `INPUT`.
 NOTE_CODES = "note_codes"
 

@@ -7,7 +7,7 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
-from swarmlab.api.dispatcher import MOST_USAGE
+from swarmlab.api.dispatcher import MAX_USAGE
 
 #: Value in `Trace.curve` for a task that uses what it reserves.
 NO_CURVE = -1
@@ -107,7 +107,7 @@ def to_changes(amounts: NDArray[np.int64], group: NDArray[Any]) -> NDArray[np.in
 def build_curves(at: NDArray[Any], curve: NDArray[Any], amounts: NDArray[Any], end: int | None = None) -> UsageCurves:
     """Build curves from rows in any order. Without `end`, the last row lasts for the usual time between two."""
     order = np.argsort(at, kind="stable")
-    limited = np.minimum(amounts[:, order], MOST_USAGE).astype(np.int64)
+    limited = np.minimum(amounts[:, order], MAX_USAGE).astype(np.int64)
     columns = at[order].astype(np.int64), curve[order].astype(np.int32), limited
     return UsageCurves(*columns, int(at.max()) + UsageCurves(*columns, 0).step if end is None else end)
 

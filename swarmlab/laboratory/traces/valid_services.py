@@ -21,7 +21,7 @@ from swarmlab.api.validation import SERVICE_NAME, SERVICE_NAME_LENGTH, check_ima
 from swarmlab.laboratory.traces.trace import NO_JOB, STACK_SERVICES, Trace, is_service, join_names, with_note
 
 #: The smallest reservations of a service, other than 0.
-_LEAST = api.Resources(10**6, 4 << 20)
+_MIN_RESERVATION = api.Resources(10**6, 4 << 20)
 
 
 def with_valid_services(trace: Trace) -> Trace:
@@ -39,8 +39,8 @@ def _with_least_reservations(trace: Trace, places: Sequence[int]) -> Trace:
     kinds, raised = list(trace.kinds), []
     for place in places:
         own = kinds[place].resources
-        cpus = own.nano_cpus and max(own.nano_cpus, _LEAST.nano_cpus)
-        memory = own.memory_bytes and max(own.memory_bytes, _LEAST.memory_bytes)
+        cpus = own.nano_cpus and max(own.nano_cpus, _MIN_RESERVATION.nano_cpus)
+        memory = own.memory_bytes and max(own.memory_bytes, _MIN_RESERVATION.memory_bytes)
         if min(own.nano_cpus, own.memory_bytes) >= 0 and (cpus, memory) != (own.nano_cpus, own.memory_bytes):
             kinds[place] = replace(kinds[place], resources=replace(own, nano_cpus=cpus, memory_bytes=memory))
             raised.append(kinds[place].name)

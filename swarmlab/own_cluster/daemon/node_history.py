@@ -11,7 +11,7 @@ from swarmlab.own_cluster.executors.node_facts import NodeFacts
 
 _log = logging.getLogger(__name__)
 #: Most memberships that are stored.
-MOST_MEMBERSHIPS = 32
+MAX_MEMBERSHIPS = 32
 #: File in a node's state directory, with the latest membership first.
 HISTORY = "memberships.json"
 
@@ -52,7 +52,7 @@ class NodeHistory:
         drivers = (plugin.name for plugin in engine.plugins if plugin.name.startswith(api.LOCAL_DRIVER))
         own = _Membership(self._facts.cluster, next(drivers, self._executor), self._facts.node_id)
         others = [each for each in self._memberships if each.node != own.node]
-        self._memberships = [own, *others][:MOST_MEMBERSHIPS]
+        self._memberships = [own, *others][:MAX_MEMBERSHIPS]
         return tuple(each.node for each in others if (each.cluster, each.storage) == (own.cluster, own.storage))
 
     def save(self) -> None:

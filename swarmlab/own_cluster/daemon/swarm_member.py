@@ -32,7 +32,7 @@ RECONNECT_SECONDS = 5.0
 #: Least time between two starts of a failed manager.
 RESTART_SECONDS = 15.0
 #: Space that a manager needs on its disk to start again after a failure. With less, it could soon fail as the leader.
-LEAST_SPACE_BYTES = 8 << 20
+MIN_SPACE_BYTES = 8 << 20
 
 
 class SwarmMember(StackedContext):
@@ -247,7 +247,7 @@ class SwarmMember(StackedContext):
     async def wait_for_disk(self) -> None:
         loop = asyncio.get_running_loop()
         await asyncio.sleep(self._next_restart - loop.time())
-        await asyncio.to_thread(check_space, self._directory.manager, LEAST_SPACE_BYTES)
+        await asyncio.to_thread(check_space, self._directory.manager, MIN_SPACE_BYTES)
         self._next_restart = loop.time() + RESTART_SECONDS
 
     async def sleep(self, seconds: float) -> None:

@@ -24,7 +24,7 @@ from swarmlab.own_cluster.overlay.state import OverlaySite
 #: With the value `off`, a node carries no overlays.
 OVERLAY_VARIABLE = "SWARMLAB_OVERLAY"
 #: Most routes that a node reports.
-MOST_ROUTES = 500
+MAX_ROUTES = 500
 #: A route through a gateway with a prefix up to this length is a kind of default route, and no claim on its addresses.
 _AGGREGATE_PREFIX = 8
 #: Leaves containers the usual 1,500 bytes on a machine whose packets never pass a tunnel.
@@ -93,7 +93,7 @@ def read_routes(site: OverlaySite) -> tuple[api.HostRoute, ...]:
         if not api.is_loopback(address) and api.overlapping_route(routes, address) is None
     }
     widest = sorted(routes, key=lambda one: ((subnet := IPv4Network(one.subnet)).prefixlen, subnet, one.device))
-    return tuple(widest[:MOST_ROUTES])
+    return tuple(widest[:MAX_ROUTES])
 
 
 def read_mtu(site: OverlaySite, address: str) -> int:

@@ -29,11 +29,11 @@ _OWN_TYPES = (dns.rdatatype.A, dns.rdatatype.AAAA, dns.rdatatype.MX, dns.rdataty
 #: Time that a TCP client has for its next query.
 _IDLE_SECONDS = 10.0
 #: Most queries that wait for outside servers, most TCP clients, and most answers in the cache.
-_MOST_FORWARDS, _MOST_CLIENTS, _MOST_CACHED = 256, 256, 4096
+_MAX_FORWARDS, _MAX_CLIENTS, _MAX_CACHED = 256, 256, 4096
 #: Orders of an answer with several addresses that the cache keeps.
 _ORDERS = 16
 #: Most addresses in an answer, so that it fits into a message.
-_MOST_ADDRESSES = 4000
+_MAX_ADDRESSES = 4000
 _RETRIED = (dns.rcode.SERVFAIL, dns.rcode.REFUSED)
 
 
@@ -59,7 +59,7 @@ def build_answer(query: bytes, names: NameTable, scope: NameScope, *, is_stream:
     if not isinstance(answer, NameAnswer):
         response.set_rcode(dns.rcode.REFUSED if answer is NoAnswer.REFUSE else dns.rcode.NXDOMAIN)
     elif question.rdtype == dns.rdatatype.A:
-        texts = random.sample(answer.addresses, min(len(answer.addresses), _MOST_ADDRESSES))
+        texts = random.sample(answer.addresses, min(len(answer.addresses), _MAX_ADDRESSES))
     elif question.rdtype == dns.rdatatype.PTR and answer.name:
         # A label has at most 63 characters, and a task's name may have a longer one.
         texts = [".".join(label[:63] for label in answer.name.split(".")) + "."]
@@ -128,7 +128,7 @@ class Resolver:
         """Return the answer; None if outside servers have it. Raises `DNSException`."""
         scope = self._names.scope(client, network_id)
         key = scope, is_stream, query[2:]
-        if len(self._cache) >= _MOST_CACHED:
+        if len(self._cache) >= _MAX_CACHED:
             self._cache.clear()
         answers = self._cache.get(key, [])
         if len(answers) < _ORDERS:
@@ -151,7 +151,7 @@ class Resolver:
             answer = self._answer(query, client[0], network_id, is_stream=False)
             if answer is not None:
                 datagrams.sendto(answer, client)
-            elif self._forwards < _MOST_FORWARDS:
+            elif self._forwards < _MAX_FORWARDS:
                 self._forwards += 1
                 self._group.create_task(self._forward_datagram(query, datagrams, client))
             else:
@@ -169,7 +169,7 @@ class Resolver:
         try:
             with suppress(OSError, EOFError, dns.exception.DNSException):
                 client = (writer.get_extra_info("peername") or ("",))[0]
-                while self._clients <= _MOST_CLIENTS:
+                while self._clients <= _MAX_CLIENTS:
                     async with asyncio.timeout(_IDLE_SECONDS):
                         query = await _read_message(reader)
                         answer = self._answer(query, client, network_id, is_stream=True)

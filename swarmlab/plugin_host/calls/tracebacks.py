@@ -11,7 +11,7 @@ from swarmlab.plugin.groups import Group
 from swarmlab.plugin.objects import NodeView, TaskView
 
 #: Frames at each end of a long traceback, variables of one frame, and exceptions of a chain.
-_END_FRAMES, _MOST_VARIABLES, _MOST_CAUSES = 10, 6, 3
+_END_FRAMES, _MAX_VARIABLES, _MAX_CAUSES = 10, 6, 3
 _FRAME = "  File "
 
 
@@ -34,7 +34,7 @@ def format_traceback(error: BaseException) -> str:
     if not _is_from_plugin_call(error) or not (frames := _format_frames(error)):
         return ""
     lines = [f"Traceback{_describe_group(error)} (most recent call last):", *frames]
-    for cause in islice(_list_causes(error), _MOST_CAUSES):
+    for cause in islice(_list_causes(error), _MAX_CAUSES):
         if frames := _format_frames(cause):
             lines += [f"It followed {api.summarize_exception(cause)}:", *frames]
     return "\n".join(lines).encode(errors="backslashreplace").decode()  # A path need not be UTF-8.
@@ -74,7 +74,7 @@ def _format_frames(error: BaseException) -> list[str]:
 
 def _format_frame(summary: FrameSummary, frame: FrameType) -> str:
     place = f'{_FRAME}"{summary.filename}", line {summary.lineno}, in {summary.name}'
-    variables = ", ".join(islice(_describe_variables(frame), _MOST_VARIABLES))
+    variables = ", ".join(islice(_describe_variables(frame), _MAX_VARIABLES))
     return "\n    ".join(filter(None, (place, summary.line, variables and f"# {variables}")))
 
 

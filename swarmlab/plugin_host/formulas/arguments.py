@@ -3,12 +3,12 @@
 from typing import Any, NoReturn
 
 from swarmlab.plugin.names import ServiceName
-from swarmlab.plugin_host.formulas.formula import MOST_FACTS, Fact, Input, InputName
+from swarmlab.plugin_host.formulas.formula import MAX_FACTS, Fact, Input, InputName
 from swarmlab.plugin_host.formulas.symbols import EXACT, Opaque, Symbol, TraceRun
 from swarmlab.plugin_host.plain.node_probe import LASTING_MEMBERS
 
 #: Tasks are counted in 32 bits.
-_MOST_TASKS = 2**31
+_MAX_TASKS = 2**31
 
 
 def _read_resource(run: TraceRun, name: InputName, resource: object) -> Symbol:
@@ -40,10 +40,10 @@ class TracedNode(Opaque):
 
     def count(self, service: object) -> Symbol:
         if type(service) in (_TracedService, ServiceName):
-            return self._run.add(Input("own count"), _MOST_TASKS, is_int=True)
+            return self._run.add(Input("own count"), _MAX_TASKS, is_int=True)
         if type(service) is not str:
             self._run.end("counts something else than task.service or a name")
-        return self._run.add(Input("count", service), _MOST_TASKS, is_int=True)
+        return self._run.add(Input("count", service), _MAX_TASKS, is_int=True)
 
 
 class TracedTasks(Opaque):
@@ -51,7 +51,7 @@ class TracedTasks(Opaque):
 
     def read_length(self) -> Symbol:
         """Return that number."""
-        return self._run.add(Input("tasks"), _MOST_TASKS, is_int=True)
+        return self._run.add(Input("tasks"), _MAX_TASKS, is_int=True)
 
     def __bool__(self) -> bool:
         return bool(self.read_length())
@@ -111,7 +111,7 @@ class _WithheldValue(Opaque):
         super()._refuse(why)
 
     def _read(self, fact: Fact) -> Any:
-        if type(fact.argument) is not str or len(self._facts) > MOST_FACTS // 2:
+        if type(fact.argument) is not str or len(self._facts) > MAX_FACTS // 2:
             self._refuse()
         self._facts.add(fact)
         return self._value

@@ -8,8 +8,8 @@ from swarmlab.plugin.groups import Group
 from swarmlab.plugin.views import ClusterView
 from swarmlab.plugin_host.formulas.evaluation import evaluate_formula
 from swarmlab.plugin_host.formulas.formula import (
-    MOST_BYTES,
-    MOST_FACTS,
+    MAX_BYTES,
+    MAX_FACTS,
     Fact,
     Formula,
     decode_formula,
@@ -19,9 +19,9 @@ from swarmlab.plugin_host.formulas.inputs import InputReader, read_fact
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 #: Most formulas that are kept for one function, and their most bytes.
-MOST_FORMULAS, MOST_KEPT_BYTES = 1000, 4 * MOST_BYTES
+MAX_FORMULAS, MAX_KEPT_BYTES = 1000, 4 * MAX_BYTES
 #: The *credit* is the time that formulas may still waste, in ordinary calls. Each ordinary call adds a little.
-MOST_CREDIT, CALL_CREDIT = 50, 0.02
+MAX_CREDIT, CALL_CREDIT = 50, 0.02
 #: What each trace costs of it, and one that was given up for its time.
 TRACE_COST, LATE_COST = 2, 30
 #: The time of a round trip, of one run of a trace, and of one value of a version, in calls for a single node.
@@ -46,7 +46,7 @@ class FormulaCache:
         #: Whether the last evaluation has replaced a call.
         self.is_in_use = False
         self._inputs = InputReader()
-        self._credit: float = MOST_CREDIT
+        self._credit: float = MAX_CREDIT
         #: Whether the last evaluation has saved time, apart from its trace.
         self._has_gained = False
         #: Whether a trace has failed, or has ended the process.
@@ -83,7 +83,7 @@ class FormulaCache:
         if formula is not None:
             result = evaluate_formula(formula, group, view, self._inputs, is_filter=self._is_filter)
         gain = (1 if result else -1) - cost
-        self._credit = min(self._credit + gain, MOST_CREDIT)
+        self._credit = min(self._credit + gain, MAX_CREDIT)
         self._has_gained = gain > 0
         self.is_in_use = result is not None
         return result
@@ -122,8 +122,8 @@ class FormulaCache:
             self._credit -= LATE_COST
             return formula
         facts = tuple(sorted({*self._facts, *formula.facts}))
-        if facts != self._facts or len(self._formulas) >= MOST_FORMULAS or self._bytes > MOST_KEPT_BYTES:
-            self._facts = facts if len(facts) <= MOST_FACTS else formula.facts
+        if facts != self._facts or len(self._formulas) >= MAX_FORMULAS or self._bytes > MAX_KEPT_BYTES:
+            self._facts = facts if len(facts) <= MAX_FACTS else formula.facts
             self._clear()
         self._formulas[self._to_key(group, view)] = formula
         self._bytes += len(data)

@@ -20,7 +20,7 @@ from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin_host.formulas.operations import COMPARISONS, OPERATORS
 
 #: Limits of a formula. The cost is that of `Operator`. Its product with the nodes bounds the manager's time and memory.
-MOST_BYTES, MOST_FACTS, MOST_COST, MOST_NODE_COST = 1 << 21, 100, 20_000, 40_000_000
+MAX_BYTES, MAX_FACTS, MAX_COST, MAX_NODE_COST = 1 << 21, 100, 20_000, 40_000_000
 InputName = Literal[
     "cpus",
     "free_cpus",
@@ -164,14 +164,14 @@ def decode_formula(data: object, nodes: int) -> Formula:
     """Return the formula for so many nodes. Raises InvalidResult unless it is safe to evaluate."""
     if not isinstance(data, bytes):
         raise _to_error(f"the type {type(data).__name__}", "bytes")
-    _check_limit("a length", len(data), MOST_BYTES)
+    _check_limit("a length", len(data), MAX_BYTES)
     try:
         formula = msgspec.msgpack.decode(data, type=Formula)
     except (msgspec.DecodeError, RecursionError, UnicodeError) as error:
         raise InvalidResult(f"its formula cannot be decoded: {error!s:.200}") from None
-    _check_limit("a number of names and labels", len(formula.facts), MOST_FACTS)
+    _check_limit("a number of names and labels", len(formula.facts), MAX_FACTS)
     cost = sum(_check_variant(variant, nodes) for variant in formula.variants)
-    _check_limit("a cost", cost, min(MOST_COST, MOST_NODE_COST // nodes))
+    _check_limit("a cost", cost, min(MAX_COST, MAX_NODE_COST // nodes))
     covering = np.zeros(nodes, np.int64)
     for variant in formula.variants:
         covering += 1 if variant.nodes is None else np.frombuffer(variant.nodes, np.uint8)

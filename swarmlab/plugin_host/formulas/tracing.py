@@ -46,7 +46,7 @@ from swarmlab.plugin_host.plain.node_probe import NodeCases, SharedResults
 from swarmlab.plugin_host.plain.plain_calls import PlainCalls
 
 #: Most runs for one tree.
-MOST_RUNS = 128
+MAX_RUNS = 128
 #: Seconds after which a trace is given up. That changes no decision.
 LONGEST_TRACE = 0.25
 #: The errors that real arguments cause, too. A TypeError or an AttributeError may be due to a symbol.
@@ -145,12 +145,12 @@ class _Trace:
     def _trace_class(self, probe: object) -> tuple[Block, list[float]]:
         """Return the tree for the nodes of a probe, and its constants."""
         constants: dict[float, int] = {}
-        last_run = self.runs + MOST_RUNS
+        last_run = self.runs + MAX_RUNS
 
         def explore(planned: list[bool]) -> Block:
             """Return the tree below the comparisons that have these outcomes."""
             if self.runs == last_run:
-                raise _NoFormula(f"its comparisons have more than {MOST_RUNS} combinations of outcomes")
+                raise _NoFormula(f"its comparisons have more than {MAX_RUNS} combinations of outcomes")
             run = TraceRun(planned, constants, lambda: self._locate(walk_stack(sys._getframe())))
             end = self._run(run, probe)
             tree = Block(tuple(run.blocks[-1]), end)

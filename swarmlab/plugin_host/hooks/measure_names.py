@@ -5,7 +5,7 @@ from swarmlab.plugin_host.calls.result_forms import check_type
 from swarmlab.plugin_host.hooks.validation import validate_metrics
 
 #: Most names of one plugin over time. Each is a series in Prometheus and a row in reports.
-MOST_MEASURES = 32
+MAX_MEASURES = 32
 
 
 class MeasureNames:
@@ -34,9 +34,9 @@ class MeasureNames:
             if (before := self.directions.get(name, direction)) != direction:
                 raise InvalidResult(f"gave {name} the direction {direction!r}, wanted {before!r} as before")
         new = [name for name in values if name not in self.plugins]
-        if (count := len(new) + [*self.plugins.values()].count(plugin)) > MOST_MEASURES:
+        if (count := len(new) + [*self.plugins.values()].count(plugin)) > MAX_MEASURES:
             raise InvalidResult(
-                f"has given {count} names, the last {new[-1]}; wanted at most {MOST_MEASURES}, the same in each call"
+                f"has given {count} names, the last {new[-1]}; wanted at most {MAX_MEASURES}, the same in each call"
             )
         self.directions |= directions
         self.plugins |= dict.fromkeys(new, plugin)

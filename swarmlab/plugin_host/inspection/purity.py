@@ -35,7 +35,7 @@ def split_words(text: str) -> frozenset[str]:
 
 
 #: Most entries in the containers that a function names, and their deepest nesting.
-MOST_ENTRIES, DEEPEST = 100_000, 40
+MAX_ENTRIES, DEEPEST = 100_000, 40
 _SCALARS = frozenset((type(None), bool, int, float, str, bytes, range, re.Pattern, date, timedelta))
 #: Members of containers that change them.
 _CHANGING = split_words("add append discard extend insert pop remove reverse setdefault sort update")
@@ -315,8 +315,8 @@ class _Proof:
         if isinstance(value, list | set | dict):
             self._exposed.setdefault(_ANY if isinstance(value, dict) else _SEQUENCES, name)
         self._entries += len(value)
-        if self._entries > MOST_ENTRIES:
-            raise _Doubt(f"{place} uses {name}, and so more than {MOST_ENTRIES:,} entries")
+        if self._entries > MAX_ENTRIES:
+            raise _Doubt(f"{place} uses {name}, and so more than {MAX_ENTRIES:,} entries")
         for entries in (value, value.values()) if isinstance(value, dict) else (value,):
             if _SCALARS.issuperset(map(type, entries)):
                 self.values += entries

@@ -10,11 +10,11 @@ from swarmlab.plugin.names import USED_NAMES, NameKind
 from swarmlab.plugin.nodes import NodeTable
 
 #: Most names of the cluster that are stored. Beyond that, no name is reported as unknown.
-MOST_KNOWN = 200_000
+MAX_KNOWN = 200_000
 #: Most unknown names that are reported for one plugin.
-MOST_UNKNOWN = 5
+MAX_UNKNOWN = 5
 #: Most names of the cluster among which a similar one is searched.
-MOST_COMPARED = 2000
+MAX_COMPARED = 2000
 #: {a name for CPU or memory, which are no generic resources: the attribute of a node or task that has the amount}
 _ATTRIBUTES = dict.fromkeys(("cpu", "cpus", "cores"), ".cpus")
 _ATTRIBUTES |= dict.fromkeys(("mem", "memory", "memory_gib", "ram"), ".memory_gib")
@@ -45,7 +45,7 @@ class UsedNames:
 
     def add_known(self, kind: NameKind, names: Iterable[str]) -> None:
         """Store names that exist in the cluster."""
-        if len(self._known) < MOST_KNOWN:
+        if len(self._known) < MAX_KNOWN:
             for name in names:
                 self._known.add((kind, name))
 
@@ -61,7 +61,7 @@ class UsedNames:
 
     def list_remarks(self, plugin: str) -> list[str]:
         """Return what the objects of the API have remarked about their use by a plugin; see `record_remark`."""
-        return [text for kind, text in sorted(self._used[plugin]) if kind == "remark"][:MOST_UNKNOWN]
+        return [text for kind, text in sorted(self._used[plugin]) if kind == "remark"][:MAX_UNKNOWN]
 
     def describe_unknown(self, plugin: str) -> tuple[str, ...]:
         """Return the unknown names of a plugin, such as "the node label 'zone'"."""
@@ -70,7 +70,7 @@ class UsedNames:
     def explain_unknown(self, plugin: str) -> Iterator[str]:
         """Yield a sentence for each of these names, with a similar one that exists."""
         for kind, name in self._list_reported(plugin):
-            candidates = sorted(other for own, other in self._known if own == kind)[:MOST_COMPARED]
+            candidates = sorted(other for own, other in self._known if own == kind)[:MAX_COMPARED]
             similar = get_close_matches(name, candidates, 1)
             if kind == "resource" and name.lower() in _ATTRIBUTES:
                 similar = [f"the attribute {_ATTRIBUTES[name.lower()]}"]
@@ -78,7 +78,7 @@ class UsedNames:
 
     def _list_reported(self, plugin: str) -> list[tuple[NameKind, str]]:
         self._read_nodes()
-        unknown = self._find_unknown(self._used.get(plugin, set()))[:MOST_UNKNOWN]
+        unknown = self._find_unknown(self._used.get(plugin, set()))[:MAX_UNKNOWN]
         return [(kind, name.removeprefix("node.labels.")) for kind, name in unknown]
 
     def _read_nodes(self) -> None:
@@ -94,7 +94,7 @@ class UsedNames:
         self.add_known("resource", (*table.generic_kinds, *table.device_families))
 
     def _find_unknown(self, used: set[tuple[NameKind, str]]) -> list[tuple[NameKind, str]]:
-        unknown = sorted(used - self._known) if len(self._known) < MOST_KNOWN else []
+        unknown = sorted(used - self._known) if len(self._known) < MAX_KNOWN else []
         return [
             (kind, name)
             for kind, name in unknown

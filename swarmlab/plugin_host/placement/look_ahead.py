@@ -31,7 +31,7 @@ from swarmlab.plugin_host.placement.ladders import compute_ladder
 from swarmlab.plugin_host.plain.plain_calls import ResultLadder
 
 #: Most entries of one ladder.
-MOST_ENTRIES = 200_000
+MAX_ENTRIES = 200_000
 #: A ladder takes as long as so many steps without one; see `bench scheduler --services`. The second number is for
 #: a function with a formula, whose steps are cheap, and for one that reads single tasks, whose ladder is expensive.
 LADDER_STEPS, COSTLY_LADDER_STEPS = 7, 16
@@ -99,7 +99,7 @@ class GroupLadders:
         """Replace the ladders by higher ones, and return whether each function has one."""
         calls, room, found = self._calls, self._capacity - held, {}
         wanted = max(2 * self._depth, 2 * left // max(1, int(np.count_nonzero(room))) + 2)
-        self._depth = min(wanted, left, max(1, MOST_ENTRIES // len(room)))
+        self._depth = min(wanted, left, max(1, MAX_ENTRIES // len(room)))
         self._base, self._depths, self._levels = held.copy(), np.minimum(room, self._depth), np.zeros_like(held)
         if calls.slow_hooks:
             calls.slow_hooks.has_ladder = True
@@ -175,7 +175,7 @@ class GroupLadders:
         if (scores := self._find_deciding(view)) is None or self._awaits_effect():
             return None
         room = read_room()
-        height = min(self._depth if self._hooks else most, most, max(1, MOST_ENTRIES // len(room))) + 2
+        height = min(self._depth if self._hooks else most, most, max(1, MAX_ENTRIES // len(room))) + 2
         has_room = np.arange(height)[:, None] < room
         values = np.full(has_room.shape, np.nan)
         values[:-1] = self._read_rows(scores, height - 1) if isinstance(scores, ResultLadder) else scores

@@ -39,7 +39,7 @@ from swarmlab.plugin_host.placement.look_ahead import GroupLadders
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 #: Fewest tasks of a group for which results are reused. New ladders need more; see `look_ahead.LADDER_STEPS`.
-LEAST_AHEAD = 3
+MIN_AHEAD = 3
 
 
 class _Draft(NamedTuple):
@@ -317,7 +317,7 @@ class StepwisePlanner:
     ) -> Iterator[GroupLadders | None]:
         """Let ladders answer the calls for the group in this context, if it has enough tasks for that."""
         calls, before = self._calls, self._calls.recall
-        ladders = GroupLadders(calls, self._strategy, group, view, filters) if count >= LEAST_AHEAD else None
+        ladders = GroupLadders(calls, self._strategy, group, view, filters) if count >= MIN_AHEAD else None
         calls.recall = ladders.recall if ladders else None
         try:
             yield ladders

@@ -11,7 +11,7 @@ from swarmlab.plugin.decisions import Counts
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.objects import CORE, GIB, NodeView, ServiceView, TaskView
-from swarmlab.plugin.standalone_tasks import MOST_TEMPLATES, decode_template
+from swarmlab.plugin.standalone_tasks import MAX_TEMPLATES, decode_template
 from swarmlab.plugin.views import ClusterView
 from swarmlab.plugin_host.plain.bound_objects import AssumedTask
 from swarmlab.plugin_host.plain.plain_objects import PlainObjects
@@ -92,7 +92,7 @@ class CandidateReader(ViewReader):
     def _bind_standalone(self, template: str) -> TaskView:
         cache = self._standalone_tasks
         if template not in cache:
-            if len(cache) >= MOST_TEMPLATES:
+            if len(cache) >= MAX_TEMPLATES:
                 cache.clear()
             cache[template] = self.objects.bind_task(decode_template(template), cls=AssumedTask)
         return cache[template]

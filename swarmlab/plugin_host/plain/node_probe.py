@@ -19,7 +19,7 @@ from swarmlab.plugin_host.inspection.purity import split_words
 from swarmlab.plugin_host.plain.view_reader import ViewReader
 
 #: Most columns for one function.
-MOST_COLUMNS = 40
+MAX_COLUMNS = 40
 #: Members of a node that last as long as its object, and those that only time and usage change.
 LASTING_MEMBERS = ("id", "name", "hostname", "role", "availability", "state", "ready")
 _PASSING = ("age", "suspect", "measured_cpus", "measured_memory_gib")
@@ -66,7 +66,7 @@ class NodeCases:
             firsts = self._firsts
             width = len(self.columns), len(self.whole)
             for case in firsts.tolist():
-                if is_useless(len(firsts)) or len(self.columns) > MOST_COLUMNS:
+                if is_useless(len(firsts)) or len(self.columns) > MAX_COLUMNS:
                     return None
                 if case not in known:
                     try:

@@ -39,9 +39,9 @@ from swarmlab.plugin_host.plain.view_reader import ViewReader
 
 _NUMBER = "a number; float() reads one from a label"
 #: Most candidates whose costs are cached.
-MOST_COSTS = 200_000
+MAX_COSTS = 200_000
 #: With fewer nodes, calling a function for each takes less time than finding the equal ones.
-LEAST_SHARING = 64
+MIN_SHARING = 64
 #: A call with a probe takes so many times as long, unless it loops over the cluster.
 PROBE_COST = 3
 #: After a search for equal nodes has found too few, so many calls make none.
@@ -153,7 +153,7 @@ class PlainCalls:
     def _share_calls(self, arguments: Mapping[str, Any], group: Group, places: Ints) -> SharedResults | None:
         """Return the results of a pure function for these nodes, if that saves many calls."""
         self._unshared -= 1
-        if len(places) < LEAST_SHARING or self._unshared > 0 or find_doubt(self.function, is_plain=True):
+        if len(places) < MIN_SHARING or self._unshared > 0 or find_doubt(self.function, is_plain=True):
             return None
         cases = NodeCases(self.reader, group, places, np.zeros_like(places))
         cost = 1 if "cluster" in self._names else PROBE_COST
@@ -355,7 +355,7 @@ class PlainCalls:
     def cost(self, contents: NodeContents, view: ClusterView, options: Mapping[str, Any]) -> Floats:
         """Return the cost of each candidate. A search tries the same ones again and again, so they are cached."""
         serial = view._serials[0]
-        if not serial or self._costs_key != (serial, contents.rows) or len(self._costs) >= MOST_COSTS:
+        if not serial or self._costs_key != (serial, contents.rows) or len(self._costs) >= MAX_COSTS:
             self._costs, self._costs_key = {}, (serial, contents.rows)
             self._service_rows = None
         reader = CandidateReader(self._objects, view, contents, self._service_rows)

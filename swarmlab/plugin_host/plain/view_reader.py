@@ -17,7 +17,7 @@ from swarmlab.plugin_host.plain.bound_objects import BoundTask, PlacedTask
 from swarmlab.plugin_host.plain.plain_objects import PlainObjects
 
 #: After a function has read the targets of so many tasks, those of the next ones are requested together.
-LEAST_READS = 16
+MIN_READS = 16
 
 
 class ViewReader(TableReader):
@@ -193,7 +193,7 @@ class ViewReader(TableReader):
     def _foresee_targets(self, task: api.TaskId) -> None:
         """If the function goes through the movable tasks, get the targets of the next ones in one request."""
         count = len(self._read)
-        if count >= LEAST_READS and self._foreseen_end <= (at := self._places[task]) < 2 * count:
+        if count >= MIN_READS and self._foreseen_end <= (at := self._places[task]) < 2 * count:
             self._foreseen_end = at + count // 2
             following = islice(self._places, at, self._foreseen_end)
             for found in self.view._foresee_targets(tuple(each for each in following if each not in self._targets)):

@@ -20,7 +20,7 @@ from swarmlab.plugin_host.queues.job_placer import NodeUnits, TaskDemand
 #: End of the last gap of a node.
 FOREVER = 2**63 - 1
 #: Number of sizes of tasks whose first room is cached.
-_MOST_SIZES = 512
+_MAX_SIZES = 512
 
 
 def count_room(free: Ints, units: NodeUnits, most: int) -> Ints:
@@ -104,8 +104,8 @@ class NodeProfile:
         self._levels: NodeLevels | None = None
         #: {units of a task: their row in the next two}, these units, and their `NodeLevels.first_room`.
         self._rows: dict[NodeUnits, int] = {}
-        self._sizes = np.zeros((_MOST_SIZES, len(free)), np.int64)
-        self._first_room = np.empty((_MOST_SIZES, free.shape[1]), np.int64)
+        self._sizes = np.zeros((_MAX_SIZES, len(free)), np.int64)
+        self._first_room = np.empty((_MAX_SIZES, free.shape[1]), np.int64)
 
     def update(self, free: Ints, removed: Iterable[str], added: Iterable[tuple[str, int, Ints]]) -> None:
         """Set the free units, remove jobs, and then add (job, expected end, its `JobPlacer.held_units`)."""
@@ -139,7 +139,7 @@ class NodeProfile:
     def first_room(self, units: NodeUnits) -> Ints:
         """Return when each node has room for one task."""
         if units not in self._rows:
-            if len(self._rows) == _MOST_SIZES:
+            if len(self._rows) == _MAX_SIZES:
                 self._rows.clear()
             row = self._rows[units] = len(self._rows)
             self._sizes[row] = units

@@ -26,7 +26,7 @@ from swarmlab.plugin_host.queues.tracked_job import TrackedJob
 #: Number of cached demands beyond twice the waiting jobs.
 _SPARE_DEMANDS = 1000
 #: Number of cached choices of nodes for reservations.
-_MOST_ORDERS = 32
+_MAX_ORDERS = 32
 _NO_NODES: Ints = read_only(np.zeros(0, np.int64))
 
 
@@ -58,7 +58,7 @@ class QueueNodes:
         self._profile: NodeProfile | None = None
         self._changed: dict[str, None] = {}
         self._releases: object = None
-        self._orders: deque[tuple[object, NodeOrder]] = deque(maxlen=_MOST_ORDERS)
+        self._orders: deque[tuple[object, NodeOrder]] = deque(maxlen=_MAX_ORDERS)
 
     def begin_turn(self, now: int, placer: JobPlacer) -> None:
         """Drop all that holds for one turn."""

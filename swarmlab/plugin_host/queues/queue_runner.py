@@ -16,7 +16,7 @@ from swarmlab.plugin_host.queues.tracked_job import TrackedJob
 #: Number of ended jobs that are kept of each user.
 HISTORY = 100
 #: Limit for timers: so many turns in a row, each less than a millisecond after the last, in which no job has changed.
-MOST_QUICK_TURNS = 10_000
+MAX_QUICK_TURNS = 10_000
 
 
 class QueueRunner(QueueState):
@@ -41,8 +41,8 @@ class QueueRunner(QueueState):
         """Call the queue. Return the time of its timer, if it has set one."""
         is_quick = not update.jobs and update.now - self.times.now < api.MILLISECOND
         self._quick_turns = self._quick_turns + 1 if is_quick else 0
-        if self._quick_turns > MOST_QUICK_TURNS:
-            raise ValueError(f"{MOST_QUICK_TURNS:,} timers in a row were less than 1 ms apart; times are nanoseconds")
+        if self._quick_turns > MAX_QUICK_TURNS:
+            raise ValueError(f"{MAX_QUICK_TURNS:,} timers in a row were less than 1 ms apart; times are nanoseconds")
         self.times.now, self.times.placer = update.now, placer
         if update.is_whole:
             self.times.releases = self._nodes = None

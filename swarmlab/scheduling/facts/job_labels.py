@@ -32,15 +32,15 @@ PLACES = (
     *(f"{number}th" for number in range(11, 21)),
 )
 
-_MOST_PRIORITY = 10**9
+_MAX_PRIORITY = 10**9
 
 
 def parse_priority(labels: Mapping[str, str]) -> int:
     """Return the priority that the labels give; 0 without one. Raises InvalidSpec."""
     text = labels.get(PRIORITY_LABEL, "0")
     digits = text.removeprefix("-")
-    if not (digits.isascii() and digits.isdigit() and len(digits) <= 10 and int(digits) <= _MOST_PRIORITY):
-        wanted = f"a whole number from -{_MOST_PRIORITY} to {_MOST_PRIORITY}; higher ones come first"
+    if not (digits.isascii() and digits.isdigit() and len(digits) <= 10 and int(digits) <= _MAX_PRIORITY):
+        wanted = f"a whole number from -{_MAX_PRIORITY} to {_MAX_PRIORITY}; higher ones come first"
         raise api.InvalidSpec(f"label {PRIORITY_LABEL}: {text!r}, wanted: {wanted}")
     return int(text)
 

@@ -16,7 +16,7 @@ from swarmlab import api
 #: Share of the addresses of a network from which it is nearly full.
 NEARLY_FULL = 0.8
 #: Most pairs of nodes that are named for one network. A port that is blocked everywhere has one for each two nodes.
-MOST_PAIRS = 200
+MAX_PAIRS = 200
 
 
 class NetworkTrouble(api.Value, frozen=True, kw_only=True):
@@ -60,7 +60,7 @@ def find_node_troubles(
     for network in sorted(filter(api.is_own_overlay, networks), key=api.name_of):
         pairs = (
             _pair_trouble(pair, network, port or api.DATA_PATH_PORT)
-            for pair in islice(_pairs(network, nodes), MOST_PAIRS)
+            for pair in islice(_pairs(network, nodes), MAX_PAIRS)
         )
         own = (trouble for _, trouble in _node_troubles(network, nodes))
         for trouble in (*pairs, *own, *_name_troubles(network, nodes)):

@@ -31,7 +31,7 @@ DATA_EXTENSION = api.Extension(
     description="the nodes with the local data of each replica, as JSON",
 )
 #: Most nodes that are stored for one volume or folder of a replica, and most volumes and folders beside its present.
-MOST_NODES, MOST_SOURCES = 5, 16
+MAX_NODES, MAX_SOURCES = 5, 16
 #: Stands for the node of data that was given up.
 GIVEN_UP = api.NodeId("")
 #: Label of a task of swarmlab 0.6.0: the last node of its slot, and then earlier ones.
@@ -122,9 +122,9 @@ class ReplicaData(api.Value, frozen=True):
         nodes, first = dict[str, tuple[api.NodeId, ...]](), tuple(first)
         for source in sources:
             copies = [node for node in self.nodes.get(source, ()) if keeps_copies and node != GIVEN_UP]
-            nodes[source] = tuple(dict.fromkeys((*first, *copies)))[:MOST_NODES]
+            nodes[source] = tuple(dict.fromkeys((*first, *copies)))[:MAX_NODES]
         others = [(source, earlier) for source, earlier in self.nodes.items() if source not in nodes]
-        nodes.update(others[:MOST_SOURCES])
+        nodes.update(others[:MAX_SOURCES])
         return self if [*nodes.items()] == [*self.nodes.items()] else replace(self, nodes=nodes, since=since)
 
     def to_payload(self) -> api.AnyValue:

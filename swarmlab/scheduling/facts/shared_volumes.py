@@ -13,7 +13,7 @@ from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.facts.task_states import has_stopped, host_ports, is_live, reservations
 
 #: Most mounts of one volume whose services are placed together. The cost grows with the square of their number.
-MOST_MOUNTS = 50
+MAX_MOUNTS = 50
 
 
 def find_named_volumes(spec: api.TaskSpec) -> dict[str, bool]:
@@ -46,9 +46,9 @@ def _index_users(services: ObjectTable[api.Service], volume: str) -> dict[str, a
 
 
 def is_followed(view: Snapshot, volume: str) -> bool:
-    """Return whether the volume has at most `MOST_MOUNTS`. Those of finished jobs do not count."""
+    """Return whether the volume has at most `MAX_MOUNTS`. Those of finished jobs do not count."""
     mounts = _index_mounts(view.table(api.Service)).get(volume, ())
-    return len(mounts) <= MOST_MOUNTS or _count_unfinished(view, volume) <= MOST_MOUNTS
+    return len(mounts) <= MAX_MOUNTS or _count_unfinished(view, volume) <= MAX_MOUNTS
 
 
 @lru_cache(8)

@@ -19,7 +19,7 @@ from swarmlab.scheduling.facts.replica_data import (
 from swarmlab.scheduling.facts.task_states import SlotKey, node_is_lost
 
 #: Most replicas of removed services whose data is remembered. Those that were removed first are dropped.
-MOST_REMOVED = 1_000
+MAX_REMOVED = 1_000
 
 
 class DataKeeper:
@@ -116,7 +116,7 @@ class DataKeeper:
         return items
 
     def _sweep(self, now: api.Instant) -> Iterator[ProposalItem[SlotKey | None]]:
-        """Follow rejoined machines, mark the records of removed services, and delete those beyond `MOST_REMOVED`."""
+        """Follow rejoined machines, mark the records of removed services, and delete those beyond `MAX_REMOVED`."""
         if not self._needs_sweep:
             return
         self._needs_sweep = False
@@ -130,9 +130,9 @@ class DataKeeper:
                 tasks = self._view.tasks_in(service.id, record.slot)
                 yield from _update(replace(record.with_rejoined(self._view, tasks), removed_at=None), stored)
         removed.sort(key=lambda pair: (-(pair[0].removed_at or now), pair[0].slot))
-        for record, stored in removed[:MOST_REMOVED]:
+        for record, stored in removed[:MAX_REMOVED]:
             yield from _update(replace(record.with_rejoined(self._view), removed_at=record.removed_at or now), stored)
-        for _, stored in removed[MOST_REMOVED:]:
+        for _, stored in removed[MAX_REMOVED:]:
             yield ProposalItem(None, (api.Delete(api.Resource, stored.id),))
 
 

@@ -8,7 +8,7 @@ from swarmlab import api
 from swarmlab.framework.component import ProposalItem
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.task_states import SlotKey, has_stopped, is_live, is_updating, slot_of, tasks_at
-from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
+from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MAX_NEW_TASKS, Orchestrator
 from swarmlab.scheduling.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot
 from swarmlab.scheduling.orchestrator.slots import ServiceContext, with_desired_state
 from swarmlab.scheduling.orchestrator.update import with_update_completed
@@ -79,7 +79,7 @@ class JobsOrchestrator(Orchestrator):
             progress.set_slot_state(number, _slot_state(self._tasks_at(SlotKey(service_id, number), context), context))
         progress.is_stale.clear()
         missing = progress.missing_slots()
-        new = [context.new_task(self._ids, SlotKey(service_id, number)) for number in missing[:MOST_NEW_TASKS]]
+        new = [context.new_task(self._ids, SlotKey(service_id, number)) for number in missing[:MAX_NEW_TASKS]]
         if len(missing) > len(new):
             self._services.add(service_id)
         if new:

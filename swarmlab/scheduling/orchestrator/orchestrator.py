@@ -49,7 +49,7 @@ from swarmlab.scheduling.orchestrator.update import IN_PROGRESS, PAUSED, Rollout
 UPDATE = -1
 EVERYTHING = -2
 #: Most new tasks of a service in one pass. Between two passes, other changes have their turn, such as its removal.
-MOST_NEW_TASKS = 1_000
+MAX_NEW_TASKS = 1_000
 
 
 class Orchestrator(ABC):

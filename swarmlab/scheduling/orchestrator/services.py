@@ -32,7 +32,7 @@ from swarmlab.scheduling.moves import (
     update_order,
 )
 from swarmlab.scheduling.orchestrator.move_tracker import MoveTracker
-from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
+from swarmlab.scheduling.orchestrator.orchestrator import EVERYTHING, MAX_NEW_TASKS, Orchestrator
 from swarmlab.scheduling.orchestrator.removal_order import read_replicas, sort_replicas, sort_slot_nodes
 from swarmlab.scheduling.orchestrator.slot_reconciler import (
     SLOT_TAKEN,
@@ -149,7 +149,7 @@ class ReplicatedOrchestrator(Orchestrator):
             items += self._cancel_moves([slots[number] for number in kept], context.now)
         missing = max(0, wanted - len(active))
         new = list(
-            islice(free_slot_numbers(active, context.data.slots if missing else ()), min(missing, MOST_NEW_TASKS))
+            islice(free_slot_numbers(active, context.data.slots if missing else ()), min(missing, MAX_NEW_TASKS))
         )
         if missing > len(new):
             self._services.add(context.service.id)

@@ -32,7 +32,7 @@ from swarmlab.scheduling.rebalancer.planner import QUICK_STRATEGY, join_names, p
 from swarmlab.scheduling.rebalancer.rebalancer import Rebalancer
 from swarmlab.scheduling.rebalancer.room import MAKE_ROOM, find_waiting, plan_room
 from swarmlab.scheduling.rebalancer.settings import AUTO, show_settings
-from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS
+from swarmlab.scheduling.rebalancer.short_nodes import MAX_TASKS
 from swarmlab.scheduling.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
@@ -211,7 +211,7 @@ class ManualPlans(Struct, eq=False):
             return
         # A user's own strategy or plugin may have the same name.
         measuring = getattr(self._find_proposers(plan.strategy)[0].source, "with_live_usage", lambda: None)()
-        if measuring is None or sum(map(is_live, view.tasks())) > MOST_TASKS:
+        if measuring is None or sum(map(is_live, view.tasks())) > MAX_TASKS:
             return
         context = self.rebalancer.term.vetting_context(Trigger("manual", scope.nodes), now)
         moves = len(plan_moves(context, host, measuring, scope, explains_nodes=False).moves)

@@ -15,7 +15,7 @@ from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: A note names at most so many services.
-MOST_NAMES = 20
+MAX_NAMES = 20
 #: Pieces of an `api.RebalanceNote`.
 NoteParts = tuple[api.NotePart | str, ...]
 
@@ -79,7 +79,7 @@ def join_parts(clauses: Iterable[NoteParts]) -> NoteParts:
     return tuple(part for clause in clauses for part in ("; ", *clause))[1:]
 
 
-def format_names(names: Sequence[str], most: int = MOST_NAMES) -> str:
+def format_names(names: Sequence[str], most: int = MAX_NAMES) -> str:
     """Return the first names, and the number of the others."""
     more = len(names) - most
     return ", ".join(names[:most]) + (f" and {more} more" if more > 0 else "")

@@ -29,7 +29,7 @@ from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 AT_ONCE = api.MINUTE
 BUSY_FACTOR = 4
 #: Placements of a chain that are kept. Sign 3 finds longer circles.
-MOST_PLACEMENTS = 32
+MAX_PLACEMENTS = 32
 
 #: {(service, node): tasks}
 _Counts = Counter[tuple[api.ServiceId, api.NodeId]]
@@ -50,7 +50,7 @@ class OscillationDetector:
         #: What moves do not change, and the placement after the last plan; None before the first move.
         self._expected: tuple[object, _Counts] | None = None
         #: All moves of the chain as a change of its first placement, after each plan.
-        self._changes = deque([_Counts()], MOST_PLACEMENTS)
+        self._changes = deque([_Counts()], MAX_PLACEMENTS)
         self._repeats = 0
         #: The slots that the chain has moved.
         self._moved: set[tuple[api.ServiceId, int]] = set()

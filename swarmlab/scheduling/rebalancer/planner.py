@@ -26,18 +26,18 @@ from swarmlab.scheduling.rebalancer.notes import (
 )
 from swarmlab.scheduling.rebalancer.room_targets import redirect_moves
 from swarmlab.scheduling.rebalancer.settings import AUTO
-from swarmlab.scheduling.rebalancer.short_nodes import MOST_TASKS, ShortNodes, TrialResult, find_short_nodes
+from swarmlab.scheduling.rebalancer.short_nodes import MAX_TASKS, ShortNodes, TrialResult, find_short_nodes
 from swarmlab.scheduling.rebalancer.standstill import StandstillNotes
 from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most calls of one proposer for a plan. It is called again if all its moves are refused, or a part of a chain.
-MOST_CALLS = 8
+MAX_CALLS = 8
 #: The strategy that plans again, to show what a setting would gain. Others may be slow, or keep a state between calls.
 QUICK_STRATEGY = "rebalance"
 #: Most groups of parted tasks that one plan tries to join again.
-MOST_REUNIONS = 16
+MAX_REUNIONS = 16
 _MOVED_ALREADY = api.Reason("other", "the plan moves it already")
 
 
@@ -107,7 +107,7 @@ def plan_moves(
 
 def find_advice(context: VettingContext, host: Host, proposers: Sequence[MoveProposer]) -> ShortNodes:
     """Return `explain_short_nodes` for a live cluster as it is. A large one needs `context.columns`, for speed."""
-    is_large = sum(map(is_live, context.snapshot.tasks())) > MOST_TASKS
+    is_large = sum(map(is_live, context.snapshot.tasks())) > MAX_TASKS
     if join_names(proposers) != QUICK_STRATEGY or (is_large and context.columns is None):
         return ShortNodes()
     view = create_view(context, host, SlotRules(context))
@@ -165,7 +165,7 @@ class _PlanDraft:
     def add_reunions(self) -> None:
         """Add moves that join the tasks again which an unfinished plan has parted: all of a set, or none."""
         tried: set[tuple[api.ServiceId, api.NodeId]] = set()
-        while self._context.state.parted and len(tried) < MOST_REUNIONS:
+        while self._context.state.parted and len(tried) < MAX_REUNIONS:
             view, moves, accepted = self._after_moves(), self.moves, self.accepted
             parted = find_parted(view, self._context.state.parted)
             broken = next((each for each in parted if (each.service_id, each.node_id) not in tried), None)
@@ -214,7 +214,7 @@ class _PlanDraft:
         """Add the first answer. While nothing useful of an answer passes, hide its refused moves and ask again."""
         before, earlier = self.moves, self.accepted
         refused = self._add(first.moves, placing)
-        for _ in range(MOST_CALLS - 1):
+        for _ in range(MAX_CALLS - 1):
             # Half of a swap or of a chain may make the balance worse, and the next plan would undo it.
             lost = [move for move in refused if api.to_reason(move.why).code != "budget"]
             sources, targets = {move.source for move in lost}, {move.to for move in lost}

@@ -34,7 +34,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 #: A node is short if it has at most this part of its target load.
 SHORT = 0.75
 #: Steps are tried in clusters with at most so many tasks, since each takes a plan.
-MOST_TASKS = 500
+MAX_TASKS = 500
 #: A suggested folder has the data of at least this part of the services that the commonest one has.
 COMMON = 0.75
 #: Folders that are not suggested: they hold the mount points of unlike storage, or they always belong to their node.
@@ -119,7 +119,7 @@ def find_short_nodes(
         form: How the owner takes a step: "flags" of a simulation, "set" or "apply".
     """
     nodes = view.nodes
-    steps = _list_steps(context) if nodes.tasks.sum() <= MOST_TASKS else []
+    steps = _list_steps(context) if nodes.tasks.sum() <= MAX_TASKS else []
     if not steps or not (short := find_shortfalls(view, proposers)):
         return ShortNodes()
     state = context.state

@@ -14,7 +14,7 @@ STEPS, STEPS_EACH = 3000, 2
 #: Samples without progress after which a node stays.
 PATIENCE = 40
 #: Larger problems get no proposals. The unit is a pair of a service and a node.
-MOST_PAIRS = 10_000_000
+MAX_PAIRS = 10_000_000
 
 
 def propose_targets(
@@ -25,7 +25,7 @@ def propose_targets(
     These are all of `emptied` or none, and as many `candidates` as possible, in their order. `moves` has their tasks.
     """
     nodes, counts = view.nodes, Counter(move.service for move in moves)
-    if not 0 < len(counts) * len(nodes) <= MOST_PAIRS:
+    if not 0 < len(counts) * len(nodes) <= MAX_PAIRS:
         return np.zeros_like(emptied), {}
     groups, columns = [view.group_of(*each) for each in counts.items()], {each: at for at, each in enumerate(counts)}
     home = np.zeros((len(nodes), len(groups)), np.int32)

@@ -22,7 +22,7 @@ from swarmlab.serving.page import PageSource, content_policy, encode_scene, page
 #: Seconds without news after which a page gets a sign of life. Proxies and the page notice a lost connection by it.
 SIGN_SECONDS = 15.0
 #: Predictions take processor time from the manager. It makes one at a time, and this many may wait, that one included.
-MOST_PREDICTIONS = 4
+MAX_PREDICTIONS = 4
 
 
 class PageRoutes:
@@ -105,7 +105,7 @@ class PageRoutes:
         source = self._checked(request)
         if source.forecast is None:
             raise web.HTTPNotFound(text="nothing is predicted here\n")
-        if self._predictions >= MOST_PREDICTIONS:
+        if self._predictions >= MAX_PREDICTIONS:
             raise web.HTTPServiceUnavailable(text="other predictions are under way\n")
         self._predictions += 1
         try:

@@ -15,7 +15,7 @@ from swarmlab.serving.page.scene_recorder import SceneRecorder
 from swarmlab.serving.page.waiting_moves import WaitingMoves
 
 #: With more changes than this, a scene forgets the older half of them.
-MOST_CHANGES = 4000
+MAX_CHANGES = 4000
 #: Changes that are recorded before other work has its turn.
 CHANGES = 200
 #: Shortest time between two searches for troubles of networks.
@@ -177,7 +177,7 @@ class LiveScene:
     def _forget(self) -> None:
         """Let the scene begin later if it has become too long."""
         recorder = self._recorder
-        if recorder.length <= MOST_CHANGES:
+        if recorder.length <= MAX_CHANGES:
             return
         first = recorder.find_middle()
         recorder.forget(first)

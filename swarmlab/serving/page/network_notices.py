@@ -6,7 +6,7 @@ from swarmlab import api
 from swarmlab.scheduling.facts.network_troubles import NetworkTrouble
 
 #: Troubles that the page gets. One node that is cut off has a trouble with each other node.
-MOST_NOTICES = 100
+MAX_NOTICES = 100
 
 
 class NetworkNotice(api.Value, frozen=True, kw_only=True):
@@ -32,6 +32,6 @@ def to_notices(troubles: Sequence[NetworkTrouble]) -> NetworkNotices:
     """Return the troubles for the page, in the same order."""
     notices = (
         NetworkNotice(say=str(trouble), remedy=trouble.remedy, nodes=trouble.nodes, severe=trouble.is_severe)
-        for trouble in troubles[:MOST_NOTICES]
+        for trouble in troubles[:MAX_NOTICES]
     )
     return NetworkNotices(count=len(troubles), notices=tuple(notices))

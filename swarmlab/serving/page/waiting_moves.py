@@ -15,7 +15,7 @@ from swarmlab.scheduling.scheduler.columns.node_columns import FailureHistory
 from swarmlab.scheduling.scheduler.plugin_state import follow_plugin_state
 
 #: Moves of a plan that the page gets.
-MOST_MOVES = 100
+MAX_MOVES = 100
 
 
 class WaitingMove(api.Value, frozen=True, kw_only=True):
@@ -82,7 +82,7 @@ def find_waiting_moves(
         count=len(plan.moves),
         moves=tuple(
             WaitingMove(slot=f"{names[move.service]}.{move.slot}", source=move.source, target=move.to, why=move.reason)
-            for move in plan.moves[:MOST_MOVES]
+            for move in plan.moves[:MAX_MOVES]
         ),
         services=tuple(sorted(map(api.name_of, services))),
         advice=advice,

@@ -12,7 +12,7 @@ import msgspec
 import yaml
 
 from swarmlab import api
-from swarmlab.api.dispatcher import MOST_USAGE
+from swarmlab.api.dispatcher import MAX_USAGE
 from swarmlab.api.quantities import parse_bytes, parse_duration
 from swarmlab.api.text_encoding import decode_text
 from swarmlab.api.validation import check_service_spec
@@ -57,12 +57,12 @@ _SYNONYMS = {
 
 #: As for `--cluster`.
 #: A node takes about 35 kB.
-_MOST_NODES = 100_000
+_MAX_NODES = 100_000
 #: A scenario simulates each message, and this many heartbeats take about an hour.
-_MOST_HEARTBEATS = 100_000_000
-_MOST_DAYS = 365
+_MAX_HEARTBEATS = 100_000_000
+_MAX_DAYS = 365
 #: For the repetitions of an event, which are scheduled in advance, and for the clients of a load.
-_MOST_REPEATS = 100_000
+_MAX_REPEATS = 100_000
 
 #: Place in the file, and a function that raises `InvalidSpec` if its value is invalid.
 _Check = tuple[str, Callable[[], object]]
@@ -324,7 +324,7 @@ def _check_node(node: NodeEntry, names: set[str], managers: Collection[str]) -> 
     """Check the node and that its names are unique, and add them to `names`."""
     _require(node.count is None or node.count >= 1, f"count {node.count}, wanted 1 or more")
     total = len(names) + (node.count or 1)
-    _require(total <= _MOST_NODES, f"{total:,} nodes, wanted at most {_MOST_NODES:,}")
+    _require(total <= _MAX_NODES, f"{total:,} nodes, wanted at most {_MAX_NODES:,}")
     for name in node.names():
         _require(name not in names, f"two nodes named {name!r}")
         _require(name not in managers, f"node {name!r} has the name of a manager")
@@ -334,17 +334,17 @@ def _check_node(node: NodeEntry, names: set[str], managers: Collection[str]) -> 
 
 def _check_length(scenario: Scenario, nodes: Collection[str]) -> None:
     until, remedy = parse_duration(scenario.until), "or simulate a workload, which has no heartbeats"
-    _require(until <= _MOST_DAYS * 24 * api.HOUR, f"{scenario.until}, wanted at most {_MOST_DAYS * 24}h; {remedy}")
+    _require(until <= _MAX_DAYS * 24 * api.HOUR, f"{scenario.until}, wanted at most {_MAX_DAYS * 24}h; {remedy}")
     beats = len(nodes) * until // (parse_duration(scenario.heartbeat) or api.defaults.HEARTBEAT_PERIOD)
     _require(
-        beats <= _MOST_HEARTBEATS,
-        f"{scenario.until} has {beats:,} heartbeats, wanted at most {_MOST_HEARTBEATS:,}; raise `heartbeat`, {remedy}",
+        beats <= _MAX_HEARTBEATS,
+        f"{scenario.until} has {beats:,} heartbeats, wanted at most {_MAX_HEARTBEATS:,}; raise `heartbeat`, {remedy}",
     )
 
 
 def _check_repeats(number: int) -> None:
     _require(number >= 1, f"{number}, wanted 1 or more")
-    _require(number <= _MOST_REPEATS, f"{number:,}, wanted at most {_MOST_REPEATS:,}")
+    _require(number <= _MAX_REPEATS, f"{number:,}, wanted at most {_MAX_REPEATS:,}")
 
 
 def _check_service(name: str, service: ServiceEntry) -> None:
@@ -360,7 +360,7 @@ def _check_service(name: str, service: ServiceEntry) -> None:
 def _check_usage(usage: UsageEntry) -> None:
     _require(usage != UsageEntry(), "usage is empty, wanted cpus, memory or both")
     for given, amount in zip((usage.cpus, usage.memory), usage.amounts(), strict=True):
-        _require(0 <= (amount or 0) <= MOST_USAGE, f"usage {given}, wanted 0 or more, and what a machine can have")
+        _require(0 <= (amount or 0) <= MAX_USAGE, f"usage {given}, wanted 0 or more, and what a machine can have")
 
 
 def _check_replica(scenario: Scenario, text: str, services: Collection[str]) -> None:

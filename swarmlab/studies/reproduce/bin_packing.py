@@ -28,7 +28,7 @@ SCALE, SHAPE = 45.0, 3.0
 #: Name of the instances in their file.
 SET = "Weibull 5k"
 #: Maximum number of items of an instance in a file.
-MOST_ITEMS = 10_000
+MAX_ITEMS = 10_000
 SIZES = range(1, CAPACITY + 1)
 
 
@@ -37,7 +37,7 @@ class PackingInstance(api.Value, frozen=True):
 
     capacity: Annotated[int, msgspec.Meta(ge=CAPACITY, le=CAPACITY)]
     items: Annotated[
-        tuple[Annotated[int, msgspec.Meta(ge=1, le=CAPACITY)], ...], msgspec.Meta(min_length=1, max_length=MOST_ITEMS)
+        tuple[Annotated[int, msgspec.Meta(ge=1, le=CAPACITY)], ...], msgspec.Meta(min_length=1, max_length=MAX_ITEMS)
     ]
 
     def excess_of(self, bins: int) -> float:

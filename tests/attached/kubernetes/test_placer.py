@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.attached.kubernetes.admission import WINDOW
 from swarmlab.attached.kubernetes.kubernetes_core import ClusterChanges
 from swarmlab.attached.kubernetes.messages import ActingChanged
-from swarmlab.attached.kubernetes.write_queue import MOST_SENT
+from swarmlab.attached.kubernetes.write_queue import MAX_SENT
 from swarmlab.formats.kubernetes.store_labels import HINT
 from swarmlab.formats.kubernetes.watchdog import HELD
 from swarmlab.laboratory.traces.formats.kubernetes import to_trace
@@ -229,12 +229,12 @@ def test_an_open_gate_is_written_again_until_it_succeeds():
 # --- bindings that must not be made
 
 
-def decided(count=MOST_SENT + 4, **fields):
+def decided(count=MAX_SENT + 4, **fields):
     """Return a cluster in which each node has one decision, and four of them are not sent."""
     cluster = PlacerHarness(*nodes(count, cpu=1))
     cluster.create(*pods("web", count, cpu=1, **fields, **BINDING))
     cluster.deliver()
-    assert len(cluster.requests) == MOST_SENT
+    assert len(cluster.requests) == MAX_SENT
     return cluster, cluster.task(f"web-{count}").node_id
 
 
@@ -278,7 +278,7 @@ def test_no_decision_is_sent_after_the_lease_is_lost():
     cluster, _ = decided()
     cluster.core.set_acting(ActingChanged(is_acting=False))
     cluster.settle(60)
-    assert (len(cluster.answered), cluster.per_node()[""]) == (MOST_SENT, 4)
+    assert (len(cluster.answered), cluster.per_node()[""]) == (MAX_SENT, 4)
 
 
 def test_a_binding_without_an_answer_keeps_its_room():

@@ -64,7 +64,7 @@ def test_samples_and_scene_change_nothing_else(workload, cluster):
 
 
 def test_a_scene_that_is_too_large_does_not_end_its_run(monkeypatch):
-    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MOST_CHANGES", 0)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MAX_CHANGES", 0)
     result = simulation.simulate(Run(workload=TASKS, cluster="2x4cpu/16GiB", strategy="spread", scene=True))
     assert result.scene.refusal.endswith("at most 0 changes, and this run begins with more")
 

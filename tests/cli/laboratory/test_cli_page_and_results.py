@@ -75,7 +75,7 @@ def test_the_shortest_interval_is_accepted():
     ],
 )
 def test_the_number_of_samples_has_a_limit(tasks, interval, code, monkeypatch):
-    monkeypatch.setattr("swarmlab.cli.laboratory.sim.export.MOST_SAMPLES", 10)
+    monkeypatch.setattr("swarmlab.cli.laboratory.sim.export.MAX_SAMPLES", 10)
     Path("tasks.csv").write_text(f"job,arrival,lifetime,cpus\n{tasks}\n")
     result = run(f"sim run tasks.csv --cluster 1x1cpu/4GiB --queue fcfs {EXPORT} {interval}")
     assert result.code == code, result.err

@@ -77,7 +77,7 @@ def test_what_a_workload_leaves_out_takes_no_memory(workload, tasks, little_memo
 def test_a_limit_is_exact(workload, most, monkeypatch):
     monkeypatch.setattr(generators, "MAX_TASKS", 12)
     monkeypatch.setattr(generators, "MAX_SERVICES", 5)
-    monkeypatch.setattr(job_groups, "MOST_DEPENDENCIES", 10)
+    monkeypatch.setattr(job_groups, "MAX_DEPENDENCIES", 10)
     assert len(open_trace(workload.format(most)))
     with pytest.raises(api.InvalidSpec, match=r"wanted: (at most|fewer)"):
         open_trace(workload.format(most + 1))

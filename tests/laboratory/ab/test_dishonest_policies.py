@@ -134,7 +134,7 @@ def compare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
     monkeypatch.setattr(commands, "create_backend", lambda *_: backend)
     monkeypatch.setattr(plans, "limits_of", lambda _: CandidateLimits(in_process=True))
     monkeypatch.setattr(run_metrics, "SAMPLE_COUNT", 10)
-    monkeypatch.setattr(trace_player, "MOST_PREEMPTIONS", 100)
+    monkeypatch.setattr(trace_player, "MAX_PREEMPTIONS", 100)
 
     def run(policy: str, *more: str) -> tuple[int, str]:
         (text, flags), _ = POLICIES[policy]

@@ -270,7 +270,7 @@ def test_random_calls_overbook_no_node_and_lose_no_job(seed, strategy, monkeypat
     "queue", [lambda turn: None, lambda turn: [turn.every(SECOND)].clear()], ids=["idle", "timers"]
 )
 def test_a_queue_that_starts_nothing_ends_with_a_note(queue, table, monkeypatch):
-    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MAX_IDLE_EVENTS", 50)
     result = run_workload(table(HEAD, "1,0,5,5,1,1"), "1x1cpu/1GiB", queue=queue)
     assert result.notes[0].startswith("Jobs that still waited when nothing could start: 1")
 
@@ -280,7 +280,7 @@ def test_a_queue_that_only_preempts_fails(table, monkeypatch):
         turn.every(SECOND)
         turn.start(turn.waiting[0], turn.running)
 
-    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_PREEMPTIONS", 20)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MAX_PREEMPTIONS", 20)
     with pytest.raises(PluginError, match="preempted jobs in 20 turns, and none has ended since"):
         run_workload(table(HEAD, "1,0,5,5,1,1", "2,0,5,5,1,1"), "1x1cpu/1GiB", queue=queue, preemption_cost="2s")
 

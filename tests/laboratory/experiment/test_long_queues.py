@@ -78,7 +78,7 @@ def planned(monkeypatch):
 
     monkeypatch.setattr(scheduling_round, "place_simple_tasks", place_simple)
     monkeypatch.setattr(Host, "plan_groups", lambda *given: groups.extend(given[1]) or plan_groups(*given))
-    monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", 1)
+    monkeypatch.setattr(scheduling_round, "MIN_BACKLOG", 1)
     return groups
 
 
@@ -97,7 +97,7 @@ def compare(monkeypatch, planned):
         jobs = run_workload(*arguments, **options).jobs
         count, with_shortcuts, placements = len(planned), placements, []
         monkeypatch.setattr(Host, "shortcuts", None)
-        monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", 10**9)
+        monkeypatch.setattr(scheduling_round, "MIN_BACKLOG", 10**9)
         assert run_workload(*arguments, **options).jobs == jobs
         assert placements == with_shortcuts != []
         return count / (len(planned) - count)
@@ -191,7 +191,7 @@ def find_oldest_first_ends(tasks, cpus):
 @pytest.mark.parametrize("least_backlog", [1, 10**9])
 @with_tiny(SHORTCUTS)
 def test_the_oldest_task_that_fits_goes_first(least_backlog, strategy, seed, table, monkeypatch):
-    monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", least_backlog)
+    monkeypatch.setattr(scheduling_round, "MIN_BACKLOG", least_backlog)
     rng = random.Random(seed)
     tasks = [(task, round(rng.uniform(5, 60), 6), rng.choice([1, 2, 5])) for task in range(25)]
     workload = table("arrival,lifetime,cpus", *(",".join(map(str, task)) for task in tasks))
@@ -222,7 +222,7 @@ def test_room_that_a_plugin_refuses_adds_no_groups(
     least_backlog, is_stateless, hook, table, planned, tmp_path, monkeypatch
 ):
     """The oldest task that fits still goes first."""
-    monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", least_backlog)
+    monkeypatch.setattr(scheduling_round, "MIN_BACKLOG", least_backlog)
     head = (
         "import numpy as np",
         "from swarmlab.plugin import Limit, Refusals, hookimpl, parse_term",

@@ -308,7 +308,7 @@ def test_a_live_cluster_refuses_a_queue_for_simulations_at_its_start(tmp_path):
 
 @pytest.mark.parametrize(("retry", "error"), [(lambda now: HOUR, "a later instant"), (lambda now: now + 600, "1 ms")])
 def test_a_request_for_a_round_is_an_instant_in_nanoseconds(table, monkeypatch, retry, error):
-    monkeypatch.setattr("swarmlab.plugin_host.host.MOST_QUICK_TURNS", 10)
+    monkeypatch.setattr("swarmlab.plugin_host.host.MAX_QUICK_TURNS", 10)
 
     class Hasty(Strategy):
         name = "hasty"

@@ -166,7 +166,7 @@ def test_consolidation_empties_nodes_beside_a_daemon_set(table):
 
 @pytest.mark.parametrize("steps", ["", " | jobs", " | services"])
 def test_machines_that_stay_off_do_not_win(steps, monkeypatch):
-    monkeypatch.setattr(power_controller, "MOST_IDLE_CALLS", 50)
+    monkeypatch.setattr(power_controller, "MAX_IDLE_CALLS", 50)
     run = a_run(poisson(2000, 10, 5) + steps)
     lazy = with_hook(run, lambda power: PowerPlan(off=power.idle, retry_at=power.now + api.HOUR)).metrics
     awake = simulate(run).metrics
@@ -190,7 +190,7 @@ def test_machines_that_stay_off_do_not_win(steps, monkeypatch):
     ],
 )
 def test_invalid_plans(hook, error, monkeypatch):
-    monkeypatch.setattr(power_controller, "MOST_IDLE_CALLS", 50)
+    monkeypatch.setattr(power_controller, "MAX_IDLE_CALLS", 50)
     with pytest.raises(api.PluginError, match=error):
         with_hook(a_run(JOBS), hook)
 

@@ -40,7 +40,7 @@ def test_boxes_have_the_size_of_their_period_and_do_not_overlap(seed):
 
 
 def test_a_chart_says_what_it_leaves_out(table, monkeypatch):
-    monkeypatch.setattr(gantt, "MOST_PERIODS", 2)
+    monkeypatch.setattr(gantt, "MAX_PERIODS", 2)
     jobs = table("job,arrival,lifetime,cpus,gpus", "1,0,9,1,1", "2,1,9,1,0", "3,2,9,1,1")
     text = gantt.gantt_html({"mine": run_workload(jobs, "1x4cpu/4GiB/gpu=2")})
     assert "mine shows the first 2 of 3 starts. Jobs without GPUs have no box: 1." in text

@@ -15,7 +15,7 @@ from swarmlab.laboratory.ab.comparison import ComparisonRules
 from swarmlab.laboratory.ab.gates import parse_gate
 from swarmlab.laboratory.ab.trial import Trial
 from swarmlab.laboratory.ab.trial_report import TrialPlan, TrialReport
-from swarmlab.laboratory.experiment.meters.scene_observer import MOST_NODES
+from swarmlab.laboratory.experiment.meters.scene_observer import MAX_NODES
 from swarmlab.laboratory.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 from swarmlab.laboratory.experiment.simulate import simulate
 from swarmlab.laboratory.reports import run_scenes
@@ -169,7 +169,7 @@ def test_a_chart_ends_at_the_judged_value() -> None:
 
 def test_html_report_says_why_it_has_no_picture() -> None:
     """A cluster is too large, or the results are those of another run."""
-    report, outcomes = _run_once(f"{MOST_NODES + 1}x4cpu/8GiB", "poisson:rate=1/s,tasks=1,cpu=1", "spread", "binpack")
+    report, outcomes = _run_once(f"{MAX_NODES + 1}x4cpu/8GiB", "poisson:rate=1/s,tasks=1,cpu=1", "spread", "binpack")
     reason = trial_scene(report, outcomes)
     assert reason == "the web UI plays runs with at most 1,000 nodes, and this one has 1,001"
     assert f"There is no playback of a run: {reason}." in html_report(report, outcomes, reason)
@@ -181,7 +181,7 @@ def test_a_scenario_is_played(monkeypatch: pytest.MonkeyPatch) -> None:
     scene = trial_scene(report, outcomes)
     assert isinstance(scene, Scene)
     assert [sum(change.moved for change in panel.changes) for panel in scene.panels] == [0, 2]
-    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MOST_CHANGES", 5)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.meters.scene_observer.MAX_CHANGES", 5)
     assert trial_scene(report, outcomes) == "the web UI plays at most 5 changes, and this run begins with more"
 
 

@@ -258,7 +258,7 @@ def test_an_expensive_trace_is_used_but_not_repeated_until_it_has_paid_off():
     assert [tracer.count_served(names) for names in ("aaa", "b", "a" * 50, "b")] == [3, 0, 50, 1]
 
 
-@pytest.mark.parametrize(("limit", "value"), [("MOST_FORMULAS", 2), ("MOST_KEPT_BYTES", 200)])
+@pytest.mark.parametrize(("limit", "value"), [("MAX_FORMULAS", 2), ("MAX_KEPT_BYTES", 200)])
 def test_the_cache_is_bounded(limit, value, monkeypatch):
     monkeypatch.setattr(cache, limit, value)
     tracer = FixedTracer(to_data(facts=(Fact("service"), Fact("label", "k" * 30))))

@@ -28,7 +28,7 @@ def test_a_new_leader_fills_the_records_from_the_tasks():
 
 
 def test_the_services_that_were_removed_first_are_forgotten_first(monkeypatch):
-    monkeypatch.setattr(data_keeper, "MOST_REMOVED", 2)
+    monkeypatch.setattr(data_keeper, "MAX_REMOVED", 2)
     harness = OrchestratorHarness(["n1"])
     ids = {name: harness.create(with_volume(name)) for name in "abcde"}
     harness.run(5)

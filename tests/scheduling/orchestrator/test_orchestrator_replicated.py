@@ -41,7 +41,7 @@ from swarmlab.api import (
 from swarmlab.framework.component import Disconnected, Propose, Proposed, Record, SetTimer, TimerFired
 from swarmlab.framework.store import EMPTY, BecameLeader, Committed, apply
 from swarmlab.scheduling.orchestrator import ReplicatedOrchestrator
-from swarmlab.scheduling.orchestrator.orchestrator import MOST_NEW_TASKS
+from swarmlab.scheduling.orchestrator.orchestrator import MAX_NEW_TASKS
 from swarmlab.scheduling.orchestrator.services import choose_slots_to_keep, free_slot_numbers
 
 CLUSTER = Cluster(
@@ -398,7 +398,7 @@ def test_a_task_assigned_to_a_node_that_was_lost_meanwhile_is_replaced() -> None
 
 @pytest.mark.parametrize("mode", ["replicated", "replicated-job"])
 def test_many_tasks_are_created_in_portions_so_that_the_service_can_be_removed(mode: str) -> None:
-    most = 2 * MOST_NEW_TASKS + 1
+    most = 2 * MAX_NEW_TASKS + 1
     harness = OrchestratorHarness()
     harness.unplaceable.add("v1")
     harness.latency = api.Duration(100 * api.MILLISECOND)
@@ -407,13 +407,13 @@ def test_many_tasks_are_created_in_portions_so_that_the_service_can_be_removed(m
     for _ in range(5):
         harness.run(0.1)
         counts.append(len(harness.tasks(service)))
-    assert counts == [0, MOST_NEW_TASKS, 2 * MOST_NEW_TASKS, most, most]
+    assert counts == [0, MAX_NEW_TASKS, 2 * MAX_NEW_TASKS, most, most]
     assert len({task.slot for task in harness.tasks(service)}) == most
 
     other = harness.create(a_spec("other", mode=mode, replicas=most, completions=most))
     harness.run(0.15)
     harness.remove(other)
     harness.run(0.3)
-    assert len(harness.tasks(other)) <= 2 * MOST_NEW_TASKS
+    assert len(harness.tasks(other)) <= 2 * MAX_NEW_TASKS
     harness.run(2)
     assert not harness.tasks(other)

@@ -194,7 +194,7 @@ def test_libraries_and_their_modules_are_left_alone(tmp_path):
 
 @pytest.mark.parametrize("name", [name for name in STATES if "class" not in name and name != "array"])
 def test_nothing_is_recorded_past_the_limit(monkeypatch, name):
-    monkeypatch.setattr(state_record, "MOST_VALUES", 1)
+    monkeypatch.setattr(state_record, "MAX_VALUES", 1)
     create, advance = STATES[name]
     record = StateRecord(Slots([state := create()]))
     seen = advance(state)
@@ -203,7 +203,7 @@ def test_nothing_is_recorded_past_the_limit(monkeypatch, name):
 
 
 def test_what_is_too_large_is_left_out_and_the_rest_is_restored(monkeypatch):
-    monkeypatch.setattr(state_record, "MOST_VALUES", 100)
+    monkeypatch.setattr(state_record, "MAX_VALUES", 100)
     fits, second, array, small, draw = [0] * 60, [0] * 60, np.zeros(10_000), [], random.Random(1).random
     record = StateRecord(Slots([fits, second, array, draw, small]))
     for each in fits, second, small:
@@ -264,7 +264,7 @@ def test_only_a_proposer_is_recorded_and_only_once(tmp_path, monkeypatch):
 
 
 def test_a_cycle_counts_once_and_the_limit_may_be_reached(monkeypatch):
-    monkeypatch.setattr(state_record, "MOST_VALUES", 5)
+    monkeypatch.setattr(state_record, "MAX_VALUES", 5)
     last = [0]
     first = [[last]]
     first.insert(0, first)

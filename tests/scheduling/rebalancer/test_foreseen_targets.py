@@ -162,7 +162,7 @@ def test_foreseen_targets_change_no_plan(seed, monkeypatch):
             context = step(context)
         last, moving, results = rng.randint(3, 9), rng.choice(context.snapshot.tasks()).id, []
         for least in (2, NEVER):
-            monkeypatch.setattr(view_reader, "LEAST_READS", least)
+            monkeypatch.setattr(view_reader, "MIN_READS", least)
             results.append((plan(context, mover), seen.copy()))
             seen.clear()
         assert results[0] == results[1], name

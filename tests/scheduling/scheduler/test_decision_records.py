@@ -15,8 +15,8 @@ from swarmlab.scheduling.scheduler.views.decision_history import (
     AS_A_WHOLE,
     BY_ORDER,
     LEVELS,
+    MAX_BYTES,
     MAX_RECORDS,
-    MOST_BYTES,
     TOO_DEEP,
     DecisionHistory,
     DecisionRecord,
@@ -82,7 +82,7 @@ def test_a_decision_can_be_derived_from_its_record(strategy: str, seed: int) -> 
             recipe = f"strategy {strategy}, seed {seed}, decision {made}: {record}"
             if where:
                 encoded = msgspec.json.encode(record)
-                assert len(encoded) <= MOST_BYTES, recipe
+                assert len(encoded) <= MAX_BYTES, recipe
                 read = msgspec.json.decode(encoded, type=DecisionRecord)
                 assert read.how == BY_ORDER, recipe
                 assert derive_counts(read) == where, recipe
@@ -145,7 +145,7 @@ def test_a_record_of_ten_thousand_nodes_takes_no_more_than_8_kb() -> None:
     record = harness.scheduler.decision_record(harness.task("web.01").id)
     assert record is not None
     encoded = msgspec.json.encode(record)
-    assert 1000 < len(encoded) <= MOST_BYTES
+    assert 1000 < len(encoded) <= MAX_BYTES
     assert record.placed > 3000
     assert record.nodes > 500
     assert sum(one.nodes for one in record.refused) + record.suitable == 10_000

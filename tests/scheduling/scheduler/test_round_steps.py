@@ -9,7 +9,7 @@ from swarmlab.plugin import Limit, Plan, Strategy, apart
 from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.moves import MOVE_FROM, MOVE_RELEASES, MOVE_TO, REPLACES
 from swarmlab.scheduling.scheduler.pending.arrival_order import split_by_arrival
-from swarmlab.scheduling.scheduler.pending.backlog import LEAST_BACKLOG, Backlog
+from swarmlab.scheduling.scheduler.pending.backlog import MIN_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks
 from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
 from swarmlab.testing import CPU, MIB, SchedulerHarness, a_node, a_service, a_task, tasks_of
@@ -250,7 +250,7 @@ def test_a_follower_keeps_its_turn_with_the_smaller_rival_of_a_global_service():
 @pytest.mark.parametrize("service", ["web", ""])
 def test_without_shortcuts_the_backlog_takes_only_tasks_without_services(service):
     web, backlog = a_service("web", cpus=9), Backlog()
-    tasks = [replace(task, service_id=service) for task in tasks_of(web, LEAST_BACKLOG)]
+    tasks = [replace(task, service_id=service) for task in tasks_of(web, MIN_BACKLOG)]
     harness = SchedulerHarness([N1, web] if service else [N1], tasks, lead=False)
     harness.host.real_time, pending = True, PendingTasks(harness.view.tasks())
     for _ in range(2):
@@ -292,14 +292,14 @@ def test_only_a_filter_with_a_state_has_all_entries_with_room_split_before_a_pla
 @pytest.mark.parametrize("has_shortcuts", [True, False])
 def test_the_backlog_keeps_a_long_queue_until_its_service_is_gone(has_shortcuts):
     web, backlog = a_service("web", cpus=9), Backlog()
-    harness = SchedulerHarness([N1, web], tasks_of(web, LEAST_BACKLOG), lead=False)
+    harness = SchedulerHarness([N1, web], tasks_of(web, MIN_BACKLOG), lead=False)
     pending = PendingTasks(harness.view.tasks())
     for unknown in (None, set()):
         decide(harness, pending, backlog)
         assert backlog.keep(pending.tasks) == unknown
     refused = [replace(task, status=replace(task.status, err="no room")) for task in harness.view.tasks()]
     decide(harness, known := PendingTasks(refused))
-    assert known.count_codes() == pending.count_codes() != {"queued": LEAST_BACKLOG}
+    assert known.count_codes() == pending.count_codes() != {"queued": MIN_BACKLOG}
     harness.create(a_node("large", cpus=9))
     harness.host.real_time = not has_shortcuts
     assert len(decide(harness, pending, backlog).changes.placed) == 1

@@ -26,8 +26,8 @@ def check(view):
 @pytest.mark.search(10, quick=2)
 def test_counts_follow_commits_and_branches(seed, monkeypatch):
     rng, web = random.Random(seed), a_service("web", 3)
-    monkeypatch.setattr(task_counts, "MOST_COLUMNS", rng.choice([2, 3]))
-    monkeypatch.setattr(task_counts, "MOST_TOUCHED", rng.choice([1, 99]))
+    monkeypatch.setattr(task_counts, "MAX_COLUMNS", rng.choice([2, 3]))
+    monkeypatch.setattr(task_counts, "MAX_TOUCHED", rng.choice([1, 99]))
     harness = SchedulerHarness([a_node(f"n{at}") for at in range(3)], [web])
     harness.create(*tasks_of(web, 3))
     views = [harness.seen()]
@@ -55,7 +55,7 @@ def test_counts_follow_commits_and_branches(seed, monkeypatch):
 
 
 def test_changed_tasks_do_not_pile_up_while_nothing_reads_them(monkeypatch):
-    monkeypatch.setattr(task_counts, "MOST_TOUCHED", 2)
+    monkeypatch.setattr(task_counts, "MAX_TOUCHED", 2)
     web = a_service("web", 3)
     harness = SchedulerHarness([a_node("n0")], [web])
     check(view := harness.seen())

@@ -235,7 +235,7 @@ def test_a_long_run_is_played_up_to_a_time(page: Any, tmp_path: Path, monkeypatc
     (tmp_path / "tasks.csv").write_text(f"arrival,lifetime,cpus,memory\n{rows}")
     run = Run(workload=str(tmp_path / "tasks.csv"), cluster="2x4cpu/16GiB", strategy="spread", scene=True)
     whole = msgspec.json.decode(simulate(run).scene.json, type=Scene)
-    monkeypatch.setattr(scene_observer, "MOST_CHANGES", 7)
+    monkeypatch.setattr(scene_observer, "MAX_CHANGES", 7)
     cut = msgspec.json.decode(simulate(run).scene.json, type=Scene)
     assert (whole.run_end, cut.run_end) == (None, whole.end)
     scene = join_scenes([whole, cut])

@@ -41,7 +41,7 @@ def test_the_end_stays_the_same(name: str) -> None:
 
 
 def test_the_half_that_is_kept_counts_for_the_length(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(live_scene, "MOST_CHANGES", 60)
+    monkeypatch.setattr(live_scene, "MAX_CHANGES", 60)
     decisions, now = SteadyDecisions(5, 20, 2, 0), _now()
     source, lengths = _source(decisions.scheduler.store), []
     scene = LiveScene(source, source.view(), now)
@@ -60,7 +60,7 @@ def test_the_half_that_is_kept_counts_for_the_length(monkeypatch: pytest.MonkeyP
 
 async def test_a_live_scene_stays_short(monkeypatch: pytest.MonkeyPatch) -> None:
     """After hundreds of changes, it has the last ones, and the present places."""
-    monkeypatch.setattr(live_scene, "MOST_CHANGES", 60)
+    monkeypatch.setattr(live_scene, "MAX_CHANGES", 60)
     store = (decisions := SteadyDecisions(5, 20, 2, 0)).scheduler.store
     source = _source(store)
     scene = LiveScene(source, store.view, _now())

@@ -272,13 +272,13 @@ def decode(scene: RunScene) -> Scene:
 
 
 def test_a_long_run_keeps_only_the_reasons_of_waits(tmp_path, monkeypatch):
-    monkeypatch.setattr(scene_observer, "_MOST_REASONS", 1)
+    monkeypatch.setattr(scene_observer, "_MAX_REASONS", 1)
     [panel] = decode(simulate(a_run(tmp_path, "0,100,3,1MiB", "10,100,3,1MiB")).scene).panels
     assert [(one.at, one.to) for one in panel.changes if one.why] == [(10, None)]
 
 
 def test_a_refused_scene_records_no_commit(tmp_path, monkeypatch):
-    monkeypatch.setattr(scene_observer, "MOST_NODES", 1)
+    monkeypatch.setattr(scene_observer, "MAX_NODES", 1)
     monkeypatch.delattr(SceneRecorder, "apply")
     result = simulate(a_run(tmp_path, "0,100,3,1MiB", cluster="2x4cpu/16GiB"))
     assert result.scene.refusal.endswith("at most 1 nodes, and this one has 2")
@@ -290,7 +290,7 @@ def test_a_limit_that_is_reached_after_the_end_of_a_run_cuts_nothing(tmp_path, m
     result = simulate(a_run(tmp_path, *rows, cluster="1x4cpu/16GiB@boot_time=1m"))
     whole, ends = decode(result.scene), set()
     for facts in range(10, 18):
-        monkeypatch.setattr(scene_observer, "_UNSEEN", facts / scene_observer.MOST_CHANGES)
+        monkeypatch.setattr(scene_observer, "_UNSEEN", facts / scene_observer.MAX_CHANGES)
         scene = decode(repeat_scene("run", result))
         assert scene == whole or scene.end < scene.run_end == whole.end
         ends.add(scene.end)
@@ -304,7 +304,7 @@ def test_a_task_that_has_a_node_for_no_time_goes_on_waiting():
 
 
 def test_a_refused_scene_records_no_loss_of_power(monkeypatch):
-    monkeypatch.setattr(scene_observer, "MOST_NODES", 0)
+    monkeypatch.setattr(scene_observer, "MAX_NODES", 0)
     listeners, events = [], SimpleNamespace(start=START, now=at(1))
     cluster = SimpleNamespace(host=Host.load("spread"), events=events, view=a_view(a_node("w1")))
     cluster.subscribe, cluster.subscribe_power = lambda _: None, listeners.append

@@ -83,7 +83,7 @@ def test_placing_equals_brute_force(goal, seed):
 
 @pytest.mark.parametrize("goal", GOALS)
 def test_swaps_alone_reach_brute_force_and_prove_nothing(goal, monkeypatch):
-    monkeypatch.setattr(local_search, "MOST_LISTED", 0)
+    monkeypatch.setattr(local_search, "MAX_LISTED", 0)
     for seed in range(4):
         case = SmallCluster(goal, seed)
         harness = case.start(load("optimal", goal))

@@ -126,7 +126,7 @@ def test_a_higher_priority_is_placed_first(optimal: Host) -> None:
 
 
 def test_a_batch_that_is_too_large_is_placed_greedily_at_once(monkeypatch: pytest.MonkeyPatch, optimal: Host) -> None:
-    monkeypatch.setattr("swarmlab_strategies.optimal.strategy.MOST_PAIRS", 2)
+    monkeypatch.setattr("swarmlab_strategies.optimal.strategy.MAX_PAIRS", 2)
     web = a_service("web", 8)
     harness = SchedulerHarness([a_node(f"n{at}") for at in range(3)], web, host=optimal)
     harness.create(*tasks_of(web, 8))

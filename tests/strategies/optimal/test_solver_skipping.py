@@ -190,7 +190,7 @@ def test_no_plan_with_as_many_tasks_is_below_the_bound_of_a_label(seed):
 @pytest.mark.parametrize("cells", [2000, 0], ids=["solver", "search"])
 @pytest.mark.parametrize("objective", ["spread", "pack", "balance"])
 def test_no_placement_beats_a_proof_with_labels(objective, cells, seed, monkeypatch):
-    monkeypatch.setattr(local_search, "MOST_LISTED", 0)  # Else the search needs no bounds.
+    monkeypatch.setattr(local_search, "MAX_LISTED", 0)  # Else the search needs no bounds.
     batch = draw_batch(seed)
 
     def measure(tasks):

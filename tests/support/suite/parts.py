@@ -24,7 +24,7 @@ CHECKS = ("tests/test_tidy.py", "tests/docs/test_plugin_types.py")
 #: Estimate for the import of a file, and for its slow cases that durations.txt lacks.
 FILE_SECONDS = 0.5
 #: free_ports.py has ports for 16 processes, and another run may need some.
-MOST_WORKERS = 12
+MAX_WORKERS = 12
 #: The workers of `make long`, and the file that it runs without them.
 LONG_WORKERS, OVERLAY_LOAD = 4, "tests/own_cluster/overlay/test_overlay_load.py"
 #: Words of a test file that may use OR-Tools or a process pool. A file that does so indirectly names it in a comment.
@@ -145,7 +145,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     if config.option.part.startswith("long"):
         return LONG_WORKERS
     for_each_core = 2 if config.option.part.startswith(("slow", "solver")) else 1
-    return min(for_each_core * count_processors(), MOST_WORKERS)
+    return min(for_each_core * count_processors(), MAX_WORKERS)
 
 
 class _Selection:

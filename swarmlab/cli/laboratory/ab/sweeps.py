@@ -9,7 +9,7 @@ from typing import NamedTuple
 from swarmlab.formats.notation.errors import UsageError
 
 #: Most candidates times workloads.
-MOST_COMBINATIONS = 10_000
+MAX_COMBINATIONS = 10_000
 
 
 class SweptWorkload(NamedTuple):
@@ -43,10 +43,10 @@ def _check_size(options: argparse.Namespace) -> None:
     repeated = options.workload, options.candidate, options.candidate_rebalance, options.candidate_queue
     sizes = [len(values) for values in (*repeated, options.candidate_cluster) if values]
     sizes += [text.count(",") + 1 for text in options.sweep]
-    if (total := math.prod(sizes)) > MOST_COMBINATIONS:
+    if (total := math.prod(sizes)) > MAX_COMBINATIONS:
         raise UsageError(
             f"{total:,} combinations of candidates, workloads and values of --sweep, wanted: at most "
-            f"{MOST_COMBINATIONS:,}; sweep fewer values at a time",
+            f"{MAX_COMBINATIONS:,}; sweep fewer values at a time",
             "swarmlab ab",
         )
 

@@ -1,12 +1,12 @@
 """Flags of the benchmarks."""
 
 from swarmlab.cli.parser import Parser, add_output, add_results, output_path, seed_count
-from swarmlab.cli.run.arguments import EXECUTORS, MOST_MANAGERS, MOST_WORKERS
+from swarmlab.cli.run.arguments import EXECUTORS, MAX_MANAGERS, MAX_WORKERS
 from swarmlab.formats.notation.numbers import count, percentage, positive, positive_seconds, whole_number
 
 #: Limits of a benchmark. That of nodes also applies to services.
-MOST_NODES, MOST_TASKS = 1_000_000, 20_000_000
-_node_count, _task_count = whole_number(1, MOST_NODES), whole_number(1, MOST_TASKS)
+MAX_NODES, MAX_TASKS = 1_000_000, 20_000_000
+_node_count, _task_count = whole_number(1, MAX_NODES), whole_number(1, MAX_TASKS)
 
 
 def _add_synthetic_cluster(parser: Parser, services: int) -> None:
@@ -85,7 +85,7 @@ def decisions_arguments(parser: Parser) -> None:
 def start_arguments(parser: Parser) -> None:
     parser.value("--executor", EXECUTORS[1:], "task executor (default docker)")
     parser.value("--replicas", "N", "number of tasks (default 20)", _task_count)
-    parser.value("--workers", "N", "number of workers (default 4)", whole_number(1, MOST_WORKERS))
+    parser.value("--workers", "N", "number of workers (default 4)", whole_number(1, MAX_WORKERS))
     parser.value(
         "--rounds", "N", "measurements of the runtime alone and of the cluster, alternating (default 3)", positive
     )
@@ -104,13 +104,13 @@ def raft_arguments(parser: Parser) -> None:
     With --kill-leader, clients write through all managers, with retries, while the leader receives SIGKILL. The
     benchmark measures the failover time, and counts lost acknowledged writes and restarted tasks.
     """
-    parser.value("--managers", "N", "number of managers (default 3)", whole_number(1, MOST_MANAGERS))
+    parser.value("--managers", "N", "number of managers (default 3)", whole_number(1, MAX_MANAGERS))
     parser.value("--clients", "N", "number of clients (default 64)", positive)
     parser.value("--seconds", "SECONDS", "duration of each of the two measurements (default 10)", positive_seconds)
     parser.value("--tick", "MS", "length of a Raft tick in milliseconds (default 100)", positive)
     parser.switch("--kill-leader", "also kill the leader under load")
     parser.value("--kills", "N", "with --kill-leader: how often (default 1)", positive)
-    parser.value("--workers", "N", "with --kill-leader: number of workers (default 4)", whole_number(1, MOST_WORKERS))
+    parser.value("--workers", "N", "with --kill-leader: number of workers (default 4)", whole_number(1, MAX_WORKERS))
     parser.value("--tasks", "N", "with --kill-leader: number of running tasks (default 40)", _task_count)
     add_results(parser, "json")
 
@@ -122,7 +122,7 @@ def live_arguments(parser: Parser) -> None:
       seconds_to_running  time from creating the service until all tasks are RUNNING in the store
       cpu_seconds_idle    CPU time of the manager during the following --idle-seconds
     """
-    parser.value("--workers", "N", "number of workers (default 100)", whole_number(1, MOST_WORKERS))
+    parser.value("--workers", "N", "number of workers (default 100)", whole_number(1, MAX_WORKERS))
     parser.value("--tasks", "N", "number of tasks of all services together (default 1000)", _task_count)
     parser.value("--services", "N", "number of services that the tasks belong to (default 1)", _node_count)
     parser.value("--processes", "N", "number of processes that the workers share (default 2)", positive)
@@ -165,7 +165,7 @@ def requests_arguments(parser: Parser) -> None:
     parser.value("--rate", "N", "requests per second (default 1000, with --hosts 500)", positive)
     parser.value("--seconds", "SECONDS", "duration of the measurement of each event (default 60)", positive_seconds)
     parser.value("--replicas", "N", "number of tasks that answer (default 8, with --hosts 6)", _task_count)
-    parser.value("--workers", "N", "number of workers (default 4)", whole_number(1, MOST_WORKERS))
+    parser.value("--workers", "N", "number of workers (default 4)", whole_number(1, MAX_WORKERS))
     parser.value("--events", "EVENT,...", "events to measure (default: all)")
     parser.value("--earlier", "PROGRAM", "swarmlab executable of the old version, for the upgrade event")
     add_results(parser, "json")

@@ -21,7 +21,7 @@ from swarmlab.formats.notation.errors import UsageError, quote
 from swarmlab.formats.notation.numbers import count, positive, span, whole_number
 
 #: The result of each seed is kept until the end.
-MOST_SOAK_SEEDS = 1_000_000
+MAX_SOAK_SEEDS = 1_000_000
 
 
 def run_arguments(parser: Parser) -> None:
@@ -146,7 +146,7 @@ def soak_arguments(parser: Parser) -> None:
     """
     parser.own_exits = {Exit.ERROR: "failure, or a seed failed"}
     parser.switch("--operations", "inject random operator actions instead of faults")
-    parser.value("--seeds", "N", "number of seeds (default 100)", whole_number(1, MOST_SOAK_SEEDS))
+    parser.value("--seeds", "N", "number of seeds (default 100)", whole_number(1, MAX_SOAK_SEEDS))
     parser.value("--start", "SEED", "first seed (default 0)", count)
     parser.value(
         "--managers", "K", "number of managers at the start, 2 to 7 (default: 3 or 5, drawn by the seed)", positive

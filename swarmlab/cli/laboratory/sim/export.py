@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 OPENMETRICS = "openmetrics"
 #: Limits of --export-every. One sample of a small cluster takes about 20 kB in the file.
-MOST_SAMPLES = 100_000
+MAX_SAMPLES = 100_000
 _SHORTEST_NANOSECONDS = 100_000_000
 
 
@@ -62,15 +62,15 @@ def _parse_interval(text: str) -> int:
 
 
 def _limit_samples(cluster: CommittingCluster, every: api.Duration, end: api.Duration) -> SampleTimer:
-    """Raise UsageError if a run until `end` exceeds `MOST_SAMPLES`. Return a timer that raises it for a longer run."""
+    """Raise UsageError if a run until `end` exceeds `MAX_SAMPLES`. Return a timer that raises it for a longer run."""
     from swarmlab import api
     from swarmlab.control_plane.virtual.simulation import SampleTimer
 
-    longest = api.Duration(MOST_SAMPLES * every)
+    longest = api.Duration(MAX_SAMPLES * every)
 
     def refuse(*_: object) -> None:
         raise UsageError(
-            f"--export-every {api.format_duration(every)}: more than {MOST_SAMPLES:,} samples, since the run lasts "
+            f"--export-every {api.format_duration(every)}: more than {MAX_SAMPLES:,} samples, since the run lasts "
             f"at least {api.format_duration(longest)}; wanted: a longer interval, or omit the flag"
         )
 

@@ -18,7 +18,7 @@ from swarmlab.sim import SeedResult, draw_manager_scenario, reproduce_command, r
 #: Default of --seeds.
 SEEDS = 100
 #: A larger group only gets slower.
-MOST_MANAGERS = 7
+MAX_MANAGERS = 7
 
 
 class Soak(api.Value, frozen=True, kw_only=True):
@@ -39,8 +39,8 @@ class Soak(api.Value, frozen=True, kw_only=True):
 def soak(options: argparse.Namespace) -> int:
     """Run all seeds; exit code 1 if one fails."""
     count, start = options.seeds or SEEDS, options.start or 0
-    if options.managers is not None and not 2 <= options.managers <= MOST_MANAGERS:
-        raise UsageError(f"--managers: {options.managers}, wanted: 2 to {MOST_MANAGERS}", "swarmlab sim soak")
+    if options.managers is not None and not 2 <= options.managers <= MAX_MANAGERS:
+        raise UsageError(f"--managers: {options.managers}, wanted: 2 to {MAX_MANAGERS}", "swarmlab sim soak")
     folder = Path(options.stories) if options.stories else None
     if folder is not None and not folder.is_dir():
         raise api.StateError(f"{folder}: {describe_missing(folder, 'no such directory')}")

@@ -26,7 +26,7 @@ from swarmlab.scheduling.facts.shared_volumes import find_named_volumes, keeps_t
 from swarmlab.scheduling.facts.task_states import is_live, may_be_running, reservations
 
 #: Most replicas of one service that are named.
-_MOST_REPLICAS = 5
+_MAX_REPLICAS = 5
 
 
 def find_data_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
@@ -37,7 +37,7 @@ def find_data_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
         yield f"with the order start-first, two tasks write to {name} at once; a database needs stop-first"
     service = replace(view.by_name(api.Service, spec.annotations.name) or api.Service(), spec=spec)
     yield from _find_split_volumes(view, service)
-    yield from islice(_find_refused_replicas(view, service), _MOST_REPLICAS)
+    yield from islice(_find_refused_replicas(view, service), _MAX_REPLICAS)
 
 
 def _find_homes(view: Snapshot, service: api.Service) -> dict[int, DataHome]:
@@ -121,7 +121,7 @@ class _ExpectedNodes:
             self._nodes = {*self._nodes, *(node for node in allowed if api.node_takes_tasks(view.node(node)))}
         self._count = len(self._nodes) if self._is_global else min(replicas, len(self._nodes))
         names = sorted(api.node_name(node) for node in filter(None, map(view.node, self._nodes)))
-        is_known = self._count == len(names) <= _MOST_REPLICAS
+        is_known = self._count == len(names) <= _MAX_REPLICAS
         self.text = f"on {', '.join(names)}" if is_known else f"on {self._count} of {len(names)} nodes"
 
     def is_together_with(self, other: _ExpectedNodes, *, follows: bool) -> bool:

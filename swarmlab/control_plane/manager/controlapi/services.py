@@ -28,10 +28,10 @@ from swarmlab.scheduling.facts.data_nodes import parse_return
 from swarmlab.scheduling.facts.job_labels import parse_priority
 from swarmlab.scheduling.facts.task_states import is_excluded
 
-#: Most tasks that one service may ask for: so many for each node, and at least `MOST_TASKS` for nodes that join later.
+#: Most tasks that one service may ask for: so many for each node, and at least `MAX_TASKS` for nodes that join later.
 #: Each task takes about 1 KiB of every manager's memory, whether a node has room for it or not.
-MOST_TASKS_PER_NODE = 1_000
-MOST_TASKS = 100_000
+MAX_TASKS_PER_NODE = 1_000
+MAX_TASKS = 100_000
 
 
 def create_service(
@@ -250,11 +250,11 @@ def _check_task_count(view: Snapshot, spec: api.ServiceSpec) -> None:
     """Check that the cluster could ever hold the tasks of the service.
 
     Raises:
-        InvalidSpec: There are more than `MOST_TASKS`, and more than `MOST_TASKS_PER_NODE` for each node.
+        InvalidSpec: There are more than `MAX_TASKS`, and more than `MAX_TASKS_PER_NODE` for each node.
     """
     field, count = _task_count(spec)
     nodes = view.count(api.Node)
-    most = max(MOST_TASKS, MOST_TASKS_PER_NODE * nodes)
+    most = max(MAX_TASKS, MAX_TASKS_PER_NODE * nodes)
     if count > most:
         raise_invalid(field, str(count), f"at most {most}, for a cluster with {nodes} node{'s' if nodes != 1 else ''}")
 

@@ -71,9 +71,9 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str =
             found += _constraint_warnings(constraint, nodes)
         for descriptor in api.spread_descriptors(placement):
             found += _preference_warnings(descriptor, nodes)
-        if len(placement.preferences) > api.MOST_PREFERENCES:
+        if len(placement.preferences) > api.MAX_PREFERENCES:
             found.append(
-                f"{len(placement.preferences)} placement preferences: those after the first {api.MOST_PREFERENCES} "
+                f"{len(placement.preferences)} placement preferences: those after the first {api.MAX_PREFERENCES} "
                 "are ignored; --placement-pref-rm removes them"
             )
     if spec.task.resources is not None and spec.task.resources.reservations is not None:

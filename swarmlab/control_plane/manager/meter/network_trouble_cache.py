@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from itertools import chain, islice
 
 from swarmlab import api
-from swarmlab.framework.metrics.catalogue import MOST_NETWORK_TROUBLES
+from swarmlab.framework.metrics.catalogue import MAX_NETWORK_TROUBLES
 from swarmlab.framework.metrics.registry import Labels
 from swarmlab.framework.store import Snapshot
 from swarmlab.scheduling.facts.network_troubles import (
@@ -73,17 +73,17 @@ def trouble_gauges(troubles: Sequence[NetworkTrouble]) -> dict[Labels, float]:
     If they are too many, each trouble gets one of its networks before any gets a second one. The rest is counted under
     its cause alone, so that sums stay right.
     """
-    first = troubles[:MOST_NETWORK_TROUBLES]
+    first = troubles[:MAX_NETWORK_TROUBLES]
     named = (
         (trouble.cause, trouble.networks[place], *(*trouble.nodes, "", "")[:2])
-        for place in range(MOST_NETWORK_TROUBLES if first else 0)
+        for place in range(MAX_NETWORK_TROUBLES if first else 0)
         for trouble in first
         if place < len(trouble.networks)
     )
     gauges: Counter[Labels] = Counter()
     for trouble in troubles:
         gauges[trouble.cause, "", "", ""] += len(trouble.networks)
-    for labels in islice(named, MOST_NETWORK_TROUBLES):
+    for labels in islice(named, MAX_NETWORK_TROUBLES):
         gauges[labels] += 1
         gauges[labels[0], "", "", ""] -= 1
     return dict(+gauges)

@@ -1,7 +1,7 @@
 """Usage collector: joins the reports in the workers' heartbeats to the samples of a history. Nothing is stored."""
 
 from swarmlab import api
-from swarmlab.api.dispatcher import MOST_USAGE, UNMEASURED
+from swarmlab.api.dispatcher import MAX_USAGE, UNMEASURED
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin_host.usage_history import SlotSamples, UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import has_stopped, is_live
@@ -39,7 +39,7 @@ class UsageCollector:
             # A node reports only about its own tasks. The slot of one that has ended may be on another node now.
             if (task := view.task(sample.task_id)) is not None and task.node_id == sender
             if is_live(task) and not has_stopped(task)
-            if UNMEASURED <= sample.nano_cpus <= MOST_USAGE and UNMEASURED <= sample.memory_bytes <= MOST_USAGE
+            if UNMEASURED <= sample.nano_cpus <= MAX_USAGE and UNMEASURED <= sample.memory_bytes <= MAX_USAGE
         }
         amounts = [one.nano_cpus for one in found.values()], [one.memory_bytes for one in found.values()]
         self._history.add(now, list(found), amounts)

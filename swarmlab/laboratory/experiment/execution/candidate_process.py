@@ -53,7 +53,7 @@ CONFINED_ENVIRONMENT = (
 #: Time to end all plugin servers.
 STOP_SECONDS = 10.0
 #: Most fork servers for the libraries of an arm. Each adds those that a further run has imported.
-_MOST_SERVERS = 4
+_MAX_SERVERS = 4
 #: Time to exit for code that has hung at an earlier exit. An experiment would wait for it after each run.
 _SHORT_EXIT_SECONDS = 0.2
 
@@ -127,7 +127,7 @@ class _SharedLibraries:
     def __init__(self) -> None:
         self._server = fork_server(confined=False)
         self._missing: LibraryImports | None = None
-        self._servers_left = _MOST_SERVERS
+        self._servers_left = _MAX_SERVERS
 
     def start(self, request: ForkRequest, connection: socket.socket) -> ForkedProcess:
         """Start a plugin server. Raises OSError."""

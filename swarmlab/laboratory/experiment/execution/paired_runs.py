@@ -17,7 +17,7 @@ from swarmlab.laboratory.experiment.runs import FailedRun, RunResult
 from swarmlab.laboratory.traces.notes import NoteCode
 
 #: Largest share of the work that may fit on no machine of a baseline.
-_MOST_MISSING_WORK = 0.5
+_MAX_MISSING_WORK = 0.5
 
 
 def require_no_doubts(result: RunResult) -> None:
@@ -33,7 +33,7 @@ def require_most_work(baseline: Collection[RunResult]) -> None:
     """
     notes = [note for result in baseline for note in result.coded_notes if note.missing_work]
     share = sum(note.missing_work for note in notes) / max(len(baseline), 1)
-    if share > _MOST_MISSING_WORK:
+    if share > _MAX_MISSING_WORK:
         worst = max(notes, key=lambda note: note.missing_work)
         raise api.InvalidSpec(
             f"no comparison on this input: {format_work_share(share)} fits on no machine of the baseline, wanted: at "

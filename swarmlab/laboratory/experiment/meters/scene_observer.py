@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from swarmlab.sim import SimCluster
 
 #: A page plays a run until it has so many changes.
-MOST_CHANGES = 25_000
-MOST_NODES = 1_000
+MAX_CHANGES = 25_000
+MAX_NODES = 1_000
 #: The recording of a workload ends at this multiple of the limit. Many of its changes last no time, and are left out.
 _UNSEEN = 3
 #: With more changes, tasks on nodes have no reasons.
-_MOST_REASONS = 3_000
+_MAX_REASONS = 3_000
 #: Samples of the metrics that count tasks.
 _SAMPLES = 100
 #: The stored reason at the end of a trouble.
@@ -123,11 +123,11 @@ class TaskSeries:
 def _limit_length(scene: Scene) -> Scene:
     """Return the beginning of a scene that has too many changes. Raises TooLarge if they all come at its start."""
     [panel] = scene.panels
-    if len(panel.changes) > MOST_CHANGES:
-        end = round(panel.changes[MOST_CHANGES].at - 0.001, 3)
+    if len(panel.changes) > MAX_CHANGES:
+        end = round(panel.changes[MAX_CHANGES].at - 0.001, 3)
         scene = replace(scene, panels=(cut_after(panel, end),), end=end, run_end=scene.run_end or scene.end)
     if scene.run_end is not None and not scene.panels[0].changes:
-        raise api.TooLarge(f"the web UI plays at most {MOST_CHANGES:,} changes, and this run begins with more")
+        raise api.TooLarge(f"the web UI plays at most {MAX_CHANGES:,} changes, and this run begins with more")
     return scene
 
 
@@ -144,8 +144,8 @@ class _WorkloadRecording:
         self._cut: api.Instant | None = None
         #: Why there is no scene.
         self._refusal: api.TooLarge | None = None
-        if (nodes := cluster.view.count(api.Node)) > MOST_NODES:
-            self._refuse(f"the web UI plays runs with at most {MOST_NODES:,} nodes, and this one has {nodes:,}")
+        if (nodes := cluster.view.count(api.Node)) > MAX_NODES:
+            self._refuse(f"the web UI plays runs with at most {MAX_NODES:,} nodes, and this one has {nodes:,}")
         #: Machines without power. A dictionary serves as an ordered set.
         self._silent: dict[api.NodeId, None] = {}
         cluster.subscribe(self._on_commit)
@@ -159,7 +159,7 @@ class _WorkloadRecording:
         if self._cut is not None or self._refusal is not None:
             return
         self._recorder.apply(committed, self._events.now)
-        if self._recorder.length > _UNSEEN * MOST_CHANGES:
+        if self._recorder.length > _UNSEEN * MAX_CHANGES:
             self._cut = self._events.now
 
     def _on_power_change(self, node: api.NodeId, has_power: bool) -> None:
@@ -182,7 +182,7 @@ class _WorkloadRecording:
         panel = cut_after(scene.panels[0], scene.end)
         slots = _short_names(panel.changes)
         merged = _merge_instants(panel)
-        has_reasons = len(merged) <= _MOST_REASONS
+        has_reasons = len(merged) <= _MAX_REASONS
         changes = [
             replace(change, slot=slots[change.slot], why=change.why if has_reasons or not change.to else "")
             for change in merged

@@ -38,7 +38,7 @@ from swarmlab.scheduling.scheduler.columns.demand import to_group
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Plugins do not decide on the admission of jobs if that would need more services and replicas than this.
-_MOST_OBJECTS = 30_000
+_MAX_OBJECTS = 30_000
 
 
 class RejectedTasks(NamedTuple):
@@ -77,7 +77,7 @@ def find_rejected(
     kinds = (to_labeled_kind(trace, task) for task in np.unique(trace.kind, return_index=True)[1].tolist())
     services = {kind.name: kind for kind in kinds if kind.service}
     size = len(services) * (len(services) + len(nodes))
-    if not (has_rules and hooks.queues and trace.jobs) or size > _MOST_OBJECTS:
+    if not (has_rules and hooks.queues and trace.jobs) or size > _MAX_OBJECTS:
         return rejected
     choices = dict.fromkeys([tuple(services), (), *((name,) for name in services)])
 

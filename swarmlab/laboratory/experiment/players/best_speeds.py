@@ -18,7 +18,7 @@ from swarmlab.plugin_host.calls.circuit_breaker import LimitExceeded
 from swarmlab.plugin_host.host import Host
 
 #: All jobs together try about this many types of machines, but each one at least the second number.
-_MOST_TRIES, _LEAST_TYPES = 100_000, 8
+_MAX_TRIES, _MIN_TYPES = 100_000, 8
 
 
 def find_best_times(trace: Trace, nodes: Sequence[api.Node], host: Host) -> tuple[NDArray[np.int64], list[str]]:
@@ -34,7 +34,7 @@ def find_best_times(trace: Trace, nodes: Sequence[api.Node], host: Host) -> tupl
             return 0.0
 
     view, speeds = empty_view(nodes, (), Host(host.strategy), EPOCH), np.ones(len(trace))
-    tried, notes = max(_MOST_TRIES // max(len(trace.jobs), 1), _LEAST_TYPES), []
+    tried, notes = max(_MAX_TRIES // max(len(trace.jobs), 1), _MIN_TYPES), []
     #: {kind: its machines by type}. The fastest for its first job come first.
     types: dict[int, list[list[JobNode]]] = {}
     for first, after in zip(*job_bounds(trace), strict=True):

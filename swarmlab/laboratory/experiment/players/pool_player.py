@@ -37,7 +37,7 @@ from swarmlab.scheduling.scheduler import SchedulerColumns
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most arrivals of one request, apart from those of the same instant.
-_MOST_ARRIVALS = 2000
+_MAX_ARRIVALS = 2000
 _RUNNING = api.TaskStatus(state=api.TaskState.RUNNING)
 
 
@@ -246,7 +246,7 @@ class PoolPlayer:
     def run_until(self, elapsed: api.Duration) -> None:
         """Run the simulation until `elapsed`."""
         until = api.after(self._cluster.events.start, elapsed)
-        while (last := self._arrivals[min(self._sent + _MOST_ARRIVALS, len(self._jobs))]) < until:
+        while (last := self._arrivals[min(self._sent + _MAX_ARRIVALS, len(self._jobs))]) < until:
             self._decide_until(last)
         self._decide_until(until)
         self._pass_time(until, inclusive=True)
@@ -255,7 +255,7 @@ class PoolPlayer:
         """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
         cluster = self._cluster
         limit = api.after(cluster.events.start, horizon) if horizon else NEVER
-        decisions = self._decide_until(limit, trace_player.MOST_IDLE_EVENTS)
+        decisions = self._decide_until(limit, trace_player.MAX_IDLE_EVENTS)
         end = max([self._last_end, *cluster.running.values()])
         if cluster.waiting or self._arrived < len(self._jobs):
             end = max(end, cluster.events.start + cluster.trace.span) + SETTLED

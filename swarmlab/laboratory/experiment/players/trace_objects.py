@@ -11,7 +11,7 @@ from swarmlab.api.label_keys import to_label_key
 from swarmlab.api.quantities import format_duration
 from swarmlab.framework.store import Snapshot
 from swarmlab.laboratory.traces import TaskKind, TraceJob, TraceMachine
-from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.jobs import MAX_JOB_TASKS
 from swarmlab.laboratory.traces.nodes.machines import to_node_labels
 from swarmlab.laboratory.traces.trace import is_global
 from swarmlab.plugin import JobNode, PlacedJob, TaskStart
@@ -95,7 +95,7 @@ def to_placed_job(job: TraceJob, labels: Mapping[str, str], nodes: Sequence[JobN
 
 def fill_nodes(view: SchedulerView, nodes: Sequence[api.Node], kind: TaskKind) -> list[JobNode]:
     """Return each of the nodes that has room for such tasks, with as many as it can hold."""
-    group = to_group(f"kind:{kind}", api.Task(spec=task_spec(kind)), None, MOST_TASKS)
+    group = to_group(f"kind:{kind}", api.Task(spec=task_spec(kind)), None, MAX_JOB_TASKS)
     room = dict(zip(view.nodes.ids, view.capacity(view.register_group(group)).tolist(), strict=True))
     usable = [node for node in nodes if room[node.id]]
     return [_to_job_node(one, room[one.id]) for one in usable]

@@ -38,7 +38,7 @@ _UPDATED, _REMOVED = api.ChangeKind.UPDATED, api.ChangeKind.REMOVED
 #: Time from the last arrival, machine event or start of a waiting task to the end of the time averages.
 AFTER = api.seconds(5)
 #: Limits for a queue whose timers go on for ever: turns while no end is in sight, and preemptions without any end.
-MOST_IDLE_EVENTS = MOST_PREEMPTIONS = 100_000
+MAX_IDLE_EVENTS = MAX_PREEMPTIONS = 100_000
 #: Number of services that an error names.
 _NAMED_GROUPS = 3
 _NEVER = api.Instant(2**63 - 1)
@@ -186,7 +186,7 @@ class TracePlayer:
     def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
         while is_open():
             self._idle_turns = 0 if self._ends else self._idle_turns
-            timer = self._control_plane.scheduler.next_turn if self._idle_turns < MOST_IDLE_EVENTS else None
+            timer = self._control_plane.scheduler.next_turn if self._idle_turns < MAX_IDLE_EVENTS else None
             is_idle = not self._ends
             last = max(self._last_change, self._replicas.last_end, timer or self._last_change)
             last = max(last, self._control_plane.switching_until, self._control_plane.preparing_until)
@@ -533,9 +533,9 @@ def describe_waiting(cluster: ObservedCluster) -> str:
 
 def check_preemptions(turns: int, host: Host) -> None:
     """Raise PluginError if the queue has preempted jobs in too many turns since the last end."""
-    if turns > MOST_PREEMPTIONS:
+    if turns > MAX_PREEMPTIONS:
         queue = host.hooks.queues[0].plugin
-        raise EndlessPreemption(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
+        raise EndlessPreemption(queue, "", f"preempted jobs in {MAX_PREEMPTIONS:,} turns, and none has ended since")
 
 
 def task_number(name: api.TaskId) -> int:

@@ -31,7 +31,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Limit on the calls in a row between which no task takes or leaves a node. After so many, timers and boots no longer
 #: prolong the run. If each came less than a millisecond after the last, the run fails.
-MOST_IDLE_CALLS = 10_000
+MAX_IDLE_CALLS = 10_000
 
 
 class PowerController:
@@ -83,7 +83,7 @@ class PowerController:
 
     def _on_attempts(self, attempts: JobAttempts) -> None:
         self._attempts = attempts
-        if self._idle_calls < MOST_IDLE_CALLS:  # The run must not end with the last timer of the queue.
+        if self._idle_calls < MAX_IDLE_CALLS:  # The run must not end with the last timer of the queue.
             self._cluster.switching_until = max(self._cluster.switching_until, self._events.now)
         self._call_at(self._events.now)
 
@@ -118,15 +118,15 @@ class PowerController:
         if plan is not None:
             self._withheld &= ~plan.on
             self._carry_out(plan, now)
-        if self._idle_calls < MOST_IDLE_CALLS:
+        if self._idle_calls < MAX_IDLE_CALLS:
             last_boot_end = int(self._boot_ends.max())
             cluster.switching_until = api.Instant(max(now, last_boot_end, int((plan and plan.retry_at) or 0)))
 
     def _count_call(self, now: api.Instant) -> None:
         self._quick_calls = self._quick_calls + 1 if now - self._last_call < api.MILLISECOND else 0
         self._idle_calls, self._last_call = self._idle_calls + 1, now
-        if self._quick_calls > MOST_IDLE_CALLS:
-            why = f"{MOST_IDLE_CALLS:,} timers or switches in a row were less than 1 ms apart; times are nanoseconds"
+        if self._quick_calls > MAX_IDLE_CALLS:
+            why = f"{MAX_IDLE_CALLS:,} timers or switches in a row were less than 1 ms apart; times are nanoseconds"
             raise api.PluginError(self._cluster.host.hooks.powers[0].plugin, "swarmlab_power", why)
 
     def _read_power(self, now: api.Instant) -> NodePower:

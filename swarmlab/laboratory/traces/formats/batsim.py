@@ -27,7 +27,7 @@ _START = re.compile(
 )
 _USED = frozenset({"id", "subtime", "res", "profile", "walltime", "expected_execution_time"})
 #: Most further fields of jobs that are reported.
-_MOST_FIELDS = 100
+_MAX_FIELDS = 100
 #: Memory of a machine, which the format does not have.
 _MEMORY = 1 << 30
 
@@ -55,7 +55,7 @@ def read_batsim(path: Path, settings: TableSettings) -> Trace:
             "job": [str(job["id"]) for job, _ in jobs],
             "requested": [str(job.get("walltime") or "") for job, _ in jobs],
         }
-        others = list(dict.fromkeys(name for job, _ in jobs for name in job if name not in _USED))[:_MOST_FIELDS]
+        others = list(dict.fromkeys(name for job, _ in jobs for name in job if name not in _USED))[:_MAX_FIELDS]
         columns |= {f"jobs.{name}": [str(job.get(name, "")) for job, _ in jobs] for name in others}
         machines = name_machines([(api.Resources(10**9, _MEMORY), {})] * int(found["nb_res"]))
     except (

@@ -30,7 +30,7 @@ from swarmlab.laboratory.traces.notes import NoteCode
 from swarmlab.laboratory.traces.steps.task_jobs import with_known_run_times
 from swarmlab.laboratory.traces.tables.cells import (
     EMPTY,
-    LEAST_BYTES,
+    MIN_BYTES,
     parse_cpu,
     parse_devices,
     parse_instant,
@@ -409,7 +409,7 @@ def _task_label_cell(labels: Mapping[str, str]) -> str:
 
 def _size_cells(resources: api.Resources) -> tuple[str, int | str, str]:
     size = resources.memory_bytes
-    memory = f"{size}B" if 0 < size < LEAST_BYTES else size  # Without the unit, it would look like a forgotten one.
+    memory = f"{size}B" if 0 < size < MIN_BYTES else size  # Without the unit, it would look like a forgotten one.
     return api.format_cpus(resources.nano_cpus), memory, api.format_generic_resources(resources.generic)
 
 

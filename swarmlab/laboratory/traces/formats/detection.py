@@ -71,7 +71,7 @@ _DATA = (*_TEXTS, ".parquet", ".xlsx")
 #: The first columns of the tables of `--output`. They may lie beside a workload, and look like tasks or machines.
 _RESULTS_HEADER = "workload,arm,seed,"
 #: Number of files in a folder that are opened to find its format.
-MOST_FILES = 20
+MAX_FILES = 20
 #: Bytes at the beginning of a file that determine its format.
 START = 1 << 16
 
@@ -279,7 +279,7 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
     from swarmlab.laboratory.traces.files.documents import has_nodes_or_pods
 
     found: dict[str, list[Path]] = {}
-    for file in files[:MOST_FILES]:
+    for file in files[:MAX_FILES]:
         try:
             first = next(filter(Path.is_file, list_directory(file)), file) if file.is_dir() else file
             start = read_text(first, START)

@@ -11,7 +11,7 @@ from msgspec import Meta, field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.dispatcher import MOST_USAGE
+from swarmlab.api.dispatcher import MAX_USAGE
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.formats.docker_json.specs import service_spec_from_json, service_spec_to_json
 from swarmlab.formats.notation.json_text import decode_names
@@ -70,7 +70,7 @@ _START = re.compile(r'"swarmlab-trace"|"events"\s*:\s*\[\s*\{\s*"at"\s*:[^}]*"ev
 
 _Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 _Time = Annotated[int, Meta(ge=0, le=LONGEST)]
-_Usage = Annotated[int, Meta(ge=UNCHANGED, le=MOST_USAGE)]
+_Usage = Annotated[int, Meta(ge=UNCHANGED, le=MAX_USAGE)]
 _Curve = Annotated[int, Meta(ge=NO_CURVE, le=10**8)]
 _Generic = Mapping[str, _Count | tuple[str, ...]]
 

@@ -33,7 +33,7 @@ _DAY = re.compile("[0-9]{8}")
 _SIZES = re.compile(r"exec_(host|vnode|gpus)|resource_list\.(p?mem|ncpus|ngpus|nodect|(need)?nodes|select)")
 _ACCOUNTS = ("account", "project")
 #: Most attributes that become columns. Real logs have about fifty.
-_MOST_ATTRIBUTES = 500
+_MAX_ATTRIBUTES = 500
 
 
 class PbsRun(NamedTuple):
@@ -77,8 +77,8 @@ def read_pbs(path: Path, settings: TableSettings) -> Trace:
         raise api.InvalidSpec(f"{path}: no job has started, wanted: an accounting log with records S or E{first}")
     of_row, sizes, counts, limits = zip(*rows, strict=True)
     names = dict.fromkeys(name for run in runs for name in run.attributes)
-    if len(names) > _MOST_ATTRIBUTES:
-        raise api.InvalidSpec(f"{path}: {len(names):,} different attributes, wanted: at most {_MOST_ATTRIBUTES}")
+    if len(names) > _MAX_ATTRIBUTES:
+        raise api.InvalidSpec(f"{path}: {len(names):,} different attributes, wanted: at most {_MAX_ATTRIBUTES}")
     columns = {name: [run.attributes.get(name, "") for run in of_row] for name in names if not _SIZES.fullmatch(name)}
     table = TextTable(path, columns, [run.line for run in of_row], left_out, settings)
     table.is_public = False

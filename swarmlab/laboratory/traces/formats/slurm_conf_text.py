@@ -28,7 +28,7 @@ _NO_VALUES = ("(null)", "N/A")
 OBJECTS = ("nodename", "partitionname", "nodeset", "downnodes", "frontendname")
 _OBJECT = re.compile(rf"\s*({'|'.join(OBJECTS)})=", re.IGNORECASE)
 #: Maximum number of includes, at all depths together.
-MOST_INCLUDES = 1000
+MAX_INCLUDES = 1000
 
 
 class ConfRecord(NamedTuple):
@@ -66,8 +66,8 @@ def read_records(path: Path) -> list[ConfRecord]:
                     included.append(other)
                     if other.resolve() in (*parents, file.resolve()):
                         raise api.InvalidSpec(f"{where}: {other} includes itself")
-                    if len(included) > MOST_INCLUDES:
-                        raise api.InvalidSpec(f"{where}: too many includes, wanted: at most {MOST_INCLUDES:,}")
+                    if len(included) > MAX_INCLUDES:
+                        raise api.InvalidSpec(f"{where}: too many includes, wanted: at most {MAX_INCLUDES:,}")
                     read(other, (*parents, file.resolve()))
             elif values := _parse_line(line, where, is_shown=is_shown):
                 records.append(ConfRecord(where, values))

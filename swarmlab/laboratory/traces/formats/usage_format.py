@@ -7,7 +7,7 @@ from pathlib import Path
 from swarmlab import api
 from swarmlab.laboratory.traces.files.directories import expand_glob, is_glob, list_files
 from swarmlab.laboratory.traces.files.text_files import EmptyFile, MisnamedFile, is_unrelated, plain_name, read_text
-from swarmlab.laboratory.traces.formats.detection import MOST_FILES, START, TraceReader
+from swarmlab.laboratory.traces.formats.detection import MAX_FILES, START, TraceReader
 from swarmlab.laboratory.traces.tables.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
 from swarmlab.laboratory.traces.tables.tables import first_row, has_columns
 from swarmlab.laboratory.traces.trace import Trace, with_doubt, with_note
@@ -70,7 +70,7 @@ def read_usage_files(path: Path, settings: TableSettings) -> list[UsageSamples]:
 def with_usage_beside(trace: Trace, others: Sequence[Path], written: Sequence[str]) -> Trace:
     """Return the trace of a folder with its table `usage`, and a doubt for each of the `others` that is lost usage."""
     files = sorted(others, key=lambda file: (Path(plain_name(file)).stem != "usage", plain_name(file)))
-    for file in files[:MOST_FILES]:
+    for file in files[:MAX_FILES]:
         is_named = Path(plain_name(file)).stem == "usage" and trace.usage is None
         if not plain_name(file).endswith((*_TABLES, ".xlsx", ".parquet") if is_named else _TABLES):
             continue

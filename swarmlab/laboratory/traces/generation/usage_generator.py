@@ -20,7 +20,7 @@ from swarmlab.laboratory.traces.trace import ENDLESS, UNIT_ADVICE, Trace, check_
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED, build_curves
 
 #: Most rows. Their columns take about 2 GB while they are computed.
-MOST_ROWS = 20_000_000
+MAX_ROWS = 20_000_000
 
 
 def _parse_part(text: str) -> float:
@@ -51,8 +51,8 @@ def generate_usage(trace: Trace, settings: Mapping[str, Any], rng: PortableRando
     first = trace.at // every
     last = np.where(is_endless, end, np.minimum(trace.at + trace.lifetime, end))
     steps = np.maximum(-(-last // every) - first, 1)
-    if (rows := steps.sum(dtype=np.float64)) > MOST_ROWS:
-        raise api.InvalidSpec(f"usage: {rows:,.0f} values, wanted: at most {MOST_ROWS:,}; raise every, or lower span")
+    if (rows := steps.sum(dtype=np.float64)) > MAX_ROWS:
+        raise api.InvalidSpec(f"usage: {rows:,.0f} values, wanted: at most {MAX_ROWS:,}; raise every, or lower span")
     task = np.repeat(np.arange(count), steps)
     at = (np.arange(len(task)) + (first + steps - np.cumsum(steps))[task]) * every
     sizes = [(kind.resources.nano_cpus or 10**9, kind.resources.memory_bytes) for kind in trace.kinds]

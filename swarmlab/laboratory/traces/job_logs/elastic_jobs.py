@@ -15,7 +15,7 @@ from swarmlab.laboratory.traces.generation.distributions import (
     parse_span,
     share,
 )
-from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.jobs import MAX_JOB_TASKS
 from swarmlab.laboratory.traces.tables.cells import parse_lifetime
 from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import ENDLESS, Trace, factorize, job_bounds, with_note
@@ -37,7 +37,7 @@ def check_size_columns(table: TextTable) -> str:
     """Return why the columns of sizes may mean something else. If they mostly fit, skip the rows where they do not."""
     if "min_size" not in table or "max_size" not in table:
         return "elastic jobs need both min_size and max_size"
-    least, most = (table.numbers(name, 0, MOST_TASKS, empty=np.nan, whole=True) for name in SIZE_COLUMNS[:2])
+    least, most = (table.numbers(name, 0, MAX_JOB_TASKS, empty=np.nan, whole=True) for name in SIZE_COLUMNS[:2])
     if "node_count" in table or table.settings.split:
         return ""  # The tasks of a row are not known yet; `find_elastic_jobs` checks them.
     counts = table.numbers("count", 1, 10**6, empty=1, whole=True) * table.good
@@ -63,10 +63,14 @@ def read_size_columns(table: TextTable) -> list[dict[str, int]]:
     """Return the values of `SIZE_COLUMNS` for each row; no rows if the table has none of them."""
     if not any(column in table for column in SIZE_COLUMNS):
         return []
-    least, most = (table.numbers(name, 0, MOST_TASKS, empty=0, whole=True).tolist() for name in SIZE_COLUMNS[:2])
+    least, most = (table.numbers(name, 0, MAX_JOB_TASKS, empty=0, whole=True).tolist() for name in SIZE_COLUMNS[:2])
     costs = table.read_amounts("resize_cost", parse_lifetime, "seconds or a duration such as 30s, or nothing")
     return [
-        {"min_size": int(low or bool(high)), "max_size": int(high or (low and MOST_TASKS)), "resize_cost": max(cost, 0)}
+        {
+            "min_size": int(low or bool(high)),
+            "max_size": int(high or (low and MAX_JOB_TASKS)),
+            "resize_cost": max(cost, 0),
+        }
         for low, high, cost in zip(least, most, costs, strict=True)
     ]
 
@@ -78,7 +82,7 @@ def make_elastic(trace: Trace, settings: Mapping[str, Any], rng: PortableRandom)
             "elastic: the workload has no jobs, wanted: a log of jobs, or the transform `jobs` before"
         )
     jobs, rigid = list(trace.jobs), 0
-    least, most = (np.round(settings[name].draw(rng, len(jobs))).clip(1, MOST_TASKS) for name in ("min", "max"))
+    least, most = (np.round(settings[name].draw(rng, len(jobs))).clip(1, MAX_JOB_TASKS) for name in ("min", "max"))
     if least.min() > most.max() and settings["min"].name == settings["max"].name == "fixed":
         raise api.InvalidSpec(f"elastic: min is {least.min():g}, wanted: at most max, which is {most.max():g}")
     for job, tasks in _with_tasks(trace, np.flatnonzero(rng.uniform(len(jobs)) < settings["share"]).tolist()):

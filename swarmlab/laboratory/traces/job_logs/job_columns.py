@@ -14,7 +14,7 @@ from swarmlab.laboratory.traces.job_logs.detail_columns import DETAIL_COLUMNS, D
 from swarmlab.laboratory.traces.job_logs.elastic_jobs import SIZE_COLUMNS, check_size_columns, read_size_columns
 from swarmlab.laboratory.traces.job_logs.log_beginning import mark_earlier_jobs
 from swarmlab.laboratory.traces.job_logs.log_times import UNKNOWN, LogTimes, arrives_at_start
-from swarmlab.laboratory.traces.jobs import MOST_TASKS
+from swarmlab.laboratory.traces.jobs import MAX_JOB_TASKS
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
 )
@@ -33,7 +33,7 @@ _UNLIMITED = frozenset({"unlimited", "partition_limit", "invalid", str(2**32 - 1
 #: Number of rows that show whether the column `queue` has waits.
 _SAMPLE = 100
 #: If a greater share of the jobs ran far beyond their requests, the unit of the requests is in doubt.
-_MOST_OVERRUNS = 0.05
+_MAX_OVERRUNS = 0.05
 #: Names that Slurm gives to steps of a job, and the id of any step.
 _STEP_NAMES = ("batch", "extern", "interactive")
 STEP_ID = re.compile(rf".*\.({'|'.join(_STEP_NAMES)}|[0-9]+)")
@@ -54,8 +54,8 @@ _SWITCHES = ("yes", "no", "true", "false", "1", "0", "1.0", "0.0")
 def drop_foreign_columns(table: TextTable) -> None:
     """Drop the rarer columns of jobs if their cells show that the header means something else in this table."""
     for column, least, most in (
-        ("min_size", 0, MOST_TASKS),
-        ("max_size", 0, MOST_TASKS),
+        ("min_size", 0, MAX_JOB_TASKS),
+        ("max_size", 0, MAX_JOB_TASKS),
         ("throttle", 0, 2**32),
         ("nice", -(2**32), 2**32),
     ):
@@ -237,7 +237,7 @@ def check_request_unit(table: TextTable, lifetime: NDArray[np.int64]) -> None:
         return
     header, limit = table.headers["requested"], np.array(_read_requests(table), np.int64)
     rows = table.good & (limit > 0)
-    if np.count_nonzero(rows & ((lifetime - api.MINUTE) // 2 > limit)) <= _MOST_OVERRUNS * rows.sum():
+    if np.count_nonzero(rows & ((lifetime - api.MINUTE) // 2 > limit)) <= _MAX_OVERRUNS * rows.sum():
         return
     if squeeze(header) == "timelimit" and any(cell.removesuffix(".0").isdecimal() for cell in table.peek("requested")):
         table.units["requested"] = "min", ""

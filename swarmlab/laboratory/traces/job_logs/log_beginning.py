@@ -12,7 +12,7 @@ from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import ENDLESS, Trace, TraceJob
 
 #: A guess needs so many later jobs, and so many missing numbers among the earlier ones.
-_LEAST_LATER, _LEAST_MISSING = 20, 5
+_MIN_LATER, _MIN_MISSING = 20, 5
 
 
 def mark_earlier_jobs(
@@ -61,7 +61,7 @@ def _guess_beginning(table: TextTable, rows: Sequence[int], times: LogTimes, lif
     if not all(ids[row][0].isdecimal() and len(ids[row][0]) < 12 for row in rows):
         return 0
     numbers, is_early = np.array([int(ids[row][0]) for row in rows]), times.submitted < ends.min()
-    if not is_early.any() or np.count_nonzero(~is_early) < _LEAST_LATER:
+    if not is_early.any() or np.count_nonzero(~is_early) < _MIN_LATER:
         return 0
     raw = [*(number for number, _, _ in ids), *table.peek("jobidraw")]
     present = np.unique([int(cell) for cell in raw if cell.isdecimal() and len(cell) < 12])
@@ -71,7 +71,7 @@ def _guess_beginning(table: TextTable, rows: Sequence[int], times: LogTimes, lif
     counts = np.diff(np.searchsorted(present, [first, middle, last]))
     early = middle - first - counts[0] - np.count_nonzero(hidden & (times.started <= times.submitted[~is_early].min()))
     late = last - middle - counts[1] - np.count_nonzero(hidden & ~is_early)
-    is_cut = early >= _LEAST_MISSING and early / (middle - first) > 0.1 + 2 * max(late, 0) / (last - middle)
+    is_cut = early >= _MIN_MISSING and early / (middle - first) > 0.1 + 2 * max(late, 0) / (last - middle)
     return int(ends.min()) if is_cut else 0
 
 

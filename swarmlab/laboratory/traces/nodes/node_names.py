@@ -8,7 +8,7 @@ from swarmlab.laboratory.traces.trace import NO_NODE, TraceMachine
 _WORD = re.compile(r"[^\W\d_]+|[0-9]+")
 _PORT = re.compile(r":[0-9]+$")
 #: With more nodes, they are only tried in their order: a search takes the square of their number.
-_MOST_SEARCHED = 100
+_MAX_SEARCHED = 100
 
 
 def split_words(name: str) -> tuple[str, ...]:
@@ -66,7 +66,7 @@ def match_in_order(nodes: Sequence[int], machines: Sequence[int], suits: Callabl
     There are at least as many machines as nodes. The search is that for a maximum matching by augmenting paths.
     """
     in_order = dict(zip(nodes, machines, strict=False))
-    if len(nodes) > _MOST_SEARCHED:
+    if len(nodes) > _MAX_SEARCHED:
         return in_order
     owners = {machine: node for node, machine in in_order.items() if suits(node, machine)}
 

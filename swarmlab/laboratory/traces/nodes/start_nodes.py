@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.laboratory.traces.nodes.machines import is_shape, read_own_labels, suits_machine
 from swarmlab.laboratory.traces.nodes.node_names import match_in_order, match_names, resolve_aliases
 from swarmlab.laboratory.traces.trace import (
-    MOST_LOST,
+    MAX_LOST,
     NO_NODE,
     SkippedRows,
     Trace,
@@ -37,7 +37,7 @@ def to_start(
         return {}
     places, doubt = {name: place for place, name in enumerate(names)}, ""
     lacking = set(names).difference(machines) if machines else set()
-    if (count := sum(node in lacking for node in nodes)) > MOST_LOST * len(nodes):
+    if (count := sum(node in lacking for node in nodes)) > MAX_LOST * len(nodes):
         missing = join_names(name for name in names if name in lacking)
         doubt = f"{count:,} of {len(nodes):,} tasks run on nodes that {source} lacks: {missing}; add these nodes to it"
     containers = {name: node for name, node in containers.items() if node in places}
@@ -200,7 +200,7 @@ def _report_lost_load(trace: Trace, start: TraceStart, curves: Sequence[int], re
     lost = means[:, curves].sum(axis=1)
     whole = means[:, [*trace.curve[trace.curve >= 0].tolist(), *(curve for _, curve in start.others)]].sum(axis=1)
     smallest = np.min([(one.resources.nano_cpus, one.resources.memory_bytes) for one in trace.machines], axis=0)
-    is_large = (lost > MOST_LOST * whole) & (lost > MOST_LOST * smallest)
+    is_large = (lost > MAX_LOST * whole) & (lost > MAX_LOST * smallest)
     if not is_large.any():
         report.note(f"Other containers on unknown nodes are left out, with {describe_load(lost.tolist())}")
         return

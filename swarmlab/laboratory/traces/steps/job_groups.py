@@ -19,7 +19,7 @@ from swarmlab.laboratory.traces.generation.distributions import (
 from swarmlab.laboratory.traces.trace import NO_JOB, Trace, TraceJob, job_bounds, with_columns
 
 #: Most dependencies that `workflows` draws. Each takes about 100 bytes.
-MOST_DEPENDENCIES = 20_000_000
+MAX_DEPENDENCIES = 20_000_000
 _SIZE = Setting("size", distribution_parser(parse_positive), None, "jobs that arrive together (distribution)")
 WORKFLOW_SETTINGS = (
     _SIZE,
@@ -34,8 +34,8 @@ def make_workflows(trace: Trace, settings: Mapping[str, Any], rng: PortableRando
     firsts, jobs = _draw_groups(trace, "workflows", settings["size"], rng), []
     counts = np.round(settings["needs"].draw(rng, len(firsts))).clip(0, len(firsts)).astype(np.int64).tolist()
     total = sum(min(counts[number], number - first, settings["width"]) for number, first in enumerate(firsts))
-    if total > MOST_DEPENDENCIES:
-        raise api.InvalidSpec(f"workflows: {total:,} dependencies, wanted: at most {MOST_DEPENDENCIES:,}; lower needs")
+    if total > MAX_DEPENDENCIES:
+        raise api.InvalidSpec(f"workflows: {total:,} dependencies, wanted: at most {MAX_DEPENDENCIES:,}; lower needs")
     for number, (job, first) in enumerate(zip(trace.jobs, firsts, strict=True)):
         distances = rng.permutation(min(number - first, settings["width"]))[: counts[number]]
         needs = tuple(JobDependency(trace.jobs[other].name) for other in sorted(number - 1 - distances))

@@ -72,7 +72,7 @@ _NAME_KEYS = ("node.hostname", "node.id", to_label_key(HOSTNAME))
 #: Beginning of the names that the step `services` gives, and their labels.
 TASK_SERVICE = "task-"
 _UNKNOWN = api.Duration(0)
-_MOST_FAILURES = 10_000_000
+_MAX_FAILURES = 10_000_000
 
 
 class TraceTransform(NamedTuple):
@@ -340,8 +340,8 @@ def _failures(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     if not settings["span"] and until <= api.SECOND and (trace.lifetime == ENDLESS).all():
         until = DAY
     check_time_limit(until, "failures")
-    if (expected := len(trace.machines) * until // max(settings["mtbf"] + settings["mttr"], 1)) > _MOST_FAILURES:
-        raise api.InvalidSpec(f"failures: about {expected:,}, wanted: at most {_MOST_FAILURES:,}; raise mtbf")
+    if (expected := len(trace.machines) * until // max(settings["mtbf"] + settings["mttr"], 1)) > _MAX_FAILURES:
+        raise api.InvalidSpec(f"failures: about {expected:,}, wanted: at most {_MAX_FAILURES:,}; raise mtbf")
     together: dict[str, list[int]] = {}
     for place, domain in enumerate(_list_failure_domains(trace.machines, settings["by"])):
         together.setdefault(domain, []).append(place)

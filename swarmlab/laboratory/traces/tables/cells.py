@@ -21,7 +21,7 @@ from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST
 EMPTY = frozenset({"", "null", "none", "nan", "nat", "n/a", "<na>", "unknown", "\\n"})
 _ENDLESS = EMPTY | {"-1", "-1.0", "inf", "+inf", "infinity", "endless"}
 #: Smallest plain number of bytes that is not a forgotten unit: 1 TiB in MiB.
-LEAST_BYTES = 1 << 20
+MIN_BYTES = 1 << 20
 TIME_UNITS = {
     **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), api.SECOND),
     **dict.fromkeys(("ms", "msec", "millis", "milliseconds"), api.MILLISECOND),
@@ -126,7 +126,7 @@ def parse_size(cell: str, unit: str = "") -> int:
     if unit:
         return api.parse_bytes(cell + BYTE_UNITS[unit])
     found = api.parse_bytes(cell)
-    if 0 < found < LEAST_BYTES:
+    if 0 < found < MIN_BYTES:
         raise CellError(f"a size with its unit, such as {cell}GiB or {cell}MiB; without one it is in bytes")
     return found
 

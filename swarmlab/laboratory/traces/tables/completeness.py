@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.laboratory.traces.tables.annotations import ONE_TABLE
 from swarmlab.laboratory.traces.tables.column_names import TASK_NAMES, ColumnNames
 from swarmlab.laboratory.traces.tables.tables import TextTable
-from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, MOST_LOST, BadRow
+from swarmlab.laboratory.traces.trace import LISTED_IN_NOTE, MAX_LOST, BadRow
 
 #: A table with fewer rows must be read completely. A longer one is a log, which may lose `LONG_TABLE_LOSS` of its rows.
 LONG_TABLE = 1000
@@ -82,7 +82,7 @@ def require_complete(table: TextTable, counts: NDArray[np.int64] | int = 1, *, i
     text = f"{table.path}: {math.ceil(lost):,} of {math.ceil(wanted):,} rows cannot be read{weight}{limit}. "
     text += f"{_describe_rows(table, losses)}. {_describe_remedies(table)}"
     if is_csv and table.is_other_input(lost_rows):
-        text += f". Even then, ab and evaluate refuse a table that loses over {100 * MOST_LOST:g} % of its rows"
+        text += f". Even then, ab and evaluate refuse a table that loses over {100 * MAX_LOST:g} % of its rows"
     if not settings.is_inspected:
         raise api.InvalidSpec(text)
     table.left_out.note(f"a simulation refuses {text}")

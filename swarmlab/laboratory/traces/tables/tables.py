@@ -28,7 +28,7 @@ from swarmlab.laboratory.traces.tables.annotations import cut_annotations
 from swarmlab.laboratory.traces.tables.cells import EMPTY, CellError, parse_seconds
 from swarmlab.laboratory.traces.tables.column_names import NO_SETTINGS, TableSettings, squeeze
 from swarmlab.laboratory.traces.tables.table_layout import LINE_BREAK, TableLayout, find_merged_rows
-from swarmlab.laboratory.traces.trace import MOST_LOST, BadRow, SkippedRows
+from swarmlab.laboratory.traces.trace import MAX_LOST, BadRow, SkippedRows
 
 #: Number of rows that are searched for the header. There may be a title above it.
 TOP = 10
@@ -371,7 +371,7 @@ class TextTable:
     def is_other_input(self, rows: Sequence[BadRow]) -> bool:
         """Return whether these invalid rows are so many that the rest is another input."""
         # A single row is often a total, or the cut end of a log.
-        return len(rows) > max(MOST_LOST * (len(rows) + int(self.good.sum())), 1)
+        return len(rows) > max(MAX_LOST * (len(rows) + int(self.good.sum())), 1)
 
     def doubt_skipped(self, rows: Sequence[BadRow]) -> None:
         """After `report`, add a doubt if these invalid rows leave another input."""

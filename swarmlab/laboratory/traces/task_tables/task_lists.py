@@ -7,7 +7,7 @@ from itertools import compress
 from swarmlab import api
 from swarmlab.laboratory.traces.job_logs.job_columns import has_jobs
 from swarmlab.laboratory.traces.notes import NoteCode
-from swarmlab.laboratory.traces.tables.cells import EMPTY, LEAST_BYTES, is_endless
+from swarmlab.laboratory.traces.tables.cells import EMPTY, MIN_BYTES, is_endless
 from swarmlab.laboratory.traces.tables.column_names import (
     LENGTHS,
     MACHINE_NAMES,
@@ -39,7 +39,7 @@ _MACHINE_COLUMNS = {"gpu": "gpu", "memory": "mem|ram", "count": "^(n|num)_?(node
 _CPU_DEMAND = re.compile("(cpu|core)s?(required|needed)")
 _NO_MATRIX = "a task has one run time, so a matrix with one for each machine or stage cannot be simulated"
 #: A first number that is at least this, and counts the others, is no coincidence.
-_LEAST_COUNT = 10
+_MIN_COUNT = 10
 #: The columns that mark a table as a trace. Lists have classes of tasks, too, so those count as unknown columns.
 _TRACE_COLUMNS = TASK_NAMES.keys() - {"class", "task_labels"}
 
@@ -114,7 +114,7 @@ def complete_machines(table: TextTable) -> bool:
 def leave_out_count(table: TextTable, column: str) -> None:
     """In a file with one number on each line, leave out a first or second one that counts the others."""
     for place, cell in enumerate(table.peek(column)[:2], 1):
-        if cell == str(len(table) - place) and int(cell) >= _LEAST_COUNT:
+        if cell == str(len(table) - place) and int(cell) >= _MIN_COUNT:
             why = f"since {cell} counts the rows below it (?{column}=1 reads all)"
             table.leave_out([row < place for row in range(len(table))], why)
             return
@@ -283,7 +283,7 @@ def _ask_memory_unit(table: TextTable) -> dict[str, str]:
     if "memory" not in table.headers or table.units["memory"][0]:
         return {}
     largest = max(_read_numbers(table, "memory"), default=0)
-    if not 0 < largest < LEAST_BYTES:
+    if not 0 < largest < MIN_BYTES:
         return {}
     name = table.name_column("memory")
     unit = _guess_memory_unit(table, "memory")

@@ -28,7 +28,7 @@ from swarmlab.laboratory.traces.job_logs.log_times import (
     leave_out_unstarted,
     read_log_times,
 )
-from swarmlab.laboratory.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
+from swarmlab.laboratory.traces.jobs import MAX_JOB_TASKS, NODES, JobSplit, split_job
 from swarmlab.laboratory.traces.nodes.start_nodes import to_start
 from swarmlab.laboratory.traces.notes import (
     NoteCode,
@@ -68,7 +68,7 @@ _TASK_LABELS_WANTED = "LABEL=VALUE separated by |, without the prefix 'swarmlab.
 #: Formats of a user's own tables and logs. Public ones have known flaws, which their users cannot correct.
 _OWN_FORMATS = ("csv", "slurm", "pbs")
 #: With more names, they are those of single jobs, not of kinds.
-_MOST_NAMES = 1000
+_MAX_NAMES = 1000
 
 
 def read_tasks(
@@ -106,10 +106,10 @@ def read_tasks(
     table.is_unwanted |= find_empty_counts(table)
     count = table.numbers("count", 1, 10**6, empty=1, whole=True).astype(np.int64)
     names = table.texts("kind")
-    if "name" in table.headers.get("kind", "") and len(set(names)) > _MOST_NAMES:
+    if "name" in table.headers.get("kind", "") and len(set(names)) > _MAX_NAMES:
         names = [""] * len(names)
     sizes = read_sizes(table)
-    nodes = table.numbers("node_count", 1, MOST_TASKS, empty=1, whole=True).astype(np.int64).tolist()
+    nodes = table.numbers("node_count", 1, MAX_JOB_TASKS, empty=1, whole=True).astype(np.int64).tolist()
     limits = table.numbers("max_replicas", 0, 10**9, empty=0, whole=True).astype(np.int64)
     constraints_of = table.read("constraints", _parts, "constraints separated by |", ())
     labels_of = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
@@ -337,7 +337,7 @@ def read_sizes(table: TextTable) -> list[api.Resources]:
     memory = table.read_amounts("memory", parse_size, "bytes, or a size such as 2GiB")
     basis = {column: of for column, (_, of) in table.units.items()}
     if "node_count" in table:
-        nodes = table.numbers("node_count", 1, MOST_TASKS, empty=1, whole=True).astype(np.int64).tolist()
+        nodes = table.numbers("node_count", 1, MAX_JOB_TASKS, empty=1, whole=True).astype(np.int64).tolist()
         cpus, gpus, memory = (
             [amount * number for amount, number in zip(values, nodes, strict=True)]
             if basis.get(column) == "node"

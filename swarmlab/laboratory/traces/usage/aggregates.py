@@ -24,7 +24,7 @@ _AGGREGATE = re.compile(
 #: Exports round their numbers.
 _TOLERANCE = 0.02
 #: With fewer samples, a container may equal the sum or the mean of the others by chance.
-_LEAST_SAMPLES = 4
+_MIN_SAMPLES = 4
 
 
 def leave_out_aggregates(files: Sequence[UsageSamples], services: Collection[str]) -> None:
@@ -93,7 +93,7 @@ def _find_by_values(
                 yield place
                 continue
         count, total, squares = whole[:, at] - [np.ones(len(value)), value, value**2]
-        if file.names[place].name in services or len(value) < _LEAST_SAMPLES or count.max() < 2 or total.min() <= 0:
+        if file.names[place].name in services or len(value) < _MIN_SAMPLES or count.max() < 2 or total.min() <= 0:
             continue
         # If the others keep their proportions, any series may be their sum by chance.
         has_own_curves = np.ptp(squares / total**2) * count.max() > _TOLERANCE and np.ptp(value) > value.mean() / 10

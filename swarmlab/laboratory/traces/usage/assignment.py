@@ -19,7 +19,7 @@ from swarmlab.laboratory.traces.tables.cells import EMPTY
 from swarmlab.laboratory.traces.trace import (
     ENDLESS,
     LISTED_IN_NOTE,
-    MOST_LOST,
+    MAX_LOST,
     MOVABLE,
     NO_NODE,
     UNIT_ADVICE,
@@ -285,7 +285,7 @@ def _doubt_namesakes(
         rows = rows[np.diff(at[rows], prepend=-1) != 0]  # Exports that overlap have the same times.
         turns = np.flatnonzero((np.diff(curve[rows]) == 0) & (np.diff(source[rows]) < 0))
         own = curve[rows[turns]]
-        if len(turns := turns[np.bincount(own)[own] > np.maximum(MOST_LOST * np.bincount(curve[rows])[own], 2)]):
+        if len(turns := turns[np.bincount(own)[own] > np.maximum(MAX_LOST * np.bincount(curve[rows])[own], 2)]):
             row = rows[turns[0]]
             file, other = files[source[row]], files[source[rows[turns[0] + 1]]]
             name = file.names[file.series[file.table.good][row - source.searchsorted(source[row])]].name
@@ -333,7 +333,7 @@ def _report_replaced(files: Sequence[UsageSamples], is_replaced: NDArray[np.bool
         rows = np.flatnonzero(table.good)
         replaced, is_replaced = rows[is_replaced[: len(rows)]], is_replaced[len(rows) :]
         if len(replaced):
-            (report.doubt if len(replaced) > MOST_LOST * len(rows) else report.note)(
+            (report.doubt if len(replaced) > MAX_LOST * len(rows) else report.note)(
                 f"{table.path}: rows that a later one for the same tasks and time replaces: {len(replaced):,}; the "
                 f"first is for {table.texts('service')[replaced[0]]} at {table.texts('at')[replaced[0]]}; rows of "
                 "single tasks need the column task, and coarse times need ?every=DURATION"

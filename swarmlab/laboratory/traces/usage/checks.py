@@ -4,11 +4,11 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.laboratory.traces.job_logs.log_times import LATEST_START
-from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST, MOST_LOST, UNIT_ADVICE, SkippedRows, Trace
+from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST, MAX_LOST, UNIT_ADVICE, SkippedRows, Trace
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE
 
 #: A study may shrink the machines below the demand of a task. From this factor on, a wrong unit is more likely.
-_MOST_EXCESS = 10
+_MAX_EXCESS = 10
 
 
 def check_times(trace: Trace, source: str, report: SkippedRows) -> None:
@@ -35,7 +35,7 @@ def check_times(trace: Trace, source: str, report: SkippedRows) -> None:
             f"{source}: the usage misses the time of its tasks: that of {_find_name(trace, own)} begins at "
             f"{_format_time(first[own])}, but it runs from {_format_time(begin[own])}{until}; {remedy}"
         )
-    elif has_dates and (late := int(usage.at[0] - begin.min())) > max(2 * step, MOST_LOST * (usage.end - usage.at[0])):
+    elif has_dates and (late := int(usage.at[0] - begin.min())) > max(2 * step, MAX_LOST * (usage.end - usage.at[0])):
         report.note(
             f"{source}: the usage begins {_format_time(late)} after its tasks, which use what they reserve until "
             f"then; {remedy}"
@@ -67,7 +67,7 @@ def check_amounts(trace: Trace, report: SkippedRows) -> None:
             text = (
                 f"The usage of a task of {name} reaches {to_text(peak)} {what}, but no machine has over {to_text(most)}"
             )
-            if advice or peak > _MOST_EXCESS * most:
+            if advice or peak > _MAX_EXCESS * most:
                 report.doubt(f"{text}; {advice or 'check the unit of its column, and the size of the machines'}")
             else:
                 report.note(text)

@@ -8,7 +8,7 @@ from itertools import compress
 import numpy as np
 from numpy.typing import NDArray
 
-from swarmlab.laboratory.traces.trace import MOST_LOST, STACK_SERVICES, SkippedRows, Trace, join_names
+from swarmlab.laboratory.traces.trace import MAX_LOST, STACK_SERVICES, SkippedRows, Trace, join_names
 from swarmlab.laboratory.traces.usage.owners import SeriesOwner
 from swarmlab.laboratory.traces.usage.samples import SeriesName, UsageSamples
 from swarmlab.laboratory.traces.usage_curves import UNCHANGED
@@ -68,7 +68,7 @@ class UsageCoverage:
         lost = [
             name
             for name, count in failed.items()
-            if count > max(MOST_LOST * (count + good[name]), 1) and self._is_needed(name)
+            if count > max(MAX_LOST * (count + good[name]), 1) and self._is_needed(name)
         ]
         if lost:
             counts = join_names(f"{name} ({failed[name]:,} of {failed[name] + good[name]:,})" for name in lost)

@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST, MOST_LOST, SkippedRows, Trace, join_names
+from swarmlab.laboratory.traces.trace import ENDLESS, LONGEST, MAX_LOST, SkippedRows, Trace, join_names
 from swarmlab.laboratory.traces.usage.owners import derive_owner
 from swarmlab.laboratory.traces.usage.samples import MISSED_SAMPLES, UsageSamples
 from swarmlab.laboratory.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
@@ -56,7 +56,7 @@ def keep_measured_time(trace: Trace, files: Sequence[UsageSamples], start: int, 
     if trace.at[-1] > api.SECOND or (trace.lifetime != ENDLESS).any() or start < usage.at[0] - api.SECOND:
         if missing := _sum_pauses_of_tasks(trace, measured - start):
             text = f"{names}: no samples for {_format_time(missing)} of {_format_time(length)} while tasks ran"
-            if missing > MOST_LOST * length:
+            if missing > MAX_LOST * length:
                 report.doubt(f"{text}; keep only a measured part of the files, or {remedy}")
             else:
                 report.note(f"{text}, so the last ones hold")
@@ -100,7 +100,7 @@ def _list_collectors(files: Sequence[UsageSamples]) -> Iterator[tuple[str, Perio
     loads = np.array([_find_mean_load(file) for file in files])
     for file, load in zip(files, loads, strict=True):
         # A node that is all but idle lacks nothing, however short its log is.
-        if not file.measured.any() or (file.node and (load <= MOST_LOST * loads.mean(axis=0)).all()):
+        if not file.measured.any() or (file.node and (load <= MAX_LOST * loads.mean(axis=0)).all()):
             continue
         step = _find_step(file)
         periods = _find_periods(file.rounds, step) if step else _ALWAYS

@@ -11,13 +11,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.api.dispatcher import MOST_USAGE
+from swarmlab.api.dispatcher import MAX_USAGE
 from swarmlab.laboratory.traces.files.text_files import read_text
 from swarmlab.laboratory.traces.job_logs.log_times import LATEST_START
 from swarmlab.laboratory.traces.tables.cells import (
     CPU_UNITS,
     EMPTY,
-    LEAST_BYTES,
+    MIN_BYTES,
     CellError,
     parse_cpu,
     parse_instant,
@@ -401,7 +401,7 @@ def _check_units(table: TextTable) -> str:
     if sizes := plain.get("memory"):
         header = table.headers["memory"]
         wholes = (re.split("[.,]", cell)[0] for cell in sizes)
-        if all(whole.isdecimal() and float(whole) < LEAST_BYTES for whole in wholes) and "e" not in sizes[0].lower():
+        if all(whole.isdecimal() and float(whole) < MIN_BYTES for whole in wholes) and "e" not in sizes[0].lower():
             if len(sizes) * 2 >= len(set(table.peek("memory")) - _EMPTY):
                 raise api.InvalidSpec(
                     f"{table.path}: {header} is {sizes[0]!r}, wanted: a size with its unit; add one such as "
@@ -448,6 +448,6 @@ def _parse_memory(cell: str, unit: str, *, is_series: bool) -> int:
 
 
 def _check_amount(amount: int) -> int:
-    if not 0 <= amount <= MOST_USAGE:
+    if not 0 <= amount <= MAX_USAGE:
         raise ValueError
     return amount

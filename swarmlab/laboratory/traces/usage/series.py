@@ -11,7 +11,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.laboratory.traces.files.text_files import plain_name
-from swarmlab.laboratory.traces.tables.cells import EMPTY, LEAST_BYTES
+from swarmlab.laboratory.traces.tables.cells import EMPTY, MIN_BYTES
 from swarmlab.laboratory.traces.tables.column_names import TableSettings, squeeze
 from swarmlab.laboratory.traces.tables.tables import TextTable
 from swarmlab.laboratory.traces.trace import SkippedRows
@@ -46,7 +46,7 @@ TASK_NAME = re.compile(r".+\.\w+\.\w+")
 _CGROUP = re.compile(r"/|/(docker|kubepods|\w+\.slice|init\.scope)(/.*)?")
 #: A series does not exist at such a time. NaN is a sample that has failed.
 _ABSENT = EMPTY - {"nan"} | {"undefined"}
-#: Linux counts memory in pages. That shows the unit of containers that use less than `LEAST_BYTES`.
+#: Linux counts memory in pages. That shows the unit of containers that use less than `MIN_BYTES`.
 _PAGE_BYTES = 4096
 
 
@@ -103,7 +103,7 @@ def read_prometheus(path: Path, text: str, settings: TableSettings) -> TextTable
     # A function such as `rate` drops the name of the metric. Prometheus has base units, so only bytes are this large.
     amounts = [float(value) for one in series for value in one.values if float(value) > 0]
     has_pages = bool(amounts) and all(amount % _PAGE_BYTES == 0 for amount in amounts)
-    has_bytes = has_pages or any(amount >= LEAST_BYTES for amount in amounts)
+    has_bytes = has_pages or any(amount >= MIN_BYTES for amount in amounts)
     empty = TextTable(path, {}, (), SkippedRows(), settings)
     if answer.warnings and "warnings" not in settings.ignored:
         empty.left_out.doubt(

@@ -18,7 +18,7 @@ from swarmlab.scheduling.scheduler.rules.pod_violations import find_pod_violatio
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most nodes of partners that are tried for a task that has lost its own.
-MOST_PARTNERS = 4
+MAX_PARTNERS = 4
 
 
 def index_of(view: SchedulerView, node: api.NodeId) -> int:
@@ -134,7 +134,7 @@ def find_reunions(view: SchedulerView, broken: api.Violation) -> Iterator[list[M
     tasks = (task for service in sorted(_find_partners(view, broken)) for task in view.tasks_of(service))
     partners: dict[api.NodeId, api.TaskId] = {}
     for task in sorted(tasks, key=lambda task: (task.age, task.id)):
-        if task.active and task.node_id != broken.node_id and len(partners) < MOST_PARTNERS:
+        if task.active and task.node_id != broken.node_id and len(partners) < MAX_PARTNERS:
             partners.setdefault(task.node_id, task.id)
     own = [task.id for task in view.tasks_on(broken.node_id, broken.service_id) if task.active]
     starts = [(own, node) for node in partners] + [([task], broken.node_id) for task in partners.values()]

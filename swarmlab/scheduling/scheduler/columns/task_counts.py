@@ -12,9 +12,9 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_nod
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange, ViewRoot
 
 #: Most kinds whose counts are kept as columns.
-MOST_COLUMNS = 16
+MAX_COLUMNS = 16
 #: Most changed tasks that are kept between two reads.
-MOST_TOUCHED = 10_000
+MAX_TOUCHED = 10_000
 
 
 class TaskCounts:
@@ -41,7 +41,7 @@ class TaskCounts:
                 if type(each) is api.Task and not each.service_id:
                     self._touched.add(each.id)
             self._version = version
-            if len(self._touched) > MOST_TOUCHED:  # Nothing may read them again.
+            if len(self._touched) > MAX_TOUCHED:  # Nothing may read them again.
                 self._touched = None
 
     def count_added(self, root: ViewRoot, last: TaskChange | None) -> Ints:
@@ -54,7 +54,7 @@ class TaskCounts:
         self._follow_store(root.snapshot)
         self._follow_branch(root, last)
         if kind not in self._columns:
-            if len(self._columns) == MOST_COLUMNS:
+            if len(self._columns) == MAX_COLUMNS:
                 del self._columns[next(iter(self._columns))]
             column = self._columns[kind] = np.zeros(len(self._places), np.int64)
             if counts := self._kinds.get(kind):

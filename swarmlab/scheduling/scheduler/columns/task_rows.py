@@ -17,7 +17,7 @@ from swarmlab.plugin import Group, Ints, Reservation, declared_run_time
 from swarmlab.scheduling.moves import running_since
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node, reservation_of
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeRows
-from swarmlab.scheduling.scheduler.columns.task_counts import MOST_TOUCHED
+from swarmlab.scheduling.scheduler.columns.task_counts import MAX_TOUCHED
 
 #: A `RowStore` may grow to twice the number of tasks at its creation, plus so many rows. Then it is rebuilt.
 MAX_SPARE_ROWS = 1000
@@ -161,7 +161,7 @@ class TaskRowTracker:
         for each in changed:
             if type(each) is api.Task:
                 self.touched[each.id] = None
-        if before != self._version or len(self.touched) > MOST_TOUCHED:
+        if before != self._version or len(self.touched) > MAX_TOUCHED:
             self.touched = None
         self._version = version
 

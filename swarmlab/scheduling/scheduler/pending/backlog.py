@@ -30,7 +30,7 @@ from swarmlab.scheduling.scheduler.rules.room import ShapeRefusals, TaskShape, f
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: With fewer tasks that a round has left pending, a backlog takes more time than it saves.
-LEAST_BACKLOG = 10
+MIN_BACKLOG = 10
 #: Up to so many entries, it is faster to check the shape of each than to compare all sizes at once.
 FEW_ENTRIES = 30
 _FIRST = attrgetter("first")

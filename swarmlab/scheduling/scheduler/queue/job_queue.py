@@ -47,7 +47,7 @@ from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
-_MOST_DELAY = api.Duration(5 * api.SECOND)
+_MAX_DELAY = api.Duration(5 * api.SECOND)
 #: Time until a queue that has failed gets its next turn.
 _RETRY = api.Duration(10 * api.SECOND)
 
@@ -109,7 +109,7 @@ class JobQueue:
             return
         now, timer, self.next_turn = round_changes.view.now, self.next_turn, None
         if index.elastic or index.pending or held:
-            is_timer = timer is not None and 0 <= now - timer <= _MOST_DELAY
+            is_timer = timer is not None and 0 <= now - timer <= _MAX_DELAY
             self._run_turn(round_changes, held, at or (timer if timer is not None and is_timer else now))
 
     def held_plans(self, view: SchedulerView) -> dict[str, JobPlan]:

@@ -53,7 +53,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)
 JOB_BUDGET = 5
 #: Size of the cache of branches without some running jobs.
-_MOST_BRANCHES = 64
+_MAX_BRANCHES = 64
 
 
 class TurnDraft(ClusterPlacer):
@@ -340,7 +340,7 @@ class TurnDraft(ClusterPlacer):
             view = self._before.without_tasks(self._tasks_of(dict.fromkeys((*self.victims, *jobs))))
             for job, job_plan in self.starts.items():
                 view = view if job in wanted else view.after(job_plan.plan)
-        if len(self._branches) >= _MOST_BRANCHES:
+        if len(self._branches) >= _MAX_BRANCHES:
             self._branches.clear()
             self._refusals.clear()
         self._branches[wanted] = view

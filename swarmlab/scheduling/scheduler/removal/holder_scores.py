@@ -22,7 +22,7 @@ from swarmlab.plugin_host.placement.ladders import score_node
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Up to so many nodes are each scored by themselves. Of more nodes that seem alike, so many stand for the rest.
-MOST_SCORED = 16
+MAX_SCORED = 16
 #: A smooth score rises at most so many times as much for a replica as for the next task; `1 / (1 + replicas)`: 3.
 _STEEPEST = 4
 #: For each score, its entries for one node; none if it has no say there.
@@ -48,7 +48,7 @@ class HolderScores:
             scored = nodes[:: -(-len(nodes) // calls)]
             found = {node: self._call_scores(node, samples[node], view) for node in scored}
             if self._has_hidden_rise(nodes[0], found[nodes[0]], states[nodes[0]][0]):
-                found |= {node: self._call_scores(node, samples[node], view) for node in nodes[1:MOST_SCORED]}
+                found |= {node: self._call_scores(node, samples[node], view) for node in nodes[1:MAX_SCORED]}
             # A result that is too low is corrected when its node is chosen; one that is too high would stay.
             self._results |= dict.fromkeys(nodes, min(found.values())) | found
         self._states = states
@@ -77,7 +77,7 @@ class HolderScores:
 
     def _list_outdated(self, states: Mapping[int, tuple[float, int]]) -> Iterator[tuple[list[int], int]]:
         """Yield sets of nodes that seem alike and need new scores, each with its number of calls."""
-        is_small, is_plain = len(states) <= MOST_SCORED, all(each.is_plain for each in self._host.hooks.scorers)
+        is_small, is_plain = len(states) <= MAX_SCORED, all(each.is_plain for each in self._host.hooks.scorers)
         has_emptied = len(states) < len(self._states)
         kinds = defaultdict[tuple[float, _Results | None], list[int]](list)
         for node, (total, replicas) in states.items():
@@ -87,7 +87,7 @@ class HolderScores:
             elif self._states.get(node) != (total, replicas):
                 kinds[total, self._results.get(node)].append(node)
         for (_, known), nodes in kinds.items():
-            yield nodes, MOST_SCORED if known is None else 1
+            yield nodes, MAX_SCORED if known is None else 1
 
     def _call_scores(self, node: int, task: api.TaskId, view: SchedulerView) -> _Results:
         self._branches[node] = view.branch

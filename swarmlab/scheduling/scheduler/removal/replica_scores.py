@@ -24,8 +24,8 @@ from swarmlab.plugin_host.hooks.shortcuts import find_changing
 from swarmlab.plugin_host.hooks.validation import LARGEST_SCORE
 from swarmlab.plugin_host.host import Host
 from swarmlab.plugin_host.placement.ladders import compute_ladder
-from swarmlab.plugin_host.placement.look_ahead import MOST_ENTRIES
-from swarmlab.plugin_host.placement.stepwise import LEAST_AHEAD
+from swarmlab.plugin_host.placement.look_ahead import MAX_ENTRIES
+from swarmlab.plugin_host.placement.stepwise import MIN_AHEAD
 from swarmlab.plugin_host.plain.plain_calls import ResultLadder
 from swarmlab.scheduling.orchestrator.removal_order import NamedColumn, ReplicaScores, count_ahead
 from swarmlab.scheduling.scheduler.removal.holder_scores import HolderScores
@@ -129,12 +129,12 @@ class ReplicaScorer:
     def look_ahead(self, tasks: Sequence[api.TaskId], nodes: Ints, surplus: int, view: SchedulerView) -> None:
         """Compute the ladders for up to `surplus` more removals of these replicas, once. That changes no decision."""
         group, replicas = self._group, view.nodes.tasks_of(self._group.service).astype(np.int64)
-        if self._has_looked_ahead or not self._are_local or surplus < LEAST_AHEAD or replicas.sum() != len(tasks):
+        if self._has_looked_ahead or not self._are_local or surplus < MIN_AHEAD or replicas.sum() != len(tasks):
             return
         self._has_looked_ahead, depths = True, np.minimum(replicas, surplus)
         # A ladder adds tasks of the present spec.
         are_alike = all(task and task.reservation == group.reservation for task in map(view.task, tasks))
-        if not are_alike or depths.max(initial=0) * len(depths) > MOST_ENTRIES:
+        if not are_alike or depths.max(initial=0) * len(depths) > MAX_ENTRIES:
             return
         is_leaving = count_ahead(nodes, (np.arange(len(nodes)),)) < surplus
         base = view.without_tasks(compress(tasks, is_leaving), group.service)

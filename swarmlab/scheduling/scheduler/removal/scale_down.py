@@ -28,7 +28,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 #: The replicas are scored again after each removal while `replicas * remaining removals` is below this. Above it, one
 #: order serves several removals, or the time would grow with the square of the replicas. To remove 500 of 1,000
 #: replicas, the first order serves 1 + 500 * 1,000 // 100,000 = 6 removals.
-MOST_EXACT = 100_000
+MAX_EXACT = 100_000
 
 
 def choose_removals(
@@ -97,7 +97,7 @@ def _count_ordered_batch(surplus: int, is_scored: Flags) -> int:
 
 def _count_batch(surplus: int, replicas: int) -> int:
     """Return how many removals one order serves otherwise: at most half of them."""
-    return min(1 + surplus * replicas // MOST_EXACT, (surplus + 1) // 2)
+    return min(1 + surplus * replicas // MAX_EXACT, (surplus + 1) // 2)
 
 
 def _thin_batch(batch: Ints, surplus: int, domains: Sequence[Ints]) -> Ints:

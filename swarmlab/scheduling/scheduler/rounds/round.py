@@ -18,7 +18,7 @@ from swarmlab.plugin_host.plain.plain_form import has_plain_form
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeColumns
 from swarmlab.scheduling.scheduler.pending.arrival_order import has_several_arrivals, order_by_arrival
-from swarmlab.scheduling.scheduler.pending.backlog import LEAST_BACKLOG, Backlog
+from swarmlab.scheduling.scheduler.pending.backlog import MIN_BACKLOG, Backlog
 from swarmlab.scheduling.scheduler.pending.pending_tasks import PendingTasks, RoundTasks, TaskBatch
 from swarmlab.scheduling.scheduler.rounds.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral
@@ -80,7 +80,7 @@ class SchedulingRound:
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:
         """Return the tasks to decide, and the backlog if it holds the others. A round with replacements needs all."""
         host, snapshot = self._host, self.changes.view.snapshot
-        is_long = pending.count_refused() >= LEAST_BACKLOG
+        is_long = pending.count_refused() >= MIN_BACKLOG
         if backlog and is_long and not host.hooks.gangs and (host.shortcuts or not snapshot.count(api.Service)):
             tasks = pending.for_round(backlog.keep(pending.tasks), snapshot)
             if not tasks.successors:

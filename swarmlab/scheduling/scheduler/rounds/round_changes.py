@@ -36,7 +36,7 @@ ASSIGNED = "scheduler assigned task to node"
 ENDED = "task was stopped before it had a node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
 #: Most tasks of jobs that change in one commit. If only a part of a gang has changed, the queue stops that part.
-MOST_TOGETHER = 100
+MAX_TOGETHER = 100
 
 
 class StaysPending(NamedTuple):
@@ -143,8 +143,8 @@ class RoundChanges:
 
     def add_together(self, steps: Sequence[tuple[api.Action, ...]]) -> None:
         """Add actions that are committed all or none, as far as one entry of the log can hold them."""
-        for start in range(0, len(steps), MOST_TOGETHER):
-            self.actions.append(tuple(chain.from_iterable(steps[start : start + MOST_TOGETHER])))
+        for start in range(0, len(steps), MAX_TOGETHER):
+            self.actions.append(tuple(chain.from_iterable(steps[start : start + MAX_TOGETHER])))
 
     def assign_plans(
         self,

@@ -41,7 +41,7 @@ FEW = 500
 #: Tasks on one node whose order keys are recorded.
 LEVELS = 16
 #: Size limit of an encoded record. A longer one loses entries from its end.
-MOST_BYTES = 8_192
+MAX_BYTES = 8_192
 #: Largest number of records, and (roughly) of tasks that refer to them.
 MAX_RECORDS = 4_096
 MAX_TASKS = 200_000
@@ -185,7 +185,7 @@ class LazyDecisionRecord:
         return LazyDecisionRecord(replace(self._record, proof=proof), self._nodes)
 
     def build(self) -> DecisionRecord:
-        """Return the record, of at most `MOST_BYTES`."""
+        """Return the record, of at most `MAX_BYTES`."""
         recorded, self._nodes = self._nodes, None
         if recorded is not None:
             nodes, number = recorded.to_evaluations(), len(recorded.placed)
@@ -339,12 +339,12 @@ _SHORTENED = (("chosen", 1), ("next_best", 0), ("misses", 0), ("refused", 0), ("
 
 
 def truncate_record(record: DecisionRecord) -> DecisionRecord:
-    """Return the record, shortened from its end to at most `MOST_BYTES`."""
+    """Return the record, shortened from its end to at most `MAX_BYTES`."""
     steps = sum(len(evaluation.order_keys) + len(evaluation.scores) for evaluation in record.chosen)
     if steps <= 2 * MAX_CHOSEN and len(record.shortages) <= MAX_REFUSAL_COUNTS:
         return record  # Far below the limit, as most are.
     for name, least in _SHORTENED:
-        while len(msgspec.json.encode(record)) > MOST_BYTES and len(getattr(record, name)) > least:
+        while len(msgspec.json.encode(record)) > MAX_BYTES and len(getattr(record, name)) > least:
             kept = getattr(record, name)
             record = replace(record, **{name: kept[: len(kept) // 2]})
     return record

@@ -20,7 +20,7 @@ from swarmlab.scheduling.scheduler.columns.demand import reservation_of
 from swarmlab.scheduling.scheduler.views.run_times import run_time
 
 #: Most functions of plugins that get only the changes of the services.
-MOST_READERS = 32
+MAX_READERS = 32
 _STAMPS = itertools.count(1)
 
 
@@ -94,7 +94,7 @@ class ServiceViewCache:
         """Return `ClusterView._list_service_changes` for a result of `convert`."""
         old, stamp = self._sent.pop(since, None), next(_STAMPS)
         new = self._sent[stamp] = dict(services)
-        if len(self._sent) > MOST_READERS:
+        if len(self._sent) > MAX_READERS:
             del self._sent[min(self._sent)]
         if old is None:
             return stamp, tuple(new.values()), None

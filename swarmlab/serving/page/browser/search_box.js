@@ -16,10 +16,10 @@ import { TASK_VERBS } from "page/scene/census.js";
 /** @typedef {{kind: SelectionKind, best: SearchResult[], count: number}} Matches Of one kind; `count` includes all. */
 
 /** For each arm, the list has at most so many services, as many nodes, and so many tasks. */
-const MOST_OBJECTS = 5;
-const MOST_TASKS = 8;
+const MAX_OBJECTS = 5;
+const MAX_TASKS = 8;
 /** Only so many tasks of each rank are sorted. */
-const MOST_CANDIDATES = 100;
+const MAX_CANDIDATES = 100;
 
 /**
  * Return the words by which a task is found without those of its service and node.
@@ -230,7 +230,7 @@ export class SearchBox {
       .filter(([slot, stops]) => this.#hasAllWords(slot.toLowerCase()) && !census.tasks.has(slot) && stops.some(isPast))
       .map(([slot]) => slot)
       .sort(compareNaturally);
-    const best = ended.slice(0, MOST_TASKS).map((slot) => toResult(slot, "ended"));
+    const best = ended.slice(0, MAX_TASKS).map((slot) => toResult(slot, "ended"));
     return { kind: "task", best, count: ended.length };
   }
 
@@ -243,7 +243,7 @@ export class SearchBox {
   #bestObjects(objects, isPresent) {
     /** @param {Named} object */
     const rank = (object) => (object.name.toLowerCase() === this.#words[0] ? 0 : 2) + (isPresent(object) ? 0 : 1);
-    return objects.toSorted((a, b) => rank(a) - rank(b)).slice(0, MOST_OBJECTS);
+    return objects.toSorted((a, b) => rank(a) - rank(b)).slice(0, MAX_OBJECTS);
   }
 
   /**
@@ -262,9 +262,9 @@ export class SearchBox {
       let rank = indirect;
       if (task.slot.length === firstWord.length && text.startsWith(firstWord)) rank = named;
       else if (this.#hasAllWords(text)) rank = direct;
-      if (rank.length < MOST_CANDIDATES) rank.push(task);
+      if (rank.length < MAX_CANDIDATES) rank.push(task);
     }
-    return ranks.flatMap((tasks) => tasks.sort((a, b) => compareNaturally(a.slot, b.slot))).slice(0, MOST_TASKS);
+    return ranks.flatMap((tasks) => tasks.sort((a, b) => compareNaturally(a.slot, b.slot))).slice(0, MAX_TASKS);
   }
 
   /** @param {SearchResult & {armIndex: number}} result */

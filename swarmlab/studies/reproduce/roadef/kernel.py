@@ -50,7 +50,7 @@ WORD = 0xFFFFFFFF
 DRAWS = 4
 PARTNERS = 24
 #: Minimum number of processes of similar size to draw from.
-LEAST_LOTS = 8
+MIN_LOTS = 8
 #: Limit of the processes of a machine that are tested for a move to another one.
 SAMPLED = 32
 #: Share of changes, of 256, that try to move a process back to its initial machine.
@@ -743,7 +743,7 @@ def anneal(c: KernelArrays, thresholds: Ints, rounds: int, swaps: int, chains: i
         process = lots[lot]
         if word & 255 < swaps:
             # Exchange with a process of similar size: from all, a half, a quarter, down to a 128th of the processes.
-            other = random_exchange_partner(c, process, lot, max(count >> ((word >> 8) & 7), min(count, LEAST_LOTS)))
+            other = random_exchange_partner(c, process, lot, max(count >> ((word >> 8) & 7), min(count, MIN_LOTS)))
             if other < numbers[PROCESSES]:
                 swap(c, process, other, limit)
         elif word & 255 < swaps + chains:

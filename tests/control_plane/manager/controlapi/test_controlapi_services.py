@@ -64,7 +64,7 @@ from swarmlab.control_plane.manager.controlapi import (
     scale_service,
     update_service,
 )
-from swarmlab.control_plane.manager.controlapi.services import MOST_TASKS
+from swarmlab.control_plane.manager.controlapi.services import MAX_TASKS
 
 
 def created(harness: ApiHarness, wanted: ServiceSpec) -> Service:
@@ -257,7 +257,7 @@ def test_scaling_is_the_update_of_the_replicas(harness: ApiHarness) -> None:
     for replicas in (0, 3, 7):
         wanted = update_service(harness.view, web.id, version, spec("web", replicas), Rollback.NONE, harness.now)
         assert scale_service(harness.view, web, replicas) == wanted
-    for replicas in (-1, MOST_TASKS + 1):
+    for replicas in (-1, MAX_TASKS + 1):
         with pytest.raises(InvalidSpec, match=f"replicated.replicas: {replicas}, wanted"):
             scale_service(harness.view, web, replicas)
 
@@ -421,12 +421,12 @@ def test_a_service_asks_for_no_more_tasks_than_the_cluster_could_hold(harness: A
     def job(completions: int) -> ServiceSpec:
         return spec("job", replicated_job=ReplicatedJob(max_concurrent=1, total_completions=completions))
 
-    web, sums = created(harness, spec("web", MOST_TASKS)), created(harness, job(MOST_TASKS))
+    web, sums = created(harness, spec("web", MAX_TASKS)), created(harness, job(MAX_TASKS))
     message = "replicated.replicas: 100001, wanted: at most 100000, for a cluster with 0 nodes"
     with pytest.raises(InvalidSpec, match=message):
-        created(harness, spec("more", MOST_TASKS + 1))
+        created(harness, spec("more", MAX_TASKS + 1))
     with pytest.raises(InvalidSpec, match=message):
-        updated(harness, web, spec("web", MOST_TASKS + 1))
+        updated(harness, web, spec("web", MAX_TASKS + 1))
     with pytest.raises(InvalidSpec, match=r"replicated_job\.total_completions: 700000000, wanted: at most 100000"):
         updated(harness, sums, job(700_000_000))
 

@@ -7,7 +7,7 @@ from support.overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
 from swarmlab.control_plane.manager.meter import ManagerMeter, NetworkTroubleCache
-from swarmlab.framework.metrics.catalogue import MOST_NETWORK_TROUBLES
+from swarmlab.framework.metrics.catalogue import MAX_NETWORK_TROUBLES
 from swarmlab.framework.store import BecameLeader, Snapshot
 from swarmlab.scheduling.rebalancer import Rebalancer
 from swarmlab.testing import SchedulerHarness, a_view
@@ -42,8 +42,8 @@ def test_series_are_limited_and_their_sum_is_right() -> None:
     """One node is cut off from 30 others, in 10 networks. Each pair is named."""
     nodes = [a_carrier(1, *range(2, 32)), *(a_carrier(number, 1) for number in range(2, 32))]
     found = scraper(SchedulerHarness(nodes, [an_overlay(f"net{n}", f"10.64.{n}.0/24") for n in range(10)]))()
-    assert found.pop(("blocked", "", "", "")) == 300 - MOST_NETWORK_TROUBLES
-    assert list(found.values()) == [1] * MOST_NETWORK_TROUBLES
+    assert found.pop(("blocked", "", "", "")) == 300 - MAX_NETWORK_TROUBLES
+    assert list(found.values()) == [1] * MAX_NETWORK_TROUBLES
     assert len({labels[2:] for labels in found}) == 30
 
 

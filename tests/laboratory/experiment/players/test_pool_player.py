@@ -130,7 +130,7 @@ def test_shipped_queues_decide_and_measure_as_on_the_whole_cluster(seed, queue, 
 
 @pytest.mark.search(3)
 def test_a_random_queue_in_its_process_decides_as_on_the_whole_cluster(seed, tmp_path, whole_runs, monkeypatch):
-    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MAX_IDLE_EVENTS", 50)
     run = Run(
         workload=write_jobs(tmp_path, random.Random(seed)),
         cluster=POOL,
@@ -172,7 +172,7 @@ def test_a_queue_sees_the_same_node_as_on_the_whole_cluster(seed, tmp_path, whol
 @pytest.mark.parametrize(("nodes", "count"), [(1, 1), (2, 2)], ids=["pool", "nodes"])
 def test_no_queue_overbooks_a_node_or_loses_a_job(seed, nodes, count, tmp_path, monkeypatch):
     """The log shows that each job runs whole and for its lifetime. Jobs that never do are counted in a note."""
-    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MOST_IDLE_EVENTS", 50)
+    monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MAX_IDLE_EVENTS", 50)
     workload = write_jobs(tmp_path, random.Random(seed), count=count)
     options = {"mine.seed": str(seed), "mine.hostile": "true", "mine.last": str([99, 20, 20, 99][seed % 4])}
     run = Run(

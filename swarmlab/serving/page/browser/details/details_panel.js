@@ -19,7 +19,7 @@ import { toSentence } from "page/scene/sentences.js";
 /** @import { SceneView, Selected } from "page/scene/scene_view.js" */
 
 const POLL_MILLISECONDS = 2000;
-const MOST_FORECAST_ROWS = 8;
+const MAX_FORECAST_ROWS = 8;
 const PAUSED_LOG = "The log does not follow the clock. It is updated again when you go back to now.";
 const FORECAST_HEADINGS = {
   loss: "What if it fails",
@@ -185,7 +185,7 @@ export class DetailsPanel {
         change,
         isShown: selected.change === change,
         sentence: preview?.sentence ?? "Computing the forecast…",
-        rows: change === "replica" ? [] : truncateRows(preview?.rows ?? [], MOST_FORECAST_ROWS),
+        rows: change === "replica" ? [] : truncateRows(preview?.rows ?? [], MAX_FORECAST_ROWS),
         notes: (preview?.notes ?? []).map((note) => toSentence(this.#view.scene, note)),
       };
       return { heading: FORECAST_HEADINGS[change], form: "forecast", body };

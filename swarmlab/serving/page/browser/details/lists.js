@@ -25,10 +25,10 @@ import { describeTrouble } from "page/scene/troubles.js";
 
 /** @typedef {(view: SceneView, census: Census) => Section[]} DescribeList */
 
-const MOST_SERVICES = 500;
-const MOST_EVENTS = 200;
-const MOST_PENDING_GROUPS = 50;
-const MOST_TASKS_OF_GROUP = 60;
+const MAX_SERVICES = 500;
+const MAX_EVENTS = 200;
+const MAX_PENDING_GROUPS = 50;
+const MAX_TASKS_OF_GROUP = 60;
 
 /** @type {DescribeList} All that the headline and the remarks abridge, for each arm. */
 const describeStatus = (view) => {
@@ -42,7 +42,7 @@ const describeStatus = (view) => {
         describeTrouble(scene, census, each),
       ]);
       const heading = isDown ? "Services that are down" : "Degraded services";
-      return { ...rowsSection(heading, truncateRows(rows, MOST_SERVICES)), armIndex };
+      return { ...rowsSection(heading, truncateRows(rows, MAX_SERVICES)), armIndex };
     });
     return [sentencesSection(arm, listStatus(view, census)), ...groups];
   });
@@ -56,7 +56,7 @@ const describeServices = (view) => {
     [{ kind: "service", name }],
     describeServiceCounts(counts),
   ]);
-  return [rowsSection("", truncateRows(rows, MOST_SERVICES))];
+  return [rowsSection("", truncateRows(rows, MAX_SERVICES))];
 };
 
 /**
@@ -73,8 +73,8 @@ function listPendingGroups(census) {
   if (!groups.size) return [textSection("", "None at this time.")];
   const sections = [...groups]
     .sort(([, a], [, b]) => b.length - a.length)
-    .map(([heading, links]) => linksSection(heading, truncate(links, MOST_TASKS_OF_GROUP)));
-  return truncate(sections, MOST_PENDING_GROUPS).map((each) =>
+    .map(([heading, links]) => linksSection(heading, truncate(links, MAX_TASKS_OF_GROUP)));
+  return truncate(sections, MAX_PENDING_GROUPS).map((each) =>
     typeof each === "string" ? textSection("", each) : each,
   );
 }
@@ -92,7 +92,7 @@ const describePending = ({ censuses }, selected) => {
 
 /** @type {DescribeList} */
 const describeHistory = ({ scene }) => {
-  const events = scene.markedEvents().slice(-MOST_EVENTS).reverse();
+  const events = scene.markedEvents().slice(-MAX_EVENTS).reverse();
   const body = events.map(({ position, at, say }) => ({ position, clock: scene.toClock(at), say }));
   return [
     { heading: "", form: "events", body },

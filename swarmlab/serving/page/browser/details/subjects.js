@@ -33,10 +33,10 @@ import { describeTrouble, describeWait, isFailing } from "page/scene/troubles.js
 /** @import { Scene } from "page/scene/scene.js" */
 /** @import { SceneView, Selected } from "page/scene/scene_view.js" */
 
-const MOST_TASK_LINKS = 60;
-const MOST_STOPS = 8;
-const MOST_NODE_ROWS = 12;
-const MOST_NETWORK_TROUBLES = 5;
+const MAX_TASK_LINKS = 60;
+const MAX_STOPS = 8;
+const MAX_NODE_ROWS = 12;
+const MAX_NETWORK_TROUBLES = 5;
 /** @type {Readonly<Record<string, string>>} Other tags of a node are shown as they are. */
 const TAG_WORDS = {
   "": "Ready",
@@ -78,7 +78,7 @@ function describeOtherArms({ censuses }, selected, describe) {
 function taskLinks(slots) {
   /** @type {Links} */
   const links = [...slots].sort(compareNaturally).map((name) => ({ kind: "task", name }));
-  return truncate(links, MOST_TASK_LINKS);
+  return truncate(links, MAX_TASK_LINKS);
 }
 
 /**
@@ -119,7 +119,7 @@ function pastOfTask({ scene, isPast }, { census, name }) {
   });
   // Less than a second without a node does not count as waiting.
   const lasting = steps.filter((step, index) => step.node || (steps[index + 1]?.at ?? Infinity) - step.at >= 1);
-  const rows = lasting.slice(-MOST_STOPS).map((step) => {
+  const rows = lasting.slice(-MAX_STOPS).map((step) => {
     const why = describeWait(scene, [step]);
     return [
       scene.toClock(step.at),
@@ -263,11 +263,11 @@ export function describeNode(view, { census, name: id }, forecasts) {
   const coming = waitingMoves(view, census).filter((move) => move.target === id).length;
   const canGetTasks = isReal && (coming > 0 || state === "back");
   const troubles = view.networkTroubles().filter((trouble) => trouble.nodes?.includes(node.name));
-  const otherTroubles = Math.max(0, troubles.length - MOST_NETWORK_TROUBLES);
+  const otherTroubles = Math.max(0, troubles.length - MAX_NETWORK_TROUBLES);
   const tasksHeading = census.isShadow ? `Tasks that ${census.arm.strategy} would have there` : "Tasks";
   return [
     stateSection,
-    ...troubles.slice(0, MOST_NETWORK_TROUBLES).flatMap(networkSections),
+    ...troubles.slice(0, MAX_NETWORK_TROUBLES).flatMap(networkSections),
     commandsSection("To see its other problems", otherTroubles ? ["swarmlab doctor"] : []),
     linksSection(tasksHeading, taskLinks(used.slots)),
     ...others,
@@ -306,7 +306,7 @@ function placesOfService(scene, census, service) {
   const { strategy } = census.control;
   const own = scene.isKubernetes ? "Tasks on each node" : `Tasks on each node, ${strategy}`;
   const heading = census.isShadow ? `With the shadow strategy ${strategy}` : own;
-  return rowsSection(heading, truncateRows(rows, MOST_NODE_ROWS));
+  return rowsSection(heading, truncateRows(rows, MAX_NODE_ROWS));
 }
 
 /**

@@ -25,8 +25,8 @@ const HOVER_MILLISECONDS = 300;
 const POLL_MILLISECONDS = 50;
 /** An answer holds for this multiple of the time that it took, within the two limits. */
 const BACKOFF_FACTOR = 20;
-const LEAST_BACKOFF_MILLISECONDS = 2000;
-const MOST_BACKOFF_MILLISECONDS = 30_000;
+const MIN_BACKOFF_MILLISECONDS = 2000;
+const MAX_BACKOFF_MILLISECONDS = 30_000;
 
 /** @param {Question} question */
 const pathOf = ({ change, name }) => `/page/${change}/${encodeURIComponent(name)}`;
@@ -151,7 +151,7 @@ export class ForecastClient {
     const sceneRevision = this.#view.scene.revision;
     const result = await fetchForecast(path);
     const end = performance.now();
-    const backoff = clamp(BACKOFF_FACTOR * (end - start), LEAST_BACKOFF_MILLISECONDS, MOST_BACKOFF_MILLISECONDS);
+    const backoff = clamp(BACKOFF_FACTOR * (end - start), MIN_BACKOFF_MILLISECONDS, MAX_BACKOFF_MILLISECONDS);
     this.#answers.set(path, { result, sceneRevision, expires: end + backoff });
     this.#onChange();
   }

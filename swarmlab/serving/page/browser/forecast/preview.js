@@ -16,8 +16,8 @@ import { serviceOf } from "page/scene/arm.js";
 /** @typedef {{slot: string, from: string, to: string}} PlannedMove */
 
 /** The sentence names at most so many nodes, and so many reasons to wait. */
-const MOST_TARGETS = 6;
-const MOST_REASONS = 3;
+const MAX_TARGETS = 6;
+const MAX_REASONS = 3;
 
 export class Preview {
   /** @type {Map<string, Spot>} Where each slot that moves would be. */
@@ -99,7 +99,7 @@ export class Preview {
   #describeTargets(targets) {
     const [first] = targets.keys();
     if (first && targets.size === 1) return `on ${this.#scene.nodeName(first)}`;
-    if (targets.size > MOST_TARGETS) return `on ${targets.size} nodes`;
+    if (targets.size > MAX_TARGETS) return `on ${targets.size} nodes`;
     return `elsewhere: ${[...targets].map(([node, count]) => `${count} on ${this.#scene.nodeName(node)}`).join(", ")}`;
   }
 
@@ -122,8 +122,8 @@ export class Preview {
       const whose = services.length > 1 ? `tasks of ${services.length} services` : `of ${services[0]}`;
       return `${this.#origin ? `${count} ${whose}` : "it"} would wait: ${reason}`;
     });
-    if (clauses.length <= MOST_REASONS) return clauses;
-    return [...clauses.slice(0, MOST_REASONS), "more would wait for other reasons"];
+    if (clauses.length <= MAX_REASONS) return clauses;
+    return [...clauses.slice(0, MAX_REASONS), "more would wait for other reasons"];
   }
 
   /** Add the tasks that would end with the node, and return the clauses about them. */

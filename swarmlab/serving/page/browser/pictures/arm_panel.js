@@ -14,7 +14,7 @@ import { MapPicture } from "page/pictures/map_picture.js";
 /** @import { Theme } from "page/theme.js" */
 
 const POINTING_HINT = "What if a node fails? Point at it, open it, or use Tab and the arrow keys.";
-const MOST_NAMED_TARGETS = 3;
+const MAX_NAMED_TARGETS = 3;
 
 export class ArmPanel {
   stage = createElement("div", {
@@ -86,7 +86,7 @@ export class ArmPanel {
     const { count = 0 } = scene.waiting;
     const moves = waitingMoves(this.#view, this.census);
     const targets = [...new Set(moves.map((move) => scene.nodeName(move.target)))];
-    const where = targets.length > MOST_NAMED_TARGETS || count > moves.length ? "" : ` to ${targets.join(", ")}`;
+    const where = targets.length > MAX_NAMED_TARGETS || count > moves.length ? "" : ` to ${targets.join(", ")}`;
     const label = moves.length ? `${countOf(count, "move")}${where}` : "";
     const command = rebalanceCommand(scene, "apply");
     const isCurrent = isFollowing && !this.census.control.outage;

@@ -21,10 +21,10 @@ export const LABELLED_SIDE = 34;
 /** In a narrower picture, the reason why tasks wait has more lines. */
 export const NARROW_WIDTH = 500;
 /** The name and state of a node need this width. */
-const LEAST_PITCH = 56;
+const MIN_PITCH = 56;
 const MIN_SHELF_WIDTH = 6;
-const MOST_ROWS = 32;
-const MOST_COLUMNS = 12;
+const MAX_ROWS = 32;
+const MAX_COLUMNS = 12;
 /** The crates of a live cluster hold one of these numbers of tasks, so that sizes do not change with each task. */
 const LIVE_PILES = [4, 6, 9, 12, 16, 24, 36, 48, 64, 96];
 
@@ -81,13 +81,13 @@ function measureGrids(demand, rows, columns) {
  */
 function findBestGrid(demand) {
   const { nodes, pile, isLive } = demand;
-  const mostColumns = pile > 6 || nodes > 12 || isLive ? MOST_COLUMNS : 1;
-  const grids = range(clamp(nodes, 1, MOST_ROWS)).flatMap((row) =>
+  const mostColumns = pile > 6 || nodes > 12 || isLive ? MAX_COLUMNS : 1;
+  const grids = range(clamp(nodes, 1, MAX_ROWS)).flatMap((row) =>
     range(mostColumns).flatMap((column) => measureGrids(demand, row + 1, column + 1)),
   );
   /** @param {Grid} grid */
   const misfit = ({ side, pitch, missingHeight }) =>
-    (Math.max(0, leastSide(demand) - side) + Math.max(0, LEAST_PITCH - pitch)) * 1e4 + missingHeight;
+    (Math.max(0, leastSide(demand) - side) + Math.max(0, MIN_PITCH - pitch)) * 1e4 + missingHeight;
   /**
    * One row and one column are easier to read, so more of them must be clearly better.
    * @param {Grid} grid

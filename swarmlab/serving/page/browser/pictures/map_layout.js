@@ -13,7 +13,7 @@ export const NOTE_HEIGHT = 34;
 const LARGEST_STEP = 90;
 const SMALLEST_STEP = 3;
 /** If the cells of single nodes would be narrower, each group becomes one cell. */
-const LEAST_NODE_STEP = 6;
+const MIN_NODE_STEP = 6;
 
 /**
  * Return the largest cells that fit.
@@ -70,7 +70,7 @@ export class MapLayout {
     const blocks = groups.map((group) => group.map((node) => [node]));
     const byNode = arrange(blocks, room, hasGroups);
     const { stepX, stepY, cells } =
-      byNode.stepX < LEAST_NODE_STEP && hasGroups ? arrange([groups], room, true) : byNode;
+      byNode.stepX < MIN_NODE_STEP && hasGroups ? arrange([groups], room, true) : byNode;
     const narrowSpace = stepX > 5 ? 1.5 : 0.5;
     const space = stepX > 10 ? 2.5 : narrowSpace;
     this.#stepX = stepX;

@@ -25,7 +25,7 @@ import { FLIGHT_SECONDS } from "page/scene/time_scale.js";
 
 /** @typedef {{from: Cell, to: Cell, share: number}} Flight */
 
-const MOST_FLIGHTS = 400;
+const MAX_FLIGHTS = 400;
 /** How far the way of a flying task bends upwards. */
 const ARC_HEIGHT = 26;
 
@@ -157,7 +157,7 @@ export class MapPicture {
       const to = this.#cellOf(stop.node);
       const progress = progressOf(stop);
       if (to && stop.at >= since.at) arrivals.set(to, (arrivals.get(to) ?? 0) + 1);
-      if (from && to && progress < 1 && flights.length < MOST_FLIGHTS)
+      if (from && to && progress < 1 && flights.length < MAX_FLIGHTS)
         flights.push({ from, to, share: ease(progress) });
     }
     return { arrivals, flights };

@@ -7,9 +7,9 @@ import { clamp } from "page/basics/numbers.js";
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
 /** Up to this number, each task has a path of its own. */
-const MOST_SINGLE_PATHS = 4;
+const MAX_SINGLE_PATHS = 4;
 /** More paths of one kind cannot be distinguished. The squares keep their rings. */
-const MOST_PATHS = 16;
+const MAX_PATHS = 16;
 
 /**
  * Return a function that gives the share of a stop's duration that has passed at the position of a view.
@@ -30,7 +30,7 @@ export function progressAt({ position, isSettled }) {
  * @param {Path[]} paths
  */
 export function thinPaths(paths) {
-  if (paths.length <= MOST_SINGLE_PATHS) return paths;
+  if (paths.length <= MAX_SINGLE_PATHS) return paths;
   const byPair = new Map(paths.map((path) => [`${path.from} ${path.to}`, path]));
-  return byPair.size > MOST_PATHS ? [] : [...byPair.values()];
+  return byPair.size > MAX_PATHS ? [] : [...byPair.values()];
 }

@@ -65,7 +65,7 @@ import { DROP_SECONDS, FLIGHT_SECONDS, RISE_SECONDS } from "page/scene/time_scal
 /** The position of everything that was there before the scene began. */
 export const BEFORE_START = -9;
 /** With more drops of tasks in their piles, a recorded scene is too large for crates. */
-const MOST_DROPS = 200_000;
+const MAX_DROPS = 200_000;
 
 /** @param {string} slot */
 export const serviceOf = (slot) => slot.slice(0, slot.lastIndexOf("."));
@@ -138,7 +138,7 @@ export class Arm {
     this.until = until ?? Infinity;
     this.controls = [{ at: 0, position: BEFORE_START, strategy, rule, outage: "" }];
     this.#piles = hasPiles ? new Map() : null;
-    this.#mostDrops = isLive ? Infinity : MOST_DROPS;
+    this.#mostDrops = isLive ? Infinity : MAX_DROPS;
   }
 
   get hasPiles() {

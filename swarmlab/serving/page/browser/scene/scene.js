@@ -24,9 +24,9 @@ import { unpackPanels } from "page/scene/unpack.js";
  */
 
 /** With more nodes, tasks at a time, or slots over all time, the picture is a map. */
-const MOST_CRATES = 150;
-const MOST_TASKS = 1500;
-const MOST_TRACKS = 4000;
+const MAX_CRATES = 150;
+const MAX_TASKS = 1500;
+const MAX_TRACKS = 4000;
 const SERVICE_COLOURS = 6;
 
 /**
@@ -69,7 +69,7 @@ export class Scene {
     this.isLive = isLive;
     this.isKubernetes = packed.kubernetes;
     this.isMap =
-      needsMap || packed.nodes.length > MOST_CRATES || panels.some((panel) => panel.start.length > MOST_TASKS);
+      needsMap || packed.nodes.length > MAX_CRATES || panels.some((panel) => panel.start.length > MAX_TASKS);
     /** Unix time of second 0; 0 in a simulation. */
     this.began = packed.began;
     /** The last second of a run that is played only in part. */
@@ -94,9 +94,9 @@ export class Scene {
   hasOutgrownCrates() {
     const hasLargeArm = this.arms.some(
       (arm) =>
-        !arm.hasPiles || (this.isLive ? arm.size : arm.largestSize) > MOST_TASKS || arm.tracks.size > MOST_TRACKS,
+        !arm.hasPiles || (this.isLive ? arm.size : arm.largestSize) > MAX_TASKS || arm.tracks.size > MAX_TRACKS,
     );
-    return !this.isMap && (this.nodes.length > MOST_CRATES || hasLargeArm);
+    return !this.isMap && (this.nodes.length > MAX_CRATES || hasLargeArm);
   }
 
   /** @param {string} id */

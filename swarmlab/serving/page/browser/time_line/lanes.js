@@ -14,9 +14,9 @@ import { isDown } from "page/scene/scene_view.js";
 /** Events that are fewer pixels apart share a tick, and outages share a band. */
 const MIN_TICK_DISTANCE = 4;
 /** Arrivals that are fewer pixels apart share a mark. */
-const LEAST_MARK_DISTANCE = 24;
+const MIN_MARK_DISTANCE = 24;
 /** Up to this many tasks of a mark get a square each, of this width with its gap. */
-const MOST_SQUARES = 12;
+const MAX_SQUARES = 12;
 const SQUARE_WIDTH = 15;
 /** The letters of a name in the mark of an event. */
 const NAME_LENGTH = 20;
@@ -65,7 +65,7 @@ const groupByImportance = (events) => [
 export function createLanes(scene, axis) {
   const events = scene.markedEvents();
   const names = [...scene.nodes.map((node) => node.name), ...scene.services.keys()];
-  const candidates = groupByImportance(events).flatMap((group) => thinOut(group, axis, LEAST_MARK_DISTANCE));
+  const candidates = groupByImportance(events).flatMap((group) => thinOut(group, axis, MIN_MARK_DISTANCE));
   const labels = axis.thinLabels(
     candidates.map((event) => {
       const text = shortenMark(event.mark, names);
@@ -82,7 +82,7 @@ export function createLanes(scene, axis) {
   const armLanes = scene.arms.map((arm) => createArmLane(scene, axis, arm, lastReturn));
   const { first, moments } = scene.time;
   const times =
-    labels.length > 1 ? [first, ...labels.map((label) => label.event)] : thinOut(moments, axis, LEAST_MARK_DISTANCE);
+    labels.length > 1 ? [first, ...labels.map((label) => label.event)] : thinOut(moments, axis, MIN_MARK_DISTANCE);
   const clocks = times.map(({ position, at }) => {
     const text = scene.toClock(at);
     const width = axis.textWidth(text);
@@ -169,7 +169,7 @@ function createArrivalMarks(scene, axis, arm, endX) {
     if (!stops) continue;
     const x = axis.toX(moment.position);
     const previous = groups.at(-1);
-    if (previous && x - previous.x < LEAST_MARK_DISTANCE) previous.parts.push(stops);
+    if (previous && x - previous.x < MIN_MARK_DISTANCE) previous.parts.push(stops);
     else groups.push({ x, parts: [stops] });
   }
   return groups.map(({ x, parts }, index) => {
@@ -177,7 +177,7 @@ function createArrivalMarks(scene, axis, arm, endX) {
     const room = (groups[index + 1]?.x ?? endX) - x - 6;
     const count = formatNumber(stops.length);
     const squaresWidth = SQUARE_WIDTH * stops.length;
-    const hasSquares = stops.length <= MOST_SQUARES && squaresWidth + axis.textWidth(count) + 5 < room;
+    const hasSquares = stops.length <= MAX_SQUARES && squaresWidth + axis.textWidth(count) + 5 < room;
     const width = hasSquares ? squaresWidth : clamp(stops.length / 8, 6, clamp(room, 6, 60));
     const text = [`${count} ${verbOf(stops)}`, count].find((each) => width + axis.textWidth(each) + 7 < room);
     const barClass = stops.some((stop) => stop.travels) ? "many moved" : "many";

@@ -8,7 +8,7 @@ import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
 /** A view that follows a live cluster is at most this many seconds of playback behind. */
-const MOST_LAG_SECONDS = 4;
+const MAX_LAG_SECONDS = 4;
 /** A recorded scene with many events plays faster, so that it takes at most this long. */
 const LONGEST_SECONDS = 300;
 /** The step of the slider. A position that near to the end counts as the end. */
@@ -114,7 +114,7 @@ export class Playback {
       view.position = Math.min(momentPosition, clamp(firstPosition, view.position, length));
     }
     const isStill = prefersReducedMotion() || document.hidden;
-    view.position = isStill ? length : clamp(view.position, length - MOST_LAG_SECONDS, length);
+    view.position = isStill ? length : clamp(view.position, length - MAX_LAG_SECONDS, length);
     if (!this.#isPlaying) this.#setPlaying(view.position < length);
   }
 
