@@ -157,8 +157,6 @@ class PluginServer(ManagerConnection):
         self._values: Mapping[int, Mapping[str, msgspec.Raw]] = {}
         #: Time limit of the last call.
         self._seconds = 0.0
-        #: The manager's version of the plugin API, which code without a version gets.
-        self.manager_api = API
         self._imports = ImportRecorder()
         #: Restores the recorded strategies and plugins at the end of a dry run.
         self._dry_run = ExitStack()

@@ -13,6 +13,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import (
+    API,
     ClusterView,
     MoveRules,
     NodeTable,
@@ -30,6 +31,8 @@ from swarmlab.plugin_host.queues.job_placer import ClusterPlacer
 
 #: The counts of all services are read at once after single reads have cost as much. One costs as much as so many tasks.
 FEW_READS, TASKS_PER_READ = 3, 200
+#: The first version of the plugin API whose managers have task tables.
+_TASK_TABLE_API = (1, 8)
 #: Arguments of these types are compared by value.
 _SCALAR_TYPES = (str, int, float)
 #: Members of a view or node table that all its branches share.
@@ -44,6 +47,9 @@ _SHARED = frozenset(
 
 class ManagerConnection(PluginConnection):
     """The end of the connection in the plugin process, through which the remote objects read."""
+
+    #: The manager's version of the plugin API. It is older than this process's until an upgraded daemon is restarted.
+    manager_api = API
 
     @abstractmethod
     def rng_of(self, view: int) -> random.Random:
@@ -119,6 +125,8 @@ class RemoteTaskTable(_TaskMembers):  # type: ignore[misc]
     """The task table with this name of a view of the manager. It shares no value with other tables."""
 
     def __init__(self, view: RemoteView, name: str) -> None:
+        if view._server.manager_api < _TASK_TABLE_API:
+            raise RuntimeError(f"view.{name} needs a newer manager; restart the daemon to finish its upgrade")
         super().__init__(view._server, view.number, None, view)
         self._table_name = name
         self._own = self._shared = view._own.setdefault(name, {})

@@ -45,15 +45,21 @@ process.close()
 
 
 CACHING = """
-from swarmlab_strategies.first_fit import FirstFit
 from swarmlab_strategies.round_robin import RoundRobin
 
 class Roomiest(RoundRobin):
     name = "roomiest"
 
     def place(self, groups, view):
-        FirstFit().score(groups[0], view.nodes, view)
+        assert view.serial
         return super().place(groups, view)
+"""
+#: Only the new `FirstFit` reads the task table.
+WITH_TASK_TABLE = """
+from swarmlab_strategies.first_fit import FirstFit
+
+class Roomiest(FirstFit):
+    name = "roomiest"
 """
 
 
@@ -108,3 +114,11 @@ def test_a_later_manager_keeps_its_plugins(strategy, tmp_path):
     (tmp_path / "mine.py").write_text(PLAIN)
     done = run_last_release(LATER_MANAGER, tmp_path)
     assert done.stdout.splitlines() == ["{'large': 4, 'small': 1}"] * 3, done.stderr
+
+
+def test_the_task_table_is_refused_until_the_daemon_is_restarted(tmp_path):
+    (tmp_path / "honest.py").write_text(WITH_TASK_TABLE)
+    (tmp_path / "mine.py").write_text(PLAIN)
+    done = run_last_release(LATER_MANAGER, tmp_path)
+    assert len(done.stdout.splitlines()) == 1, "the placement before the upgrade"
+    assert "view.stored_tasks needs a newer manager; restart the daemon to finish its upgrade" in done.stderr
