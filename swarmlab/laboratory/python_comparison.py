@@ -51,9 +51,9 @@ from swarmlab.laboratory.reports.report_text import (
     to_plain_lines,
 )
 from swarmlab.laboratory.run_isolation import RunIsolation, keep_caches_empty
-from swarmlab.plugin import Strategy
+from swarmlab.plugin import QUEUE_PREFIX, Strategy
 from swarmlab.plugin_host.discovery.frozen_code import use_frozen_sources
-from swarmlab.plugin_host.discovery.loading import QUEUE_PREFIX, Catalog, load_installed
+from swarmlab.plugin_host.discovery.loading import Catalog, load_installed
 from swarmlab.plugin_host.discovery.python_arguments import (
     PathArgument,
     StrategyArgument,

@@ -132,11 +132,11 @@ class MoveRules:
         return check()
 
     def _foresee_targets(self, view: Any, tasks: Sequence[api.TaskId]) -> tuple[Any, ...]:  # noqa: ARG002
-        """Return `ClusterView._foresee_targets`."""
+        """Return `HostView._foresee_targets`."""
         return ()
 
     def _confirm_targets(self, services: Iterable[api.ServiceId]) -> None:
-        """Do `ClusterView._confirm_targets`."""
+        """Do `HostView._confirm_targets`."""
 
     def find_local_data(self, task: TaskView, service: ServiceView) -> tuple[str, str, str] | None:
         """Return the first of the task's `local_volumes` that no label or setting declares as shared."""

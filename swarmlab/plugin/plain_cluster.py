@@ -17,7 +17,8 @@ from swarmlab.plugin.views import ClusterView
 class ClusterReader(Protocol):
     """Reads one view for plain objects."""
 
-    view: ClusterView
+    @property
+    def view(self) -> ClusterView: ...
 
     def find_latest(self) -> ClusterReader: ...
 

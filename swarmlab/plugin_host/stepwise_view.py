@@ -6,10 +6,10 @@ from contextlib import AbstractContextManager
 
 from swarmlab.plugin.decisions import Flags, Ints, Move, Moves, Placement, Plan, Refusals, TermScores
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin_host.host_view import HostView
 
 
-class StepwiseView(ClusterView):
+class StepwiseView(HostView):
     """The members of the scheduler's view that only the host uses."""
 
     @abstractmethod

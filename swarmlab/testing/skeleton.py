@@ -5,8 +5,8 @@ import shlex
 from collections.abc import Sequence
 
 from swarmlab import api
-from swarmlab.plugin import API
-from swarmlab.plugin_host.discovery.loading import PACKAGE_PREFIX, QUEUE_PREFIX
+from swarmlab.plugin import API, QUEUE_PREFIX
+from swarmlab.plugin_host.discovery.loading import PACKAGE_PREFIX
 from swarmlab.testing.skeleton_scenarios import JOB_NODES, write_scenario
 
 KINDS = ("strategy", "filter", "score", "rebalance", "scale-down", "affinity", "cost", "observe", "queue")

@@ -6,7 +6,8 @@ from importlib.metadata import entry_points
 from importlib.util import find_spec
 from pathlib import Path
 
-from swarmlab.plugin_host.discovery.loading import GROUP, QUEUE_PREFIX, is_file, load_installed
+from swarmlab.plugin import QUEUE_PREFIX
+from swarmlab.plugin_host.discovery.loading import GROUP, is_file, load_installed
 
 
 def resolve_module_name(spec: str) -> str:

@@ -41,6 +41,7 @@ from swarmlab.plugin_host.formulas.formula import (
 from swarmlab.plugin_host.formulas.substitutes import substituting
 from swarmlab.plugin_host.formulas.symbols import Opaque, RunEnded, TraceRun
 from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.inspection.purity import prove_purity
 from swarmlab.plugin_host.plain.node_probe import NodeCases, SharedResults
 from swarmlab.plugin_host.plain.plain_calls import PlainCalls
@@ -92,6 +93,7 @@ class FormulaTracer:
         doubt, values = self._prove()
         if doubt:
             return _encode(Formula(doubt=doubt), len(view.nodes))
+        assert isinstance(view, HostView)
         arguments = self._calls.prepare(view, group, options=PluginOptions(options, self._plugin))
         functions = [value for value in values if type(value) is FunctionType]
         trace = _Trace(self._calls, arguments, functions, is_filter=is_filter)

@@ -18,6 +18,7 @@ from swarmlab.plugin.views import ClusterView
 from swarmlab.plugin_host.calls.plugin_options import PluginOptions
 from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
 from swarmlab.plugin_host.hooks.validation import call_located, validate_refusals, validate_scores
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.inspection.purity import find_doubt
 from swarmlab.plugin_host.plain.plain_calls import LONGEST_LADDER, PlainCalls, ResultLadder
 
@@ -34,6 +35,7 @@ def compute_ladder(
         return cast("ResultLadder", function.compute_ladder(*owner, group, view, options, depths, is_filter))
     options = PluginOptions(options, hook.plugin)
     if hook.is_plain:
+        assert isinstance(view, HostView)
         calls: PlainCalls = function.find_calls(*owner)
         return calls.look_ahead(group, view, options, depths, is_filter=is_filter)
     written = MethodType(function.__wrapped__, *owner) if hasattr(function, "find_calls") else function

@@ -12,7 +12,7 @@ from swarmlab.plugin.groups import Group
 from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.objects import CORE, GIB, NodeView, ServiceView, TaskView
 from swarmlab.plugin.standalone_tasks import MAX_TEMPLATES, decode_template
-from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.plain.bound_objects import AssumedTask
 from swarmlab.plugin_host.plain.plain_objects import PlainObjects
 from swarmlab.plugin_host.plain.view_reader import ViewReader
@@ -51,7 +51,7 @@ class CandidateReader(ViewReader):
     """Reads the candidate that was selected last. `rows` are those of an earlier call with the same services."""
 
     def __init__(
-        self, objects: PlainObjects[ViewReader], view: ClusterView, contents: NodeContents, rows: ServiceRows | None
+        self, objects: PlainObjects[ViewReader], view: HostView, contents: NodeContents, rows: ServiceRows | None
     ) -> None:
         super().__init__(objects, view)
         self._contents, self._number = contents, 0

@@ -19,7 +19,6 @@ from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.objects import NodeView, TaskView
 from swarmlab.plugin.plain_cluster import PlainCluster
 from swarmlab.plugin.strategy import is_node_local
-from swarmlab.plugin.views import ClusterView
 from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin_host.calls.debugger_search import is_debugged
 from swarmlab.plugin_host.calls.result_forms import (
@@ -29,6 +28,7 @@ from swarmlab.plugin_host.calls.result_forms import (
     resolve_moves,
     to_moves,
 )
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.inspection.filter_returns import only_refuses
 from swarmlab.plugin_host.inspection.named_values import list_keys
 from swarmlab.plugin_host.inspection.purity import find_doubt
@@ -107,7 +107,7 @@ class PlainCalls:
         """Whether None from this filter allows a node. Otherwise None is invalid."""
         return only_refuses(self.function)
 
-    def prepare(self, view: ClusterView, group: Group | None = None, **others: Any) -> dict[str, Any]:
+    def prepare(self, view: HostView, group: Group | None = None, **others: Any) -> dict[str, Any]:
         """Begin a call, and return its arguments except for the node."""
         reader = ViewReader(self._objects, view, group)
         task = reader.bind_next_task(group) if group and "task" in self._names else None
@@ -168,7 +168,7 @@ class PlainCalls:
                     f"gave {result!r:.60} for the node {self._objects.nodes.all[at].name}, wanted {wanted}"
                 )
 
-    def filter(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Refusals | None:
+    def filter(self, group: Group, view: HostView, options: Mapping[str, Any]) -> Refusals | None:
         """Refuse the nodes for which the function returns False. Its docstring is the reason."""
         arguments, places, function = self.prepare(view, group, options=options), self._list_usable(), self.function
         refused = np.zeros(len(self.reader.table), np.bool_)
@@ -189,7 +189,7 @@ class PlainCalls:
         reason = (self.function.__doc__ or "").strip().partition("\n")[0].removesuffix(".")
         return reason or f"refused by {self._plugin}"
 
-    def score(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Scores:
+    def score(self, group: Group, view: HostView, options: Mapping[str, Any]) -> Scores:
         """Return the results as scores that decide. Nodes that can get no task need none, and have the lowest."""
         arguments, places = self.prepare(view, group, options=options), self._list_usable()
         shared = self._share_calls(arguments, group, places)
@@ -202,7 +202,7 @@ class PlainCalls:
         values[places] = scores
         return Scores(fill_undefined(values), decides=True)
 
-    def score_node(self, group: Group, view: ClusterView, options: Mapping[str, Any], node: int) -> tuple[float, ...]:
+    def score_node(self, group: Group, view: HostView, options: Mapping[str, Any], node: int) -> tuple[float, ...]:
         """Return the entries of one node's score, which can be compared among calls; none if it has no score."""
         arguments, places = self.prepare(view, group, options=options), np.array([node])
         if node not in self._list_usable():
@@ -213,7 +213,7 @@ class PlainCalls:
         self._to_scores([result], places)  # That checks it.
         return tuple(map(float, result if type(result) is tuple else (result,)))
 
-    def _call_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: ClusterView) -> list[Any]:
+    def _call_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: HostView) -> list[Any]:
         """Return the score's result for each node; `_FAILED` for a refused one for which it fails."""
         function, results = self.function, list[Any]()
         for each in self._list_calls(arguments, places):
@@ -225,7 +225,7 @@ class PlainCalls:
                 results.append(_FAILED)
         return results
 
-    def _score_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: ClusterView) -> Floats:
+    def _score_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: HostView) -> Floats:
         """Call the function for each node, since moves also need the score of a full one.
 
         A score may rely on the filters, as in kube-scheduler. If it fails for a refused node, the result has NaN.
@@ -278,7 +278,7 @@ class PlainCalls:
         return [values[row] for row in rows]
 
     def look_ahead(
-        self, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, *, is_filter: bool
+        self, group: Group, view: HostView, options: Mapping[str, Any], depths: Ints, *, is_filter: bool
     ) -> ResultLadder:
         """Return the ladder of a filter or a score, with up to `depths` more tasks on each node."""
         if doubt := find_doubt(self.function, is_plain=True):
@@ -304,7 +304,7 @@ class PlainCalls:
         has_tuples, reads_tasks = tuple in map(type, shared.results), "tasks" in cases.whole
         return ResultLadder(rows=rows, reason=self.read_reason(), has_tuples=has_tuples, reads_tasks=reads_tasks)
 
-    def place(self, groups: Sequence[Group], view: ClusterView, options: Mapping[str, Any]) -> Plan:
+    def place(self, groups: Sequence[Group], view: HostView, options: Mapping[str, Any]) -> Plan:
         """Return the plan for one task, which is all that the host passes."""
         [group] = groups
         arguments, nodes = self.prepare(view, group, options=options), self._objects.nodes
@@ -319,7 +319,7 @@ class PlainCalls:
         return Plan((Placement(group.id, np.array([at]), np.ones(1, np.int64)),))
 
     def scale_down(
-        self, group: Group, tasks: Sequence[Any], node_indexes: Ints, view: ClusterView, options: Mapping[str, Any]
+        self, group: Group, tasks: Sequence[Any], node_indexes: Ints, view: HostView, options: Mapping[str, Any]
     ) -> Scores:
         """Return the results for the replicas as scores that decide."""
         arguments, nodes, results = self.prepare(view, group, options=options), self._objects.nodes.all, []
@@ -332,12 +332,12 @@ class PlainCalls:
 
     score_removals = scale_down
 
-    def affinity(self, group: Group, view: ClusterView, options: Mapping[str, Any]) -> Any:
+    def affinity(self, group: Group, view: HostView, options: Mapping[str, Any]) -> Any:
         """Return the terms for the service of the group."""
         arguments, reader = self.prepare(view, group, options=options), self.reader
         return self.call(arguments | {"service": "service" in self._names and reader.find_service_of(group)})
 
-    def measure(self, view: ClusterView, options: Mapping[str, Any]) -> Any:
+    def measure(self, view: HostView, options: Mapping[str, Any]) -> Any:
         """Return the measures."""
         result = self.call(self.prepare(view, options=options))
         is_idle, self._measured = view.version == self._measured, view.version  # Otherwise the proof seldom pays.
@@ -345,14 +345,14 @@ class PlainCalls:
             view._mark_lasting()
         return result
 
-    def rebalance(self, view: ClusterView, trigger: Trigger, options: Mapping[str, Any]) -> Moves:
+    def rebalance(self, view: HostView, trigger: Trigger, options: Mapping[str, Any]) -> Moves:
         """Return the moves. After each one that a generator yields, the objects show the cluster with it."""
         result = self.call(self.prepare(view, trigger=trigger, options=options))
         moves = to_moves(follow_yields(self.reader, result) if inspect.isgenerator(result) else result)
         self.reader.end_call()
         return moves
 
-    def cost(self, contents: NodeContents, view: ClusterView, options: Mapping[str, Any]) -> Floats:
+    def cost(self, contents: NodeContents, view: HostView, options: Mapping[str, Any]) -> Floats:
         """Return the cost of each candidate. A search tries the same ones again and again, so they are cached."""
         serial = view._serials[0]
         if not serial or self._costs_key != (serial, contents.rows) or len(self._costs) >= MAX_COSTS:
@@ -386,5 +386,5 @@ def _is_undefined(score: Any) -> bool:
     return score is _FAILED or isinstance(score, complex) or (isinstance(score, Real) and math.isnan(score))
 
 
-def _are_refused(places: Ints, group: Group, view: ClusterView) -> bool:
+def _are_refused(places: Ints, group: Group, view: HostView) -> bool:
     return not len(places) or bool(find_refused(group, view)[places].all())

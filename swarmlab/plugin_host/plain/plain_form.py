@@ -10,7 +10,7 @@ from typing import Any
 
 from swarmlab.api.signatures import read_signature
 from swarmlab.plugin.strategy import Strategy
-from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.plain.plain_calls import PlainCalls
 
 #: {hook or method: the arguments of its plain form}
@@ -80,7 +80,7 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
     @wraps(method)
     def adapted(self: Strategy, *given: Any, **named: Any) -> Any:
         arguments = dict(zip(columns, given, strict=False))
-        if len(given) != len(columns) or not isinstance(arguments["view"], ClusterView):
+        if len(given) != len(columns) or not isinstance(arguments["view"], HostView):
             return method(self, *given, **named)  # The author calls it.
         if not is_plain_method:
             return method(self, *map(arguments.__getitem__, names))

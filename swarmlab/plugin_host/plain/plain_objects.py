@@ -16,7 +16,7 @@ from swarmlab.plugin.decisions import Counts
 from swarmlab.plugin.names import NodeLabels, ServiceName, TaskLabels, record_remark
 from swarmlab.plugin.nodes import NodeTable, TaskUsage
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
-from swarmlab.plugin.views import ClusterView
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.plain.bound_objects import (
     BoundKind,
     BoundNode,
@@ -28,7 +28,7 @@ from swarmlab.plugin_host.plain.bound_objects import (
 
 
 class _Reader(Protocol):
-    view: ClusterView
+    view: HostView
     table: NodeTable
     now: api.Instant
 
@@ -44,7 +44,7 @@ class PlainObjects[R: _Reader]:
 
     def __init__(self, list_keys: Callable[[], Container[str]] = frozenset) -> None:
         self._list_keys = list_keys
-        #: As `ClusterView._serials`.
+        #: As `HostView._serials`.
         self.serials = 0, 0, 0
         #: The objects for the last serials of nodes. The scheduler and the rebalancer have their own, and call in turn.
         self._kept: dict[int, tuple[_NodeObjects, _ServiceObjects]] = {}
@@ -116,7 +116,7 @@ class _ServiceObjects:
         #: Those that were read one by one.
         self._found: dict[api.ServiceId, ServiceView] = {}
         self._all: dict[api.ServiceId, ServiceView] = {}
-        #: As in `ClusterView._serials` and `_list_service_changes`; and whether `_all` is that of the serial.
+        #: As in `HostView._serials` and `_list_service_changes`; and whether `_all` is that of the serial.
         self._serial, self._stamp, self._is_current = 0, 0, False
         #: How often a service has got another name or other labels. Its tasks have copies of them.
         self.renames = 0
@@ -166,7 +166,7 @@ class _NodeObjects:
         #: The same as a column, for the kind that was counted last.
         self._counted: str | None = None
         self._counts = np.zeros(len(self.lengths), np.int32)
-        #: As in `ClusterView._list_node_tasks`.
+        #: As in `HostView._list_node_tasks`.
         self._stamp = 0
         #: `_ServiceObjects.renames` when the tasks were bound.
         self._renames = 0

@@ -12,7 +12,8 @@ from swarmlab.plugin.groups import Group, Reservation
 from swarmlab.plugin.names import ServiceName, find_stack
 from swarmlab.plugin.nodes import TableReader, TaskUsage, Usage
 from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
-from swarmlab.plugin.views import ClusterView, EqualTargets
+from swarmlab.plugin.views import EqualTargets
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.plain.bound_objects import BoundTask, PlacedTask
 from swarmlab.plugin_host.plain.plain_objects import PlainObjects
 
@@ -23,7 +24,7 @@ MIN_READS = 16
 class ViewReader(TableReader):
     """Reads one view for the objects of a plain function, from now on. `group`: the tasks that are being placed."""
 
-    def __init__(self, objects: PlainObjects[ViewReader], view: ClusterView, group: Group | None = None) -> None:
+    def __init__(self, objects: PlainObjects[ViewReader], view: HostView, group: Group | None = None) -> None:
         super().__init__(view.nodes)
         self.objects, self.view, self.group, self.now = objects, view, group, view.now
         self._stack = find_stack(group.labels) if group else ""
@@ -145,7 +146,7 @@ class ViewReader(TableReader):
         return {task: known[task] for task in ids if task in known}
 
     def list_movable(self) -> list[TaskView]:
-        """Return `ClusterView.movable_tasks`."""
+        """Return `HostView.movable_tasks`."""
         self.has_read_others = True
         return [*self._movable.values()]
 

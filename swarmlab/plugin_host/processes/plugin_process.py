@@ -312,7 +312,7 @@ class PluginProcess:
         if key not in self._formulas:
             self._formulas[key] = FormulaCache(function, is_filter=to_hook_name(function.method) == "swarmlab_filter")
         # Between the rounds of a live cluster, a signal handler may run, or the process may end.
-        activity = connection.number, connection.activity, view.real_time and view._serial
+        activity = connection.number, connection.activity, view.real_time and view.serial
         return self._formulas[key].evaluate(group, view, activity)
 
     def _guard[T](

@@ -63,7 +63,6 @@ _BULK_READS = (
     "_foresee_targets",
     "_confirm_targets",
     "_list_task_counts",
-    "_serial",
     "_serials",
     "_find_services",
     "_list_node_tasks",

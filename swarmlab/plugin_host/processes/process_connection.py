@@ -15,8 +15,9 @@ from msgspec.structs import replace
 
 from swarmlab.framework.process.message_socket import MessageSocket, OversizedMessage
 from swarmlab.framework.process.owned_process import OwnedProcess, StartProcess
-from swarmlab.plugin import ClusterView, Group, MoveRules, NodeTable, Placement, Plan, PluginError
+from swarmlab.plugin import Group, MoveRules, NodeTable, Placement, Plan, PluginError
 from swarmlab.plugin_host.calls.circuit_breaker import CallCancelled
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.processes.debuggers import without_debugger
 from swarmlab.plugin_host.processes.plugin_wire import (
     BRANCHES,
@@ -252,7 +253,7 @@ class ProcessConnection(PluginConnection):
         if name == "set_rng":
             return target.rng.setstate(*self.decode(call.arguments, (RngState,)))
         table, _, member = name.rpartition(".")
-        own_class = NodeTable if isinstance(target, NodeTable) else ClusterView
+        own_class = NodeTable if isinstance(target, NodeTable) else HostView
         function, is_property = members_of(TABLES[table] if table else own_class)[member]
         found = self._read(call.target, name)
         if not is_property:

@@ -14,7 +14,6 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import (
     API,
-    ClusterView,
     MoveRules,
     NodeTable,
     NodeView,
@@ -26,6 +25,7 @@ from swarmlab.plugin import (
 )
 from swarmlab.plugin.names import to_argument
 from swarmlab.plugin.views import EqualTargets, ServiceMapping
+from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.processes.plugin_wire import BRANCHES, RULES, PluginConnection, members_of, types_of
 from swarmlab.plugin_host.queues.job_placer import ClusterPlacer
 
@@ -116,7 +116,7 @@ def _members(cls: type) -> dict[str, Any]:
     return {name: property(read) if is_property else read for name, (read, is_property) in found.items()}
 
 
-_ViewMembers: Any = type("_ViewMembers", (RemoteObject, ClusterView), _members(ClusterView))
+_ViewMembers: Any = type("_ViewMembers", (RemoteObject, HostView), _members(HostView))
 _TableMembers: Any = type("_TableMembers", (RemoteObject, NodeTable), _members(NodeTable))
 _TaskMembers: Any = type("_TaskMembers", (RemoteObject, TaskTable), _members(TaskTable))
 
@@ -197,7 +197,7 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
     def move_rules(self) -> MoveRules:
         return RemoteMoveRules(self)
 
-    move_targets = ClusterView.move_targets
+    move_targets = HostView.move_targets
 
     def _find_equal_targets(self, task: TaskView) -> EqualTargets:
         known: dict[api.TaskId, EqualTargets] = self._own.setdefault("targets", {})

@@ -276,7 +276,8 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> Abstr
 
 def _subject_with_queue(options: argparse.Namespace, catalog: Catalog) -> tuple[str, tuple[str, ...], str]:
     """Return the strategy, the plugins and the queue to check. The argument may be any of them."""
-    from swarmlab.plugin_host.discovery.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
+    from swarmlab.plugin import QUEUE_PREFIX
+    from swarmlab.plugin_host.discovery.loading import is_file, is_strategy, load_plugin
     from swarmlab.plugin_host.hooks.hook_implementations import hooks_of
 
     subject, strategy, queue = options.subject, options.strategy or "spread", options.queue or ""

@@ -14,7 +14,8 @@ from swarmlab.plugin import (
     TaskView,
 )
 from swarmlab.plugin.groups import to_limits
-from swarmlab.plugin.views import ServiceChanges, ServiceMapping
+from swarmlab.plugin.views import ServiceMapping
+from swarmlab.plugin_host.host_view import ServiceChanges
 from swarmlab.scheduling.facts.mounts import find_local_volumes
 from swarmlab.scheduling.scheduler.columns.demand import reservation_of
 from swarmlab.scheduling.scheduler.views.run_times import run_time
@@ -91,7 +92,7 @@ class ServiceViewCache:
         return ServiceMapping({key: last[1] for key, last in self._last.items()})
 
     def list_changes(self, services: Mapping[api.ServiceId, ServiceView], since: int) -> ServiceChanges:
-        """Return `ClusterView._list_service_changes` for a result of `convert`."""
+        """Return `HostView._list_service_changes` for a result of `convert`."""
         old, stamp = self._sent.pop(since, None), next(_STAMPS)
         new = self._sent[stamp] = dict(services)
         if len(self._sent) > MAX_READERS:

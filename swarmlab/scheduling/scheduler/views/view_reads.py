@@ -31,8 +31,8 @@ from swarmlab.plugin import (
 from swarmlab.plugin.names import to_only_service
 from swarmlab.plugin.nodes import UsageSource
 from swarmlab.plugin.standalone_tasks import TemplateCache
-from swarmlab.plugin.views import ServiceChanges
 from swarmlab.plugin_host.hooks.shortcuts import find_changing
+from swarmlab.plugin_host.host_view import ServiceChanges
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 from swarmlab.scheduling.allocator import future_networks
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service, occupies_node
@@ -123,7 +123,7 @@ class StoreReads(StepwiseView):
         return tuple(self._to_task_view(task) for task in tasks if occupies_node(task))
 
     @property
-    def _serial(self) -> int:
+    def serial(self) -> int:
         return self._root.serial
 
     @property

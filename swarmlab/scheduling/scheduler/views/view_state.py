@@ -93,7 +93,7 @@ class SharedViewState[View: NumberedBranch]:
 
     @cached_property
     def serials(self) -> tuple[int, int, int]:
-        """As `ClusterView._serials`."""
+        """As `HostView._serials`."""
         base, draw = self.base, _SERIALS.__next__
         return self.serial, base.cached("serial", draw), base.facts.get("serial", draw, base.view.table(api.Service))
 
