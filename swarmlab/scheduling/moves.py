@@ -1,7 +1,7 @@
 """The port between the rebalancer, which decides moves, and a mover, which makes them.
 
 A mover is a component: the orchestrator of replicated services in a cluster of swarmlab, `SwarmMover` in a Docker
-Swarm, `PodMover` on Kubernetes. The rebalancer knows only its name, and the following.
+Swarm, `PodMover` on Kubernetes. The rebalancer reaches it by name, with these messages.
 
 | when | the mover | by |
 |---|---|---|
@@ -9,13 +9,14 @@ Swarm, `PodMover` on Kubernetes. The rebalancer knows only its name, and the fol
 | on `MovesRequested` | begins each move at once, or accepts it for later | `MovesQueued` |
 | the new task has a node | reports which task it replaces, and where | `MoveBegun` |
 | the new task runs, or never will | reports what has happened | `MoveEnded` |
-| it fails in its cool-down, and its state does not show that | reports it | `NewTaskFailed` |
-| others have made the plan obsolete | requests another | `PlanOutdated` |
+| the new task fails in its cool-down, but its state does not show that | reports the failure | `NewTaskFailed` |
+| other changes have made the plan obsolete | requests another plan | `PlanOutdated` |
 | a write has disturbed another task, or may have | halts all moves | `TaskDisturbed` |
-| that task has got another node | has it followed like a moved one | `UnplannedMove` |
-| on `ReturnRequested` | starts a replica that a failed move has cost on its former node | |
+| that task now runs on another node | reports it, so that it is tracked like a move | `UnplannedMove` |
+| on `ReturnRequested` | restarts a replica that a failed move has lost, on its former node | |
 
-Promises are in the store because plans are also made in other processes: for the page, in shadow, and in a replay.
+A *promise* lists the mover's capabilities and limits for one service. Promises are in the store because plans are also
+made in other processes: for the web UI, by a shadow scheduler, and in a replay.
 """
 
 from collections.abc import Mapping
@@ -29,62 +30,63 @@ from swarmlab.framework.component import Event, Record
 from swarmlab.framework.store import Snapshot
 from swarmlab.plugin import Move
 
-#: The component that receives the reports of a mover, and the mover of a cluster of swarmlab.
+#: Component names: the rebalancer, which receives a mover's reports, and the mover of swarmlab's own clusters.
 REBALANCER, ORCHESTRATOR = "rebalancer", "replicated"
 
 START_FIRST, STOP_FIRST = "start-first", "stop-first"
-#: Labels of a service: the order of its moves, and how many of its replicas may be unavailable because of them.
+#: Service labels: the order of the service's moves, and how many replicas may be unavailable because of moves.
 ORDER = "swarmlab.rebalance.order"
 MAX_UNAVAILABLE = "swarmlab.rebalance.max-unavailable"
 
 #: A move fails if the new task does not run within this time.
 MOVE_TIMEOUT = api.Duration(10 * api.MINUTE)
 
-#: Names of a mover's records.
+#: Names of the event records that a mover writes.
 MOVE_BEGUN, MOVED, MOVE_FAILED, MOVE_CANCELLED = "move-begun", "moved", "move-failed", "move-cancelled"
 
 TASK_GONE = api.Reason("other", "the task is gone")
 TASKS_CHANGED = api.Reason("update", "its tasks have changed since the plan")
 
 
-#: The resource with the state of the rebalancer, as JSON.
+#: Id of the store resource that holds the rebalancer's state, as JSON.
 REBALANCER_STATE = api.ResourceId("swarmlabrebalancer0000001")
 
 # --- promises
 
-#: Kind of the resources that have the promises.
+#: Kind of the store resources that hold a `MovePromise`.
 PROMISE_KIND = "swarmlab.promise"
-#: A mover stores it before its first promise.
+#: The extension that defines `PROMISE_KIND`. A mover stores it before its first promise.
 PROMISE_EXTENSION = api.Extension(
     id=api.ExtensionId("swarmlabpromise0000000000"), annotations=api.Annotations(PROMISE_KIND)
 )
 
 
 class MovePromise(api.Value, frozen=True, kw_only=True):
-    """What a mover can promise for the tasks of one service. The defaults are those of swarmlab's orchestrator."""
+    """The capabilities and limits of a mover for one service. The defaults describe swarmlab's orchestrator."""
 
-    #: Why it cannot move them now, and why it moves them on request only.
+    #: Why the mover cannot move the service's tasks now; and why only manual plans may move them. Empty: no limit.
     objection: str = ""
     only_on_request: str = ""
-    #: Why it cannot move them in one of the orders: {order: reason}.
+    #: {"start-first" or "stop-first": why the mover cannot move the tasks in that order}
     refused_orders: Mapping[str, str] = {}
-    #: The order if no rule demands one; empty: that of the service's updates.
+    #: The move order if no rule demands one; empty: the service's update order.
     default_order: str = ""
-    #: The target creates the new task before the old one stops, in both orders.
+    #: The target node creates the new task before the old task stops, even in a stop-first move.
     prepares_first: bool = True
-    #: The cluster's own controllers pick the old or the new task. So it moves one task of the service at a time.
+    #: The cluster's own controllers choose the old or the new task, so only one task of the service moves at a time.
     picks_task: bool = False
-    #: It writes the placement of the service, and may write the node of a task; see `guards/bystanders.py`.
+    #: The mover edits the service's placement, and may update a task's node, as in a Docker Swarm. Such writes can
+    #: restart other tasks; see `guards/bystanders.py`.
     edits_placement: bool = False
     #: The image has no digest, so the new task runs whatever its node has under that tag.
     has_unpinned_image: bool = False
-    #: Why it cannot move single tasks: {task: reason}.
+    #: {task that the mover cannot move: reason}
     staying_tasks: Mapping[str, str] = {}
-    #: What the owner has to know before a move.
+    #: Warnings for the service's owner, shown with each plan that moves the service.
     notes: tuple[str, ...] = ()
     #: The service's own rollouts start the new task first, so two may run together even of a single replica.
     surges: bool = False
-    #: If `objection` is that the owner has not opted in to moves: the promise after that.
+    #: The promise that would apply if the owner opted in to moves. Set only if the missing opt-in is the `objection`.
     if_opted_in: MovePromise | None = None
 
 
@@ -97,7 +99,7 @@ def promise_id(service: str) -> api.ResourceId:
 
 
 def to_promise_resource(service: str, promise: MovePromise) -> api.Resource:
-    """Return the object that a mover stores in order to state a promise."""
+    """Return the store resource in which a mover publishes its promise for a service."""
     key, payload = promise_id(service), api.AnyValue(PROMISE_KIND, msgspec.json.encode(promise))
     return api.Resource(id=key, annotations=api.Annotations(key), kind=PROMISE_KIND, payload=payload)
 
@@ -114,43 +116,46 @@ def load_promise(view: Snapshot, service: api.ServiceId) -> MovePromise:
 
 
 class MovesRequested(Event, frozen=True):
-    """Request for moves, each with its `order`. Each begins, is queued, or is refused with a record of the reason."""
+    """Asks the mover for moves, each with its `order`. The mover begins, queues or refuses each, and logs a refusal."""
 
     moves: tuple[Move, ...]
 
 
 class ReturnRequested(Event, frozen=True):
-    """The new task of this move has failed on `move.to`. If its slot has no running task, start one on its source."""
+    """Asks the mover to restart a replica on the move's source node, because the new task has failed on `move.to`.
+
+    The mover does nothing if the slot has a running task.
+    """
 
     move: Move
 
 
 class StopMoves(Event, frozen=True):
-    """The process of an attached cluster ends. Its mover begins no further move, and ends those under way."""
+    """The process that manages an attached cluster is exiting. The mover begins no more moves, and ends open ones."""
 
 
 class MovesQueued(Event, frozen=True):
-    """The moves of these tasks begin later. `MoveEnded` follows for each, also if it never begins."""
+    """The mover will begin the moves of these tasks later. `MoveEnded` follows for each, even if it never begins."""
 
     tasks: tuple[api.TaskId, ...]
 
 
 class MoveBegun(Event, frozen=True):
-    """A move has its new task. `move` has the task, slot and target as they are, which may differ from the request."""
+    """The new task of a move exists. `move` has the actual task, slot and target, which may differ from the request."""
 
-    #: The task of the request.
+    #: The old task that the request named. It identifies the move.
     requested: api.TaskId
     move: Move
     new: api.TaskId
 
 
-#: What a failure says about further moves of the service. "target": those to the same node would fail, too; "service":
-#: all would; empty: nothing, since its cause lies outside of the move.
+#: Which further moves of the service would fail, too. "target": moves to the same node; "service": all its moves;
+#: empty: none, since the cause lies outside of the move.
 FailureScope = Literal["target", "service", ""]
 
 
 class MoveEnded(Event, frozen=True):
-    """The new task of a move runs, and the old one is stopping or has stopped. With `why`, the move has failed."""
+    """A move has ended: the new task runs and the old task stops. If `why` is set, the move has failed instead."""
 
     requested: api.TaskId
     why: api.Reason | str = ""
@@ -160,7 +165,7 @@ class MoveEnded(Event, frozen=True):
 
 
 class NewTaskFailed(Event, frozen=True):
-    """The task `new` of an ended move has failed in its cool-down, as a pod does that crashes and never ends."""
+    """The new task of a finished move has failed in its cool-down without ending, such as a pod in a crash loop."""
 
     move: Move
     new: api.TaskId
@@ -168,7 +173,7 @@ class NewTaskFailed(Event, frozen=True):
 
 
 class PlanOutdated(Event, frozen=True):
-    """Another plan may succeed: a rollout has made a move fail, or plugins were reloaded."""
+    """Asks the rebalancer to plan again, because a rollout has made a move fail, or plugins were reloaded."""
 
 
 class TaskDisturbed(Event, frozen=True):
@@ -181,14 +186,14 @@ class TaskDisturbed(Event, frozen=True):
 
 
 class UnplannedMove(Event, frozen=True):
-    """A write of the mover has also moved this task. It counts for the budgets, and has a cool-down."""
+    """A write of the mover has moved a task that no plan named. The move counts for budgets and has a cool-down."""
 
     move: Move
     new: api.TaskId
 
 
 def move_record(name: str, move: Move, new: api.Task | None, old: api.Task | None, **more: str | float) -> Record:
-    """Return a record of a move, with further fields. Either task may not exist."""
+    """Return the event record `name` for a move, with the extra fields `more`. `new` and `old` are its tasks."""
     task = new or old
     return Record(
         name,
@@ -207,7 +212,7 @@ def move_record(name: str, move: Move, new: api.Task | None, old: api.Task | Non
 
 # --- availability
 
-_RUNNING = api.TaskState.RUNNING  # Read for each task of a view.
+_RUNNING = api.TaskState.RUNNING  # A module constant is faster; it is read for each task.
 _UNFINISHED = (
     api.UpdateState.UPDATING,
     api.UpdateState.PAUSED,
@@ -217,7 +222,7 @@ _UNFINISHED = (
 
 
 def update_order(service: api.Service) -> str:
-    """Return the order of the service's label; without one, that of its updates; without these, start-first."""
+    """Return the order that the service's order label names, or else its update order, or else start-first."""
     label = service.spec.annotations.labels.get(ORDER, "")
     if label in (START_FIRST, STOP_FIRST):
         return label
@@ -245,7 +250,7 @@ def takes_service_down(move: Move, view: Snapshot) -> bool:
 
 
 def is_healthy(view: Snapshot, task: api.Task) -> bool:
-    """Return whether the task runs and is not to stop, and its node is READY."""
+    """Return whether the task is RUNNING, is not marked for shutdown, and is on a READY node."""
     node = view.node(task.node_id)
     return (
         task.status.state == _RUNNING
@@ -264,18 +269,19 @@ def disruptions_allowed(service: api.Service, view: Snapshot) -> int:
 
 # --- labels, which only swarmlab's orchestrator sets and its scheduler reads
 
-#: Labels of the new task of a move: the task that it replaces, its node, and the reason.
+#: Labels of the new task of a move: the task that it replaces, the target node, and the reason for the move.
 MOVE_FROM = "swarmlab.move.from"
 MOVE_TO = "swarmlab.move.to"
 MOVE_REASON = "swarmlab.move.reason"
 #: When the old task began to run, in nanoseconds since 1970.
 MOVE_SINCE = "swarmlab.move.since"
-#: Labels of the new task of a stop-first move: its order; and that the old task stops before the new one has a place.
+#: Labels of the new task of a stop-first move: the order; and "true" if the old task stops before the new task is
+#: placed (`Move.releases`).
 MOVE_ORDER = "swarmlab.move.order"
 MOVE_RELEASES = "swarmlab.move.releases"
-#: Label beside `REPLACES` if the order is stop-first.
+#: Set to "stop-first" on a task with the label `REPLACES` if the replaced task must stop first.
 REPLACES_ORDER = "swarmlab.replaces.order"
-#: Label for `Move.goes_ahead`.
+#: "true" if the new task goes to its node before its affinity partners arrive there (`Move.goes_ahead`).
 MOVE_AHEAD = "swarmlab.move.ahead"
 
 
@@ -301,7 +307,7 @@ def predecessor_of(task: api.Task) -> api.TaskId:
 
 
 def shares_room(new: api.Task, old: api.Task) -> bool:
-    """Return whether the new task may have got the resources and ports of the old one, after which it starts."""
+    """Return whether `new` replaces `old` stop-first on the same node, and so may reuse its resources and ports."""
     return new.annotations.labels.get(REPLACES) == old.id and is_stop_first(new) and new.node_id == old.node_id
 
 
@@ -312,7 +318,7 @@ def is_stop_first(task: api.Task) -> bool:
 
 
 def running_since(task: api.Task) -> api.Instant | None:
-    """Return when a running task began to run, or the task that it was moved from; None if it does not run."""
+    """Return since when the task runs, counting the run time before a move; None if it is not running."""
     if task.status.state is not _RUNNING:
         return None
     since = task.annotations.labels.get(MOVE_SINCE)

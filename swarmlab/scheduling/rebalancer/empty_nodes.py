@@ -1,8 +1,8 @@
 """Plans that empty named nodes, and the search for spare nodes: those that could be emptied together.
 
-A node is empty if it has only tasks that belong to it, as those of a global service do. No strategy takes part, since
-the tasks are given. `SlotRules` decides which of them may move, `TargetSearch` where, and the moves are vetted and made
-as those of any plan.
+A node is empty if it has only node-bound tasks, such as those of a global service. No strategy takes part, since the
+tasks to move are given. `SlotRules` decides which tasks may move, and `TargetSearch` chooses their targets. The moves
+are vetted and executed like those of any plan.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -33,15 +33,16 @@ from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: For so many `TargetSearch.steps`, the search for spare nodes chooses all targets again for each set of nodes.
+#: Work budget, in `TargetSearch.steps`, for the thorough search, which chooses all targets anew for each set of nodes.
 THOROUGH_STEPS = 3_000
-#: With more nodes that might go, these steps would not reach the last ones, where they make a difference.
+#: With more candidate nodes, the thorough search is skipped: its budget would end before the last nodes, where it
+#: helps.
 THOROUGH_NODES = 30
 _CONTROL_PLANE = to_label_key("node-role.kubernetes.io/control-plane")
 
 
 def plan_emptying(context: VettingContext, host: Host, scope: PlanScope) -> VettedPlan:
-    """Return the moves of all tasks that can leave the nodes `scope.empty`, and what keeps the others."""
+    """Return a plan that moves all movable tasks off the nodes `scope.empty`, and says why the others stay."""
     snapshot, context = context.snapshot, scope.widen(context)
     checks = MoveChecks(context)
     view = create_view(context, host, checks.rules)
@@ -82,7 +83,7 @@ def plan_emptying(context: VettingContext, host: Host, scope: PlanScope) -> Vett
 
 
 def plan_spare(context: VettingContext, host: Host, scope: PlanScope) -> VettedPlan:
-    """Return which nodes could go together, and what keeps each other one. The plan has no moves."""
+    """Return a plan without moves that lists which nodes could be removed together, and why the rest are needed."""
     snapshot, context = context.snapshot, scope.widen(context)
     checks = MoveChecks(context)
     view = create_view(context, host, checks.rules)
@@ -113,11 +114,12 @@ def plan_spare(context: VettingContext, host: Host, scope: PlanScope) -> VettedP
 
 
 class _SpareSearch:
-    """Searches a large set of nodes whose tasks fit on the others.
+    """Searches a large set of nodes whose tasks fit on the remaining nodes.
 
-    It adds one node after the other. Until `THOROUGH_STEPS`, it checks each set as `plan_emptying` would, and at the
-    end tries all larger sets. The search by moves and swaps may then find a larger one. For the remaining nodes,
-    earlier moves keep their targets, so each task costs about one step.
+    1. Within `THOROUGH_STEPS`, it adds one node at a time, checks each set as `plan_emptying` would, and then tries all
+       larger sets.
+    2. A local search by moves and swaps may find a larger set.
+    3. It tries the remaining nodes one by one. Earlier moves keep their targets, so each task costs about one step.
     """
 
     def __init__(
@@ -130,16 +132,16 @@ class _SpareSearch:
         self._view, self._targets, self._wanted = view, targets, wanted
         self._places = {node: place for place, node in enumerate(view.nodes.ids)}
         self._order = self._sort(candidates)
-        #: Whether `run` has left out some of the larger sets.
+        #: Whether the search has skipped some larger sets of nodes, so that the result may not be the best.
         self.is_cut_short = True
 
     def run(self) -> dict[api.NodeId, Move]:
-        """Return {candidate that has to stay: a move that would have no target}."""
+        """Run the search, and return {candidate node that cannot be emptied: a move that would have no target}."""
         found = self._search_thoroughly() if len(self._order) <= THOROUGH_NODES else ((), TargetChoice(self._view))
         spare, choice = self._search_by_swaps(len(found[0])) or found
         self._targets.hints = {}
         view, emptied = choice.view, _to_mask(self._view, spare)
-        # The nodes that are least likely to go are filled first.
+        # Prefer as targets the nodes that are least likely to be emptied.
         ranks = np.zeros(len(emptied), np.int64)
         ranks[[self._places[node] for node in self._order]] = np.arange(len(self._order), 0, -1)
         hosted = {node: list(moves) for node, moves in self._wanted.items()}
@@ -164,7 +166,10 @@ class _SpareSearch:
         return obstacles
 
     def _sort(self, candidates: Sequence[api.Node]) -> list[api.NodeId]:
-        """Return paused nodes first, then small and empty ones. The last node of each zone comes at the end."""
+        """Return the candidates in the order to try them: paused nodes first, then by size, then by load.
+
+        The last open node of each zone comes at the very end.
+        """
         nodes, places = self._view.nodes, self._places
         sizes = self._targets.to_size(nodes.cpu_total, nodes.memory_total)
         loads = sizes - self._targets.to_size(nodes.cpu_free, nodes.memory_free)
@@ -178,7 +183,7 @@ class _SpareSearch:
         return sorted(order, key=set(last.values()).__contains__)
 
     def _search_by_swaps(self, known: int) -> tuple[Sequence[api.NodeId], TargetChoice] | None:
-        """Return more than `known` spare nodes with their moves; None if there are none that pass all rules."""
+        """Return more than `known` spare nodes and their moves, by local search; None if it finds no such valid set."""
         moves, places = [move for node in self._order for move in self._wanted[node]], self._places
         emptied, self._targets.hints = propose_targets(
             self._view, moves, _to_mask(self._view, ()), [places[node] for node in self._order]
@@ -216,7 +221,10 @@ class _SpareSearch:
 
 
 def find_guests(snapshot: Snapshot, node: api.Node) -> Iterator[api.Task]:
-    """Yield the tasks that keep the node in use. A node that is down never reports the end of a stopped task."""
+    """Yield the tasks that keep the node in use: all that occupy it, except node-bound tasks such as global ones.
+
+    Stopping tasks on a DOWN node are left out, since that node never reports their end.
+    """
     for task in filter(occupies_node, snapshot.tasks_on(node.id)):
         service = snapshot.service(task.service_id)
         if (is_active(task) or node.status.state != api.NodeState.DOWN) and not (service and is_node_bound(service)):
@@ -229,16 +237,16 @@ def is_open(node: api.Node) -> bool:
 
 
 def format_pause(snapshot: Snapshot, node: api.Node) -> str:
-    """Return the quoted command that keeps new tasks away from the node."""
+    """Return the quoted shell command that pauses or cordons the node, for this kind of cluster."""
     if is_kubernetes(snapshot.cluster()):
         return f"'kubectl cordon {api.node_name(node)}'"
-    # Of the other two movers, only Docker's stores promises.
+    # Docker's mover stores promises, and swarmlab's own orchestrator does not.
     program = "docker" if snapshot.get(api.Extension, PROMISE_EXTENSION.id) is not None else "swarmlab"
     return f"'{program} node update --availability pause {api.node_name(node)}'"
 
 
 def write_paused_note(snapshot: Snapshot) -> Iterator[str]:
-    """Yield a note if paused or cordoned nodes are in use. A plan for balance leaves their tasks alone."""
+    """Yield a hint at `--empty` if paused or cordoned nodes still have tasks, which balancing plans never move."""
     paused = (node for node in snapshot.nodes() if shown_availability(node) == api.Availability.PAUSE)
     if names := sorted(api.node_name(node) for node in paused if any(find_guests(snapshot, node))):
         yield f"--empty NODE moves the tasks of a node that takes no new ones: {format_names(names)}"
@@ -269,7 +277,7 @@ def _find_duty(node: api.Node) -> str:
 
 
 def _to_moves(node: api.Node, tasks: Iterable[api.Task], checks: MoveChecks) -> list[Move]:
-    """Return a move without a target for each task. It has `why` if the task must stay."""
+    """Return a move without a target for each task. The move's `why` is set if the task cannot leave the node."""
     reason = f"empties {api.node_name(node)}"
     ordered = sorted(tasks, key=lambda task: (task.service_annotations.name, task.slot, task.id))
     moves = (checks.with_task(Move(task.id, api.NodeId(""), reason)) for task in ordered)

@@ -1,4 +1,4 @@
-"""Finds the moves that fail after their monitor: their slot loses a task on the target before the cool-down ends."""
+"""Finds late failures of moves: the moved replica ends after the monitor period, but before the cool-down is over."""
 
 from collections.abc import Iterator
 
@@ -16,7 +16,7 @@ _FAILURES = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTE
 
 
 def has_ended_by_itself(task: api.Task) -> bool:
-    """Return whether the task has ended by itself. One that is stopped ends as SHUTDOWN."""
+    """Return whether the task exited or was rejected, and was not stopped, removed, or lost with its node or Engine."""
     has_lost_power = task.status.err.startswith((api.ENDED_WITH_ENGINE, api.ENDED_WITH_NODE))
     return task.status.state in _FAILURES and task.desired_state < api.TaskState.REMOVE and not has_lost_power
 
@@ -27,14 +27,14 @@ def has_succeeded(service: api.Service, task: api.Task) -> bool:
 
 
 def find_finished_jobs(view: Snapshot, service_id: api.ServiceId) -> dict[int, api.Task]:
-    """Return {slot: its task that has succeeded}, where none has been started since. No return may start these."""
+    """Return {slot: task} for the slots whose last started task completed as a job. These must not be restarted."""
     service, tasks = view.service(service_id), sorted(view.tasks_of(service_id), key=age_key)
     last = {task.slot: task for task in tasks if task.status.state > api.TaskState.READY}
     return {slot: task for slot, task in last.items() if service is not None and has_succeeded(service, task)}
 
 
 def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]:
-    """Return the moves of the task's service to its node that are in their cool-down, if its end fails one of them."""
+    """If this task's end fails a recent move, return its service's moves to that node in their cool-down; else []."""
     service = context.snapshot.service(task.service_id)
     if not has_ended_by_itself(task) or service is None or is_being_updated(service):
         return []
@@ -42,7 +42,7 @@ def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]
         return []
     since = context.now - context.state.settings.cooldown
     made = [each for each in context.state.made if each.service == task.service_id]
-    # A killed process has not stored which slot Docker has chosen.
+    # If swarmlab was killed during the move, the record lacks the slot that Docker chose. Take the task's slot.
     if load_promise(context.snapshot, task.service_id).edits_placement:
         unreported = find_move_of(context.snapshot, task)
         made = [replace(each, slot=task.slot) if each == unreported else each for each in made]
@@ -50,13 +50,16 @@ def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]
     last = {each.slot: each for each in made if each.slot not in finished}
     recent = (each for each in last.values() if each.at > since and not each.undone and not each.is_superseded)
     held = [each for each in recent if each.target == task.node_id and not has_new_spec(each, context.snapshot)]
-    # A node that returns may report the end of the slot's earlier task only after the move has begun.
+    # Ignore tasks from before the move: a node that returns may report their end late.
     since_move = (each for each in held if each.new_task == task.id or created_at(task) >= each.at)
     return held if any(each.slot == task.slot for each in since_move) else []
 
 
 def has_new_spec(move: MoveRecord, view: Snapshot) -> bool:
-    """Return whether the tasks of a Docker Swarm show a deployment since the move. A killed process misses it."""
+    """Return whether a Docker Swarm service has a newer container spec than the moved task had.
+
+    This detects a deployment that happened while swarmlab was not running.
+    """
     moved = view.task(move.new_task) or view.task(move.task)
     if moved is None or not load_promise(view, move.service).edits_placement:
         return False
@@ -66,7 +69,7 @@ def has_new_spec(move: MoveRecord, view: Snapshot) -> bool:
 
 
 def find_lost_replicas(context: VettingContext) -> Iterator[api.Task]:
-    """Yield the tasks that may have failed a move, if their replica has not recovered."""
+    """Yield the tasks that ended by themselves on the target of a recent move, and whose slot has no healthy task."""
     view, since = context.snapshot, context.now - context.state.settings.cooldown
     #: {service: {target: the time of the first move there}}
     begun: dict[api.ServiceId, dict[api.NodeId, api.Instant]] = {}
@@ -80,7 +83,10 @@ def find_lost_replicas(context: VettingContext) -> Iterator[api.Task]:
 
 
 def find_unblocked_replicas(ended: api.Task, context: VettingContext) -> Iterator[api.Task]:
-    """Yield the lost replicas that were given up beside this task. In a Docker Swarm, it was in their way."""
+    """Yield the failed, unreplaced tasks of other slots on the node and service of `ended`, in a Docker Swarm.
+
+    Their return to the source node was blocked while `ended` ran there.
+    """
     service, node, view = ended.service_id, ended.node_id, context.snapshot
     is_avoided = any((each.service, each.target) == (service, node) for each in context.state.failures)
     if is_avoided and load_promise(view, service).edits_placement:

@@ -1,4 +1,4 @@
-"""Manual plans: made on request, shown, and begun if they still hold."""
+"""Manual plans: made on request, shown to the operator, and begun only if the cluster still gives the same plan."""
 
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
@@ -37,14 +37,14 @@ from swarmlab.scheduling.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
 
-#: Shown plans that are kept, by check index.
+#: Maximum number of check indices (store versions) for which the shown plans are kept.
 MAX_SHOWN_PLANS = 32
-#: Differences that an error lists.
+#: Maximum number of differences that the error about a stale plan lists.
 NAMED = 5
 
 
 class _ShownPlan(NamedTuple):
-    """A plan that was shown."""
+    """A plan that was returned to an operator: its request, and its moves as (task, target)."""
 
     strategy: str
     scope: PlanScope
@@ -61,7 +61,7 @@ class ManualPlans(Struct, eq=False):
     host: Host
     #: The component whose state is read.
     rebalancer: Rebalancer
-    #: {check index: plans}, oldest first.
+    #: {check index, which is the store version: the plans shown at that version}, oldest first.
     shown: OrderedDict[int, list[_ShownPlan]] = field(default_factory=OrderedDict)
 
     def plan(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> api.RebalancePlan:
@@ -98,7 +98,7 @@ class ManualPlans(Struct, eq=False):
         return to_api_plan(plan._replace(notes=notes))
 
     def validate_order(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> VettedPlan:
-        """Return the plan of an order if it may begin now.
+        """Make the ordered plan again, and return it if it may begin now and equals the plan that was shown.
 
         Raises:
             OutOfSequence: The cluster now leads to another plan. The message lists the differences.
@@ -181,7 +181,7 @@ class ManualPlans(Struct, eq=False):
         )
 
     def _find_unknown_images(self, now: api.Instant) -> tuple[api.ServiceId, ...]:
-        """Return the services that plans leave alone only because of their images."""
+        """Return the services that cannot move only because their image cannot be inspected for volumes."""
         term = self.rebalancer.term
         context = term.vetting_context(Trigger("drift" if term.is_automatic else "manual"), now)
         view, rules = context.snapshot, SlotRules(context)
@@ -194,7 +194,7 @@ class ManualPlans(Struct, eq=False):
         return tuple(service.id for service in view.services() if is_held(to_service_view(service)))
 
     def _find_gains(self, view: Snapshot, now: api.Instant, plan: VettedPlan) -> Iterator[str]:
-        """Yield what the plan would reach if single replicas could move, too."""
+        """Yield a note on how far the imbalance would fall if single-replica services were allowed to move, too."""
         if plan.strategy == QUICK_STRATEGY and any(str(ONLY_REPLICA) in each.reason for each in plan.kept):
             wider = self._make_plan(
                 view, now, plan.strategy, plan.scope._replace(allow=(*plan.scope.allow, ONE_REPLICA))
@@ -204,12 +204,12 @@ class ManualPlans(Struct, eq=False):
                 yield f"with --allow {ONE_REPLICA}, {moves} would lower the imbalance to {wider.after:.3g}"
 
     def _find_usage_gains(self, view: Snapshot, now: api.Instant, plan: VettedPlan) -> Iterator[str]:
-        """Yield a note if `usage=auto` omits moves that it would make in a simulation with the same samples."""
+        """Yield a note if `usage=on` would plan more moves. `usage=auto` reads usage only in simulations."""
         host, scope = self.host, plan.scope
         has_samples = host.hooks.usages or (host.usage_history and host.usage_history.source == "workers")
         if plan.strategy != QUICK_STRATEGY or scope.repair or scope.room_for or not has_samples:
             return
-        # A user's own strategy or plugin may have the same name.
+        # A user's strategy or plugin may have the built-in's name, but lack this method.
         measuring = getattr(self._find_proposers(plan.strategy)[0].source, "with_live_usage", lambda: None)()
         if measuring is None or sum(map(is_live, view.tasks())) > MAX_TASKS:
             return
@@ -241,7 +241,7 @@ class ManualPlans(Struct, eq=False):
             if plan.strategy == join_names(self.host.registry.proposers):
                 self.rebalancer.automatic.faults = plan.faults
         for fault in plan.faults:
-            # A fault for one service does not hold up the moves of others.
+            # A plugin error for one service is not raised if the plan has moves, or is limited to some services.
             if fault.hook not in GROUP_HOOKS or not (plan.moves or scope.services):
                 raise fault
         for breaker in self.host.caller.breakers:
@@ -255,7 +255,7 @@ class ManualPlans(Struct, eq=False):
     def _find_proposers(self, name: str) -> Sequence[MoveProposer]:
         registry = self.host.registry
         try:
-            # A saved plan has the names of all its proposers.
+            # A saved plan has the joined names of all configured proposers, such as "a+b". "" selects those proposers.
             return registry.find_proposers("" if name == join_names(registry.proposers) else name)
         except api.UnknownPlugin as error:
             raise api.NotFound(str(error)) from error
@@ -309,7 +309,7 @@ def to_api_plan(plan: VettedPlan) -> api.RebalancePlan:
 
 
 def _write_update_note(view: Snapshot, plan: VettedPlan) -> Iterator[str]:
-    """Yield how to take the ways out of the plan in a Docker Swarm without a restart."""
+    """Yield a warning if following the plan's advice with `docker service update` would restart a service's tasks."""
     reasons = [(each.service, each.reason) for each in plan.kept] + [(each.service, each.why) for each in plan.refused]
     advice = " ".join(f"{api.name_of(service)} {why}" for key, why in reasons if (service := view.service(key)))
     services = (each for each in view.services() if load_promise(view, each.id).edits_placement)
@@ -363,7 +363,7 @@ def _node(node_id: api.NodeId, view: Snapshot) -> str:
 
 
 def _all_records(records: Iterable[PlanRecord], executions: dict[int, PlanExecution]) -> Sequence[PlanRecord]:
-    """Return the records of all plans, also of those that are not saved yet."""
+    """Return the records of all plans by number, including plans that are not saved yet."""
     known = {record.number: record for record in records}
     return [known[number] if number in known else executions[number].record for number in sorted({*known, *executions})]
 

@@ -1,4 +1,4 @@
-"""The notes of a plan: what its moves cost, and what nobody can promise for them."""
+"""Writes the notes of a plan: warnings about the downtime and risks of its moves."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -14,14 +14,14 @@ from swarmlab.scheduling.rebalancer.guards.rules import SlotRules, find_image, h
 from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to_task_view
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: A note names at most so many services.
+#: Maximum number of names that one note lists.
 MAX_NAMES = 20
 #: Pieces of an `api.RebalanceNote`.
 NoteParts = tuple[api.NotePart | str, ...]
 
 
 def write_notes(moves: Sequence[Move], view: Snapshot, rules: SlotRules, now: api.Instant) -> tuple[str, ...]:
-    """Return each note once, followed by the services that it is about."""
+    """Return each distinct warning about the moves once, as "warning: names of the affected services"."""
     names: dict[str, dict[str, None]] = {}
     for move in {(move.service, move.releases): move for move in moves}.values():
         service, task = view.service(move.service), view.task(move.task)
@@ -51,7 +51,7 @@ def write_usage_note(view: SchedulerView) -> Iterator[str]:
 
 
 def write_limit_notes(proposers: Sequence[MoveProposer], answers: Sequence[Moves]) -> Iterator[str]:
-    """Yield a note for each proposer that has omitted its search, or cut it short."""
+    """Yield a note for each proposer that has skipped its search or stopped it early, and so may have missed moves."""
     for proposer, answer in zip(proposers, answers, strict=True):
         if answer.proof is not None and answer.proof.goal == NOT_SEARCHED:
             yield f"{proposer.name} may have missed moves: {answer.proof.why}"
@@ -60,7 +60,7 @@ def write_limit_notes(proposers: Sequence[MoveProposer], answers: Sequence[Moves
 def explain_failure(
     host: Host, proposers: Sequence[MoveProposer], faults: Iterable[api.PluginError]
 ) -> api.RebalanceNote | None:
-    """Return a note if a proposer has one of these faults, or is suspended after earlier ones."""
+    """Return a "planning has failed" note if a proposer has one of the `faults`, or its circuit breaker is open."""
     errors = {(each.plugin, each.hook): each.error for each in host.caller.breakers if each.state == "open"}
     errors |= {(fault.plugin, fault.hook): str(fault) for fault in faults}
     for proposer in proposers:
@@ -70,7 +70,7 @@ def explain_failure(
 
 
 def to_set_flags(*settings: str) -> api.NotePart:
-    """Return the flags that set these parameters of a simulation."""
+    """Return a note part with the `--set` flags for these "key=value" settings of a simulation."""
     return api.NotePart(api.NotePart("", settings=settings).format("--set"), settings=settings)
 
 
@@ -80,7 +80,7 @@ def join_parts(clauses: Iterable[NoteParts]) -> NoteParts:
 
 
 def format_names(names: Sequence[str], most: int = MAX_NAMES) -> str:
-    """Return the first names, and the number of the others."""
+    """Return the first `most` names and a count of the rest, such as "a, b and 3 more"."""
     more = len(names) - most
     return ", ".join(names[:most]) + (f" and {more} more" if more > 0 else "")
 

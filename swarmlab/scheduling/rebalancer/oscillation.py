@@ -3,15 +3,17 @@
 **The problem.** A task that returns to its old node proves nothing: the cluster may have changed. Nor does an imbalance
 that stays the same, since many good moves may be needed to lower it.
 
-**The idea.** Only the moves of one *chain* are compared: the plans between which nothing but their moves has changed.
-Plans that improve any measure of the placement never lead to the same placement twice. There are three signs:
+**The idea.** Only the plans of one *chain* are compared: consecutive plans between which nothing but their own moves
+has changed the cluster. Plans that improve any measure of the placement never reach the same placement twice. There are
+three signs of oscillation:
 
-1. A plan would take back the whole plan that has just ended.
-2. `halt-after` plans lead to a placement that the chain has had.
-3. One slot moves again as soon as the guards allow it, `halt-after` times in a row. A busy cluster has no long chains.
-   There, `BUSY_FACTOR` times as many such moves are the sign.
+1. A plan would undo the whole plan that has just ended.
+2. `halt-after` plans lead to a placement that the chain has already had.
+3. One slot moves again as soon as `cooldown` and `no-return` allow it, `halt-after` times in a row. A busy cluster has
+   no long chains. There, the sign is `BUSY_FACTOR` times as many such moves.
 
-Plans that depend on the time or on measured usage may restore a placement for a reason. Only 3 applies to them.
+Plans that depend on the time or on measured usage may have a good reason to restore a placement. Only sign 3 applies to
+them.
 """
 
 from collections import Counter, deque
@@ -25,41 +27,43 @@ from swarmlab.scheduling.rebalancer.guards.rules import VettingContext
 from swarmlab.scheduling.rebalancer.plan_execution import BEGUN, MOVED, PlanExecution
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 
-#: A move within this time after the end of a guard has only waited for that guard.
+#: A move within this time after the end of `cooldown` or `no-return` counts as made at the first opportunity.
 AT_ONCE = api.MINUTE
 BUSY_FACTOR = 4
-#: Placements of a chain that are kept. Sign 3 finds longer circles.
+#: Maximum number of a chain's placements that are kept for comparison. Sign 3 finds longer cycles.
 MAX_PLACEMENTS = 32
 
-#: {(service, node): tasks}
+#: {(service, node): number of tasks}
 _Counts = Counter[tuple[api.ServiceId, api.NodeId]]
 
 
 class OscillationDetector:
-    """Follows the chain of automatic plans. Lives for one leader term."""
+    """Detects consecutive automatic plans that move tasks back and forth. Lives for one leader term."""
 
     def __init__(self) -> None:
-        #: {slot: its moves in a row that have only waited for a guard}; one within a chain counts `BUSY_FACTOR` times.
+        #: {(service, slot): its consecutive moves at the first opportunity}. A repeated move within one chain adds
+        #: `BUSY_FACTOR`, and any other adds 1.
         self._restless: Counter[tuple[api.ServiceId, int]] = Counter()
-        #: Whether the last check has found a plan that reverses the one before, which no setting allows.
+        #: Whether the last checked plan would undo the whole plan before it. That halts regardless of `halt-after`.
         self.is_reversal = False
         self.end_chain()
 
     def end_chain(self) -> None:
-        """Compare no later plan with an earlier one. The count of sign 3 goes on."""
-        #: What moves do not change, and the placement after the last plan; None before the first move.
+        """Forget the earlier plans, so that no later plan is compared with them. Only the per-slot counts stay."""
+        #: The cluster if only the chain's moves change it: (nodes and service sizes, placement). None before the first
+        #: move.
         self._expected: tuple[object, _Counts] | None = None
-        #: All moves of the chain as a change of its first placement, after each plan.
+        #: After each plan of the chain, the net change of the task counts since the chain began.
         self._changes = deque([_Counts()], MAX_PLACEMENTS)
         self._repeats = 0
         #: The slots that the chain has moved.
         self._moved: set[tuple[api.ServiceId, int]] = set()
-        #: Whether the last plan had moves, and none was refused.
+        #: Whether the last plan had moves, and none of them was refused.
         self._was_whole = False
         self._is_timed = False
 
     def check(self, plan: VettedPlan, context: VettingContext, *, is_timed: bool) -> str:
-        """Return why to halt instead of beginning the plan, or an empty text.
+        """Return why the plan oscillates, so that the rebalancer must halt; an empty string if it may begin.
 
         `is_timed`: the plan depends on the time or on measured usage.
         """
@@ -78,7 +82,7 @@ class OscillationDetector:
         return sign and f"oscillation: {plan.strategy} {sign}"
 
     def on_plan_ended(self, execution: PlanExecution) -> None:
-        """Add the moves as they were made. A plan that did not succeed, or that others requested, ends the chain."""
+        """Add an ended plan's moves to the chain. A manual, make-room or incomplete plan ends the chain instead."""
         is_own = execution.record.trigger not in ("manual", "room")
         if (
             self._expected is None
@@ -118,7 +122,7 @@ class OscillationDetector:
 
 
 def _has_only_waited(move: Move, context: VettingContext) -> bool:
-    """Return whether a guard has kept the slot from this move until just now."""
+    """Return whether `cooldown`, `min-age` or `no-return` blocked this move until at most `AT_ONCE` ago."""
     settings = context.state.settings
     rest = max(settings.cooldown, settings.min_age)
     return any(
@@ -129,7 +133,7 @@ def _has_only_waited(move: Move, context: VettingContext) -> bool:
 
 
 def _read_cluster(view: Snapshot) -> tuple[object, _Counts]:
-    """Return the open nodes with the sizes of the services, and the placement."""
+    """Return ((schedulable nodes, resources of each service), live task counts by service and node)."""
     nodes = {node.id for node in view.nodes() if api.node_takes_tasks(node)}
     sizes = {service.id: service.spec.task.resources for service in view.services()}
     return (nodes, sizes), Counter((task.service_id, task.node_id) for task in view.tasks() if is_live(task))

@@ -1,4 +1,4 @@
-"""Keeps the records of ended moves true: a move may still fail, lose its effect, or be allowed again."""
+"""Keeps the records of finished moves up to date: a move may still fail, be undone, or be allowed again."""
 
 from collections.abc import Iterator, Sequence
 from functools import partial
@@ -19,13 +19,13 @@ from swarmlab.scheduling.rebalancer.state import RebalancerState
 
 
 class PastMoves:
-    """Updates `made`, `failures` and `turns_end` of the stored state, and has lost replicas brought back."""
+    """Updates the stored past moves and failures as the cluster changes, and requests the return of lost replicas."""
 
     def __init__(self, term: RebalancerTerm) -> None:
         self._term = term
 
     def catch_up(self, now: api.Instant) -> Iterator[Effect]:
-        """Handle the deployments and failures of the time in which no rebalancer ran."""
+        """Handle the deployments, node losses and task failures that happened while no rebalancer ran."""
         for move in self._term.state.made:
             if not move.is_superseded and has_new_spec(move, self._term.view):
                 self._term.save(partial(RebalancerState.with_new_spec, service=move.service))
@@ -54,14 +54,14 @@ class PastMoves:
             yield from self._check_held_moves(task, now)
 
     def _check_held_moves(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
-        """Fail the earlier move whose slot has lost this task on the target, if its cool-down is not over."""
+        """If this task's end shows that a recent move has failed, report the late failure to the executor."""
         if not self._term.executor.is_part(task):
             context = self._term.context(now)
             if held := find_held_moves(task, context):
                 yield from self._term.executor.on_late_failure(task, held, context)
 
     def _note_turn(self, change: api.Change, node: api.Node, now: api.Instant) -> None:
-        """Store that a node has gone or returned, if moves of single replicas may have to wait for that."""
+        """Store that a node has left or returned, to detect a rolling restart. Only if single replicas may move."""
         old, term = change.old, self._term
         if change.kind != api.ChangeKind.UPDATED or not isinstance(old, api.Node) or not term.is_automatic:
             return
@@ -70,7 +70,7 @@ class PastMoves:
             term.save(partial(RebalancerState.with_turn, node=node.id, now=now, returns=is_there))
 
     def _note_missed_turn(self, now: api.Instant) -> None:
-        """Store that a node has gone since the last return. The previous rebalancer may have gone with it."""
+        """Store recent node losses that no rebalancer saw, since the earlier leader may have been on that node."""
         state = self._term.state
         for node in self._term.view.nodes() if state.returned and self._term.is_automatic else ():
             at = min(now, node.meta.updated_at or now)
@@ -79,7 +79,7 @@ class PastMoves:
                 self._term.save(partial(RebalancerState.with_turn, node=node.id, now=at, returns=False))
 
     def _undo_moves(self, change: api.Change, node: api.Node) -> None:
-        """Drop the effect of earlier moves to and from a node that has lost its tasks: their slots may move again."""
+        """If the node has just lost its tasks, lift the cool-down and `no-return` of moves to and from it."""
         before, present = (node, None) if change.kind == api.ChangeKind.REMOVED else (change.old, node)
         if api.hosts_tasks(present) or not isinstance(before, api.Node) or not api.hosts_tasks(before):
             return

@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 from swarmlab import api
 
-#: The most holders. The state is written for each move, and a Lease of Kubernetes every few seconds.
+#: Maximum number of holders. It bounds the state, which is written for each move, and to a Kubernetes Lease every few
+#: seconds.
 MAX_HOLDERS = 100
 _NAME = r"[^\s\[\]]{1,128}"
 _MARK = re.compile(rf" ?\[holder ({_NAME})\]")
@@ -36,7 +37,10 @@ class Pauses(NamedTuple):
         return " ".join(filter(None, (_escape(self.reason), *held)))
 
     def with_holder(self, holder: str, reason: str) -> Pauses:
-        """Return the pauses with that of the holder. Raises `InvalidSpec`, or `Precondition` for too many."""
+        """Return the pauses plus one owned by `holder`.
+
+        Raises `InvalidSpec` for an invalid name, and `Precondition` above `MAX_HOLDERS`.
+        """
         if not (re.fullmatch(_NAME, holder) and holder.isprintable()):
             raise api.InvalidSpec(f"holder: {holder!r}, wanted: 1 to 128 characters without spaces or square brackets")
         held = {**self.held, holder: reason}
@@ -47,12 +51,12 @@ class Pauses(NamedTuple):
         return Pauses(self.reason, held)
 
     def without_holder(self, holder: str) -> Pauses:
-        """Return the pauses without that of the holder. Raises `Precondition` if it has none."""
+        """Return the pauses without the one that `holder` owns. Raises `Precondition` if it owns none."""
         if holder not in self.held:
             raise api.Precondition(f"{holder!r} holds no pause; holders: {', '.join(self.held) or 'none'}")
         return Pauses(self.reason, {name: reason for name, reason in self.held.items() if name != holder})
 
 
 def _escape(reason: str) -> str:
-    """Return the reason in a form that names no holder."""
+    """Return the reason with "[holder " escaped, so that `Pauses.parse` does not read a holder from it."""
     return reason.replace("[holder ", "[holder: ")

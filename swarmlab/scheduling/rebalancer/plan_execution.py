@@ -11,7 +11,7 @@ from swarmlab.plugin import Move, Trigger
 from swarmlab.scheduling.rebalancer.state import PlanRecord
 from swarmlab.scheduling.rebalancer.vetted_plan import PlanScope, VettedPlan
 
-#: Outcomes of moves; see `Move.outcome`.
+#: Values of `Move.outcome`. "left" means skipped: the move never began.
 MOVED, FAILED, LEFT, WAITS, BEGUN = "moved", "failed", "left", "waits", "begun"
 #: States of a plan. "done": all moves succeeded; "stopped": some failed, never began, or disturbed another task;
 #: "dropped": the leader changed.
@@ -20,23 +20,26 @@ SERVICE_FAILED = api.Reason("other", "an earlier move of its service failed")
 
 
 class PlanExecution(Struct, kw_only=True):
-    """A plan under way. Only the leader has it. A move is known by its place in the plan, since its task may change."""
+    """The progress of a running plan, in the leader's memory only.
 
-    #: The part that is saved in the store.
+    A move is identified by its *place*, its index in `moves`, since the mover may choose another task for it.
+    """
+
+    #: The summary of the plan that is saved in the store.
     record: PlanRecord
     scope: PlanScope
     moves: list[Move]
-    #: {place of a move that has begun: its new task}
+    #: {index of a move that has begun: its new task}
     new_tasks: dict[int, api.TaskId] = field(default_factory=dict)
-    #: The live tasks that the plan is based on, of the services whose mover picks the task.
+    #: The tasks that were live when the plan began. Only for moved services whose mover picks the task.
     planned_tasks: set[api.TaskId] = field(default_factory=set)
     #: Whether a move has failed in a way that would happen again.
     has_lasting_failure: bool = False
-    #: The same, without the retries of earlier failures. These have a limit of their own.
+    #: Like `has_lasting_failure`, but not counting retries of earlier failed moves, which have their own limit.
     has_new_failure: bool = False
-    #: The first task that the mover's writes have disturbed, with the cause.
+    #: Message about the first task that the mover stopped by accident, and why; empty if there is none.
     disturbance: str = ""
-    #: See `PlanExecutor.set_aside`.
+    #: Whether the plan has dropped its waiting moves so that the next plan can begin; see `PlanExecutor.set_aside`.
     is_set_aside: bool = False
 
     @property
@@ -46,7 +49,7 @@ class PlanExecution(Struct, kw_only=True):
 
     @property
     def waiting(self) -> list[int]:
-        """Places of the moves that have not begun."""
+        """Indices of the moves that have not begun."""
         return [place for place, move in enumerate(self.moves) if move.outcome == WAITS]
 
     @property
@@ -64,7 +67,10 @@ class PlanExecution(Struct, kw_only=True):
         return move
 
     def set_begun(self, place: int, actual: Move, new: api.TaskId) -> None:
-        """Take the task, slot and target that a move really has. A later move of that task gets the planned one."""
+        """Record the new task of the move at index `place`, and the old task, slot and target that the mover chose.
+
+        If the mover took the task of a waiting move, that move gets the task that was planned here.
+        """
         planned = self.moves[place]
         self.new_tasks[place] = new
         self.moves[place] = replace(planned, task=actual.task, slot=actual.slot, to=actual.to)
@@ -73,7 +79,7 @@ class PlanExecution(Struct, kw_only=True):
                 self.moves[other] = replace(self.moves[other], task=planned.task, slot=planned.slot)
 
     def leave_waiting(self, why: api.Reason | str, service: api.ServiceId | None = None) -> Iterator[Move]:
-        """Set the waiting moves to "left", and yield them: those of one service, or all."""
+        """Mark the waiting moves of `service` (None: of all services) as skipped ("left"), and yield them."""
         for place in self.waiting:
             if service in (None, self.moves[place].service):
                 yield self.set_outcome(place, LEFT, why)
@@ -121,7 +127,7 @@ def to_plan_record(plan: VettedPlan, trigger: Trigger, number: int) -> Record:
 
 
 def to_trial_records(plan: VettedPlan) -> Iterator[Effect]:
-    """Yield a record of each move that a trial does not make."""
+    """Yield a `rebalance-trial` record for each move of a dry-run plan."""
     for move in plan.moves:
         fields = {"task": move.task, "service": move.service, "slot": move.slot, "from": move.source, "to": move.to}
         yield Record("rebalance-trial", {**fields, "order": move.order, "reason": move.reason})

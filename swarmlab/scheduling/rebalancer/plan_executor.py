@@ -1,12 +1,12 @@
-"""Carries out plans: saves the moves that may begin, requests them from the mover, and follows them to their end.
+"""Carries out plans: saves the moves that may begin, requests them from the mover, and tracks them to their end.
 
 A move passes three stages. It is *requested* until the mover reports its new task, and has *begun* until the mover
-reports that this task runs. Then it is *monitored* for the `monitor` of its service: if the new task ends in that time,
-the move has failed. After that, it no longer holds up its plan. It still fails if its slot loses a task on the target
-before the cool-down ends.
+reports that this task runs. Then it is *monitored* for the `monitor` time of its service: if the new task ends in that
+time, the move has failed. After that, the move no longer blocks its plan. It still fails if its slot loses a task on
+the target before the cool-down ends.
 
-An automatic plan that only waits for a `delay` or `monitor` is *set aside* if other moves may be possible. Its waiting
-moves are left to later plans, and it ends with its last monitor.
+An automatic plan that only waits for a `delay` or `monitor` is *set aside* if other moves may be possible: the next
+plan may begin. The waiting moves of the old plan are skipped ("left"), and it ends with its last monitor.
 """
 
 from collections import Counter, deque
@@ -55,13 +55,13 @@ from swarmlab.scheduling.rebalancer.plan_timing import RebalancerTimer
 from swarmlab.scheduling.rebalancer.state import MoveBudget, MoveRecord, PlanRecord, RebalancerState, StateWriter
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 
-#: The mover begins or queues a requested move within this time, or the move has failed.
+#: A requested move fails unless the mover begins or queues it within this time.
 ANSWER_TIMEOUT = api.Duration(5 * api.SECOND)
-#: After a failed move, its service has this time to run again before another one is taken down.
+#: If a failed move leaves a service without a running task, no other service is taken down for up to this long.
 RECOVERY_TIME = api.Duration(2 * api.MINUTE)
-#: Ended plans of this term whose moves are kept.
+#: Maximum number of ended plans whose per-move results stay in memory.
 MAX_EXECUTIONS = 10
-#: Reasons why moves that wait are left.
+#: Reasons for skipping a move that has not begun.
 TOO_FEW_RUNNING = api.Reason(
     "other", "it would have to stop first, but too few other replicas of its service are running"
 )
@@ -73,13 +73,13 @@ class _OpenMove(Struct):
     """A move that was requested and has no result yet."""
 
     move: Move
-    #: Its plan, and its place there; None: an earlier leader has begun it.
+    #: The move's plan, and its index in that plan. The plan is None if an earlier leader began the move.
     execution: PlanExecution | None = None
     place: int = 0
-    #: Empty before it has begun.
+    #: The new task; empty until the move has begun.
     new: api.TaskId = api.TaskId("")
     is_queued: bool = False
-    #: The end of its monitor; None before the new task runs.
+    #: When the monitor period ends; None until the new task runs.
     monitored_until: api.Instant | None = None
 
 
@@ -102,12 +102,13 @@ class PlanExecutor:
         self.aside: list[PlanExecution] = []
         #: Ended plans of this term, oldest first.
         self.executions: deque[PlanExecution] = deque(maxlen=MAX_EXECUTIONS)
-        #: {task of the request: its move}, of the moves that the mover has not ended; and the monitored ones.
+        #: `_at_mover`: {requested task: its move}, until the mover reports the end. `_monitored`: the moves whose new
+        #: task runs and is in its monitor period.
         self._at_mover: dict[api.TaskId, _OpenMove] = {}
         self._monitored: list[_OpenMove] = []
-        #: The old and new tasks of all these.
+        #: The old and new tasks of all open moves that have begun.
         self._tasks: set[api.TaskId] = set()
-        #: Moves to request from the mover once they are saved.
+        #: Moves that are saved in the store, and still have to be requested from the mover.
         self._saved_moves: list[Move] = []
         self._pace_timer: api.Instant | None = None
         #: Number of the last plan that began in this term; 0 before the first.
@@ -119,7 +120,10 @@ class PlanExecutor:
         return self.execution is not None or bool(self._at_mover or self._monitored)
 
     def can_begin(self, now: api.Instant) -> bool:
-        """Return whether a new plan may begin: nothing is under way but monitors that no plan waits for."""
+        """Return whether a new plan may begin: no plan is current, and the mover has no open move.
+
+        A monitored move of an earlier leader blocks, too, if its monitor ends within `LONG_WAIT`.
+        """
         is_short = any(
             not each.execution and (each.monitored_until or 0) <= now + LONG_WAIT for each in self._monitored
         )
@@ -134,9 +138,9 @@ class PlanExecutor:
     # --- plans
 
     def abandon(self, state: RebalancerState) -> Iterator[Effect]:
-        """Mark the plans of an earlier leader as dropped that were under way.
+        """Mark the unfinished plans of an earlier leader as dropped.
 
-        The mover reports their moves that had begun. The others are lost.
+        The mover still reports the moves that had begun. The other moves are lost.
         """
         for last in (plan for plan in state.plans if plan.state == UNDER_WAY):
             dropped = replace(last, state=DROPPED, why="the leader changed")
@@ -148,7 +152,7 @@ class PlanExecutor:
         return max(state.next_plan_number, self.last_number + 1)
 
     def begin(self, plan: VettedPlan, context: VettingContext) -> Iterator[Effect]:
-        """Begin a plan. None may be under way."""
+        """Begin a plan, and start its first moves. No other plan may be under way."""
         assert self.execution is None, "a second plan before the end of the first"
         view, number = context.snapshot, self.next_number(context.state)
         self.last_number = number
@@ -176,7 +180,10 @@ class PlanExecutor:
             yield from self._close_if_ended()
 
     def set_aside(self, context: VettingContext, *, has_trigger: bool, needs_replan: bool) -> Iterator[Effect]:
-        """Set an automatic plan aside if it only waits, and may hold up other moves."""
+        """Let the next plan begin if the current automatic plan only waits for a `delay` or `monitor`.
+
+        The waiting moves are skipped. `has_trigger`, `needs_replan`: a new plan is due, with or without a trigger.
+        """
         execution = self.execution
         if execution is None or execution.record.trigger in MoveRules.ON_DEMAND or self._at_mover:
             return
@@ -185,7 +192,7 @@ class PlanExecutor:
             return
         is_long = (self._find_next_step(context) or 0) > context.now + LONG_WAIT
         services = {move.service for move in execution.moves}
-        # Without a move or another cause, the next plan would be the same one.
+        # If no move has begun and no new plan is due, the next plan would equal this one.
         may_hold_up = (
             has_trigger or needs_replan or (execution.new_tasks and (len(services) > 1 or not execution.waiting))
         )
@@ -196,7 +203,7 @@ class PlanExecutor:
             yield from self._close_if_ended()
 
     def halt(self, why: str) -> Iterator[Effect]:
-        """Halt the rebalancer because a move has disturbed a task. The plan under way does not count as done."""
+        """Halt the rebalancer because a move has stopped an unrelated task. The current plan ends as "stopped"."""
         self.state_writer.enqueue(lambda state: replace(state, halted=state.halted or why))
         if self.execution is not None:
             self.execution.disturbance = self.execution.disturbance or why
@@ -219,7 +226,7 @@ class PlanExecutor:
         record = execution.to_record()
         self.state_writer.enqueue(lambda state: state.with_plan(record))
         if record.trigger not in MoveRules.ON_DEMAND:
-            # One unreliable service does not halt the moves of others that succeed.
+            # The plan does not count toward a halt if it has moved a service without any failure.
             good, bad = ({move.service for move in execution.moves if move.outcome == each} for each in (MOVED, FAILED))
             has_failed = execution.has_new_failure and good <= bad
             self.state_writer.enqueue(lambda state: state.with_result(record, has_failed=has_failed))
@@ -227,7 +234,7 @@ class PlanExecutor:
     # --- which moves begin
 
     def _release(self, context: VettingContext) -> Iterator[Effect]:
-        """Start the moves that may begin now, and drop those that never can."""
+        """Start the waiting moves that may begin now, and skip those that can never begin."""
         execution, now = self.execution, context.now
         if execution is None or not execution.waiting:
             return
@@ -248,7 +255,7 @@ class PlanExecutor:
         elif not (self._at_mover or self._monitored or self._find_rests(context) or _find_recoveries(context)):
             budget = MoveBudget(context.state.made, context.state.settings, now)
             for place in execution.waiting:
-                # No other move is under way, so it would wait for ever.
+                # No other move is under way, so this move would wait forever.
                 move = execution.moves[place]
                 exceeded = budget.exceeded_budget(move.service, move.source, move.to)
                 yield from _to_results(execution, [execution.set_outcome(place, LEFT, exceeded or TOO_FEW_RUNNING)])
@@ -256,11 +263,11 @@ class PlanExecutor:
         yield from self._set_pace_timer(context)
 
     def _choose(self, execution: PlanExecution, context: VettingContext) -> Iterator[tuple[int, api.Reason | None]]:
-        """Yield the places of the waiting moves that may begin now, and with a reason of those that never can.
+        """Yield (index, None) for each waiting move that may begin now, and (index, reason) for each that never can.
 
-        The moves of the earlier rounds must have succeeded, or released their room. Five limits hold: the most moves
-        under way to one node, the budgets, the pace of the service, the replicas that it needs, and one service that is
-        down. Single replicas may be the members of one database.
+        The moves of earlier rounds must have succeeded, or freed their source's capacity. Five limits apply: concurrent
+        moves to one node, the budgets, the service's parallelism and delay, its `max-unavailable`, and at most one
+        service that is down at a time (several single-replica services may form one database).
         """
         view, state = context.snapshot, context.state
         checks, budget = MoveChecks(context), MoveBudget(state.made, state.settings, context.now)
@@ -271,7 +278,7 @@ class PlanExecutor:
         )
         is_one_down = any(takes_service_down(each.move, view) for each in (*under_way, *self._monitored))
         is_one_down = is_one_down or bool(_find_recoveries(context))
-        # The mover's report of a failure follows the commit that shows it.
+        # The store shows a failed new task before the mover reports the failure. Start no more moves of its service.
         failing = {each.move.service for each in under_way if (new := view.task(each.new)) and has_stopped(new)}
         moving = Counter(each.move.service for each in under_way)
         resting = Counter(record.service for record in self._find_rests(context))
@@ -282,7 +289,7 @@ class PlanExecutor:
         for place in execution.waiting:
             move = execution.moves[place]
             picks_task = load_promise(view, move.service).picks_task
-            # A mover that picks the task may take that of this move for the one under way.
+            # If the mover picks the task, the service's open move may take the very task that this move names.
             if move.service in failing or (picks_task and moving[move.service]):
                 continue
             why = TASKS_CHANGED if picks_task and _has_other_tasks(move, execution, view) else None
@@ -317,13 +324,13 @@ class PlanExecutor:
             yield place, None
 
     def _find_rests(self, context: VettingContext) -> list[MoveRecord]:
-        """Return the earlier moves, also of other plans, whose `delay` or `monitor` holds up a waiting one."""
+        """Return the past moves, of any plan, whose `delay` or `monitor` still holds up a waiting move's service."""
         execution = self.execution
         services = {execution.moves[place].service for place in execution.waiting} if execution is not None else set()
         return [each for each in context.state.made if each.rests_until > context.now and each.service in services]
 
     def _find_next_step(self, context: VettingContext) -> api.Instant | None:
-        """Return when the next monitor or delay ends."""
+        """Return when the next monitor, delay or recovery wait ends; None if there is none."""
         ends = [each.monitored_until or context.now for each in self._monitored]
         ends += (record.rests_until for record in self._find_rests(context))
         ends += _find_recoveries(context) if self.execution is not None else ()
@@ -336,7 +343,7 @@ class PlanExecutor:
             yield RebalancerTimer.PACE.set_at(at)
 
     def on_proposal_result(self, event: Proposed, context: VettingContext) -> Iterator[Effect]:
-        """Request the moves that were saved. After an error, propose again later."""
+        """Handle the result of a state write: request the saved moves from the mover, or retry the write later."""
         if not self.state_writer.proposals.awaits(event):
             return
         yield from self.state_writer.on_proposal_result(event, context.now)
@@ -353,13 +360,16 @@ class PlanExecutor:
     # --- reports of the mover
 
     def on_queued(self, tasks: Iterable[api.TaskId]) -> None:
-        """Wait for these moves until the mover ends them."""
+        """Mark the moves of these tasks as queued by the mover, which exempts them from `ANSWER_TIMEOUT`."""
         for task in tasks:
             if task in self._at_mover:
                 self._at_mover[task].is_queued = True
 
     def on_begun(self, event: MoveBegun) -> None:
-        """Take the task, slot and target that a move really has: for its result, the budgets and the cool-down."""
+        """Record a move's new task, and the task, slot and target that the mover actually chose.
+
+        The move's result, the budgets and the cool-down use the actual values.
+        """
         open_move = self._at_mover.setdefault(event.requested, _OpenMove(event.move))
         planned, actual = open_move.move, event.move
         open_move.move, open_move.new = replace(planned, task=actual.task, slot=actual.slot, to=actual.to), event.new
@@ -371,12 +381,12 @@ class PlanExecutor:
                 self.state_writer.enqueue(lambda state: state.with_last_move(planned.task, **changes))
 
     def on_unplanned(self, event: UnplannedMove, context: VettingContext) -> None:
-        """Store a move that no plan has requested."""
+        """Store a move that the mover made by accident, so that it counts for budgets and cool-downs."""
         record = replace(_to_record(event.move, context), new_task=event.new)
         self.state_writer.enqueue(lambda state: state.with_moves((record,), context.now))
 
     def on_ended(self, event: MoveEnded, context: VettingContext) -> Iterator[Effect]:
-        """Fail the move, or begin its monitor."""
+        """Handle the end of a move at the mover: skip or fail the move, or begin to monitor its new task."""
         open_move = self._at_mover.pop(event.requested, None)
         if open_move is None:
             return
@@ -409,7 +419,7 @@ class PlanExecutor:
     # --- results
 
     def _check_monitored(self, context: VettingContext) -> Iterator[Effect]:
-        """End the moves whose new task has failed, was stopped by others, or has run for the whole monitor."""
+        """End the monitored moves whose new task has failed, was stopped from outside, or has outlasted the monitor."""
         view = context.snapshot
         for open_move in list(self._monitored):
             new, service = view.task(open_move.new), view.service(open_move.move.service)
@@ -425,18 +435,21 @@ class PlanExecutor:
                 yield from self._finish(open_move, MOVED, "")
 
     def on_late_failure(self, task: api.Task, held: Sequence[MoveRecord], context: VettingContext) -> Iterator[Effect]:
-        """Fail the move whose slot has lost this task after the monitor. `held`: as `find_held_moves` returns them."""
+        """Fail a move whose new task ended after its monitor but within the cool-down, and request its return.
+
+        `held`: the moves of the task's service to that node that are still in their cool-down.
+        """
         text = "the new task ended within the cool-down of {}, so a replica was missing: {}"
         cooldown = format_duration(context.state.settings.cooldown)
         why = api.Reason("other", text, (cooldown, task.status.err or task.status.state.name))
-        # The replicas of the other moves may have had to wait for this task to end.
+        # Request a return for all these moves: their replicas may have been blocked until this task ended.
         for each in held:
             move = Move(each.task, each.target, each.reason, service=each.service, slot=each.slot, source=each.source)
             yield PostEvent(self._mover, ReturnRequested(move))
         yield from self._correct_result(task.id, task.service_id, task.node_id, why, context)
 
     def on_new_task_failed(self, event: NewTaskFailed, context: VettingContext) -> Iterator[Effect]:
-        """Fail the move of this task, during its monitor or later."""
+        """Fail the move whose new task the mover reports as failed, during the move's monitor period or later."""
         if monitored := next((each for each in self._monitored if each.new == event.new), None):
             self._monitored.remove(monitored)
             yield from self._fail(monitored, event.why, "target", context)
@@ -447,7 +460,7 @@ class PlanExecutor:
     def _correct_result(
         self, task: api.TaskId, service: api.ServiceId, target: api.NodeId, why: api.Reason, context: VettingContext
     ) -> Iterator[Effect]:
-        """Store the failure of a move that has counted as made, and correct its plan."""
+        """Store the late failure of a move that had counted as successful, and correct the result of its plan."""
         if all((each.service, each.target) != (service, target) for each in context.state.failures):
             failure = api.FailedMove(at=context.now, service=service, target=target, why=str(why))
             self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
@@ -462,7 +475,7 @@ class PlanExecutor:
     def _fail(
         self, open_move: _OpenMove, why: api.Reason | str, scope: FailureScope, context: VettingContext
     ) -> Iterator[Effect]:
-        """End a move that has failed. If it would fail again, store that, and have its replica brought back."""
+        """End a move as failed. If `scope` is set, block such moves and request the replica's return to its source."""
         move = open_move.move
         if scope:
             target = move.to if scope == "target" else api.NodeId("")
@@ -476,7 +489,7 @@ class PlanExecutor:
         yield from self._finish(open_move, FAILED, why)
 
     def _finish(self, open_move: _OpenMove, outcome: str, why: api.Reason | str) -> Iterator[Effect]:
-        """Set the result of a move. After a failure, the waiting moves of its service are left."""
+        """Set and log the result of a move. After a failure, skip the waiting moves of the same service."""
         self._tasks -= {open_move.move.task, open_move.new}
         if (execution := open_move.execution) is not None:
             yield _to_result(execution, execution.set_outcome(open_move.place, outcome, why))
@@ -485,7 +498,7 @@ class PlanExecutor:
 
 
 def _find_recoveries(context: VettingContext) -> list[api.Instant]:
-    """Return until when each service is awaited that a failed move has left without a running task."""
+    """Return the recovery deadline of each recent failed move whose service still has no healthy task."""
     view = context.snapshot
     ends = ((api.after(each.at, RECOVERY_TIME), view.tasks_of(each.service)) for each in context.state.failures)
     return [end for end, tasks in ends if end > context.now and tasks and not any(is_healthy(view, t) for t in tasks)]
@@ -507,7 +520,7 @@ def _to_record(move: Move, context: VettingContext) -> MoveRecord:
 
 
 def _has_other_tasks(move: Move, execution: PlanExecution, view: Snapshot) -> bool:
-    """Return whether the service has a task that neither the plan knew nor one of its moves made."""
+    """Return whether the move's service has a live task that neither existed at planning nor came from this plan."""
     live = {task.id for task in view.tasks_of(move.service) if is_live(task)}
     return not live <= execution.planned_tasks.union(execution.new_tasks.values())
 
@@ -517,7 +530,10 @@ def _runs(task: api.Task | None) -> bool:
 
 
 def _may_cost_replica(open_move: _OpenMove, view: Snapshot) -> bool:
-    """Return whether a stop-first move has a task that counts as a running replica: the old or the new one."""
+    """Return whether the move is stop-first, and its old task is live or its new task runs.
+
+    Such a replica counts as healthy now, but may still become unavailable.
+    """
     old = view.task(open_move.move.task)
     return open_move.move.order == STOP_FIRST and (
         (old is not None and is_live(old)) or _runs(view.task(open_move.new))
@@ -525,12 +541,12 @@ def _may_cost_replica(open_move: _OpenMove, view: Snapshot) -> bool:
 
 
 def _is_finished_job(move: Move, view: Snapshot) -> bool:
-    """Return whether the replica has left its source and succeeded, perhaps before the mover saw it run."""
+    """Return whether the old task has left, and the slot has completed as a job, perhaps unseen by the mover."""
     old = view.task(move.task)
     return (old is None or not is_live(old)) and move.slot in find_finished_jobs(view, move.service)
 
 
 def _has_left(move: Move, view: Snapshot) -> bool:
-    """Return whether the old task has released its room. If its node is down, that is not awaited."""
+    """Return whether the move's old task has stopped or is gone. Also true if the source node is not READY."""
     old, node = view.task(move.task), view.node(move.source)
     return old is None or has_stopped(old) or node is None or node.status.state != api.NodeState.READY

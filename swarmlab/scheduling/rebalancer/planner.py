@@ -1,4 +1,4 @@
-"""Makes a plan: calls each proposer of moves with what may move, and joins the moves that pass the checks."""
+"""Makes a plan: calls each proposer (the rebalance strategy and plugins), and merges the moves that pass the checks."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from types import MappingProxyType
@@ -32,11 +32,12 @@ from swarmlab.scheduling.rebalancer.state import MoveBudget
 from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: Most calls of one proposer for a plan. It is called again if all its moves are refused, or a part of a chain.
+#: Maximum calls of one proposer per plan. It is called again if all its moves, or part of a chain of moves, are
+#: refused.
 MAX_CALLS = 8
-#: The strategy that plans again, to show what a setting would gain. Others may be slow, or keep a state between calls.
+#: The only strategy that is run extra times to show what a setting would gain. Others may be slow or stateful.
 QUICK_STRATEGY = "rebalance"
-#: Most groups of parted tasks that one plan tries to join again.
+#: Maximum number of broken affinity groups that one plan tries to bring together again.
 MAX_REUNIONS = 16
 _MOVED_ALREADY = api.Reason("other", "the plan moves it already")
 
@@ -50,11 +51,13 @@ def plan_moves(
     *,
     explains_nodes: bool = True,
 ) -> VettedPlan:
-    """Request moves from the proposers, check each, and arrange them. The same cluster gives the same plan.
+    """Request moves from the proposers, vet each move, and arrange them. The same cluster gives the same plan.
 
-    Each proposer gets the cluster after the accepted moves of the earlier ones. The imbalance is that of the first.
-    `explains_nodes`: add the notes about underloaded and overloaded nodes, which may take further plans. They need the
-    cluster, the usage and the plugins of this instant, so a caller that reads them cannot request them later.
+    Each proposer sees the cluster after the accepted moves of the earlier proposers. The plan reports the imbalance
+    that the first proposer measures.
+
+    `explains_nodes`: add the notes about underloaded and overloaded nodes, which may need extra plans. The notes depend
+    on the current cluster, usage and plugins, so they cannot be computed later.
     """
     proposers = (to_proposer(proposers),) if isinstance(proposers, Strategy) else proposers
     snapshot, context = context.snapshot, scope.widen(context)
@@ -64,9 +67,9 @@ def plan_moves(
     reads = host.usage_reads
     answers = [_add_and_record(draft, each, host) for each in proposers]
     first, moves, rules = answers[0], draft.moves, draft.checks.rules
-    # Detours have no effect on the result.
+    # The first proposer's figures hold if exactly its moves were accepted. Detours do not change the final placement.
     whole = not draft.refused and len(draft.accepted) == len(first.moves) == sum(len(each.moves) for each in answers)
-    # One that is still planning does not hold up the others.
+    # A proposer that is still computing (`again`) does not delay the finished moves of the others.
     has_final_moves = bool(moves) and any(answer.moves and not answer.again for answer in answers)
     kept = tuple(
         each for answer in answers for each in answer.kept if not scope.services or each.service in scope.services
@@ -96,7 +99,8 @@ def plan_moves(
     )
     if failure := explain_failure(host, proposers, plan.faults):
         return plan._replace(notes=(*plan.notes, str(failure)))
-    is_regular = context.trigger.kind in ("drift", "schedule", "repair")  # It would repeat these notes in the log.
+    # Recurring plans would repeat the node notes in the log.
+    is_regular = context.trigger.kind in ("drift", "schedule", "repair")
     if not explains_nodes or is_regular or context.trigger.waiting or scope.nodes:
         return plan
     after = draft.view.after(Moves(moves=moves))
@@ -106,7 +110,10 @@ def plan_moves(
 
 
 def find_advice(context: VettingContext, host: Host, proposers: Sequence[MoveProposer]) -> ShortNodes:
-    """Return `explain_short_nodes` for a live cluster as it is. A large one needs `context.columns`, for speed."""
+    """Return the underloaded nodes of a live cluster that a changed setting or label would refill, with a note.
+
+    A cluster above `MAX_TASKS` gets a result only if `context.columns` is set, which makes the search fast enough.
+    """
     is_large = sum(map(is_live, context.snapshot.tasks())) > MAX_TASKS
     if join_names(proposers) != QUICK_STRATEGY or (is_large and context.columns is None):
         return ShortNodes()
@@ -124,9 +131,9 @@ def explain_short_nodes(
     *,
     is_real: bool = False,
 ) -> ShortNodes:
-    """Return the nodes of `view` that a step of the owner would refill.
+    """Return the underloaded nodes of `view` that a wider `allow` or `shared` setting would refill, with a note.
 
-    `is_real`: it is no simulation, even if `host` is only a clone.
+    `is_real`: word the note for a live cluster, even if `host` is a clone that does not run in real time.
     """
     if join_names(proposers) != QUICK_STRATEGY or view.cost_plugins or context.services:
         return ShortNodes()
@@ -142,7 +149,7 @@ def explain_short_nodes(
 
 
 def join_names(proposers: Iterable[MoveProposer]) -> str:
-    """Return the name of the plans that these make together."""
+    """Return the distinct names of the proposers, joined by "+". This is the `strategy` of their plan."""
     return "+".join(dict.fromkeys(each.name for each in proposers))
 
 
@@ -154,16 +161,19 @@ class _PlanDraft:
         self.checks = MoveChecks(context)
         self.view = create_view(context, host, self.checks.rules)
         self._scores = ScoreGuard(self.view, context)
-        #: As in `MoveVetting`; the refused moves by task and target.
+        #: The arranged moves so far; the same moves as they were proposed; and {(task, target): refused move}.
         self.moves: tuple[Move, ...] = ()
         self.accepted: list[Move] = []
         self.refused: dict[tuple[api.TaskId, api.NodeId], Move] = {}
-        #: Reunions that wait only for the pace of their services. Proposers get the cluster as if they were made.
+        #: Affinity repairs that wait only for a `delay` or `monitor`. Proposers see the cluster as if they were made.
         self._postponed: list[Move] = []
         self.movable_at: list[api.Instant | None] = []
 
     def add_reunions(self) -> None:
-        """Add moves that join the tasks again which an unfinished plan has parted: all of a set, or none."""
+        """Add moves that reunite tasks with the affinity partners from which an unfinished plan has separated them.
+
+        Each set of moves is added completely, or not at all.
+        """
         tried: set[tuple[api.ServiceId, api.NodeId]] = set()
         while self._context.state.parted and len(tried) < MAX_REUNIONS:
             view, moves, accepted = self._after_moves(), self.moves, self.accepted
@@ -185,7 +195,7 @@ class _PlanDraft:
         return self.view.after(Moves(moves=(*self.moves, *self._postponed)))
 
     def add_proposer(self, proposer: MoveProposer) -> Moves:
-        """Add the moves of a proposer, and return its first answer."""
+        """Call a proposer, add its moves that pass the checks, and return the result of its first call."""
         context, host = self._context, self._host
         moved = {move.task: _MOVED_ALREADY for move in self.moves}
         resting = {move.task: RESTING for move in self._postponed}
@@ -193,13 +203,14 @@ class _PlanDraft:
         rules = ProposerRules(context, self.checks, {**self._excluded, **moved, **resting}, self._scores)
         view = self._after_moves() if moved or resting else self.view
         view.set_move_rules(rules, rules.find_targets)
-        # The placement cannot undo moves that make room: the waiting tasks take that room.
+        # `placing` is the placement strategy if it might undo the moves. It cannot undo make-room moves, since the
+        # pending tasks take the freed capacity.
         aims = {proposer.aim, host.strategy.aim}
         agrees = "none" in aims or aims in ({"spread"}, {"pack"}) or not _chooses_nodes(type(host.strategy))
         placing = None if agrees or self.accepted or context.trigger.waiting else host.strategy
         first = host.rebalance(view, context.trigger, proposer)
         has_budget = MoveBudget(context.state.made, context.state.settings, context.now).moves_left > len(moved)
-        # `plan_room` needs all moves or none, and plans again by itself.
+        # No retries for make-room plans: `plan_room` needs all moves or none, and has its own retry loop.
         is_final = not (first.again or context.trigger.waiting)
         if has_budget and is_final:
             self._add_with_retries(first, proposer, view, rules, placing)
@@ -211,7 +222,7 @@ class _PlanDraft:
     def _add_with_retries(
         self, first: Moves, proposer: MoveProposer, view: SchedulerView, rules: ProposerRules, placing: Strategy | None
     ) -> None:
-        """Add the first answer. While nothing useful of an answer passes, hide its refused moves and ask again."""
+        """Add the moves of `first`. If none passes, or a chain breaks, hide the refused moves and call again."""
         before, earlier = self.moves, self.accepted
         refused = self._add(first.moves, placing)
         for _ in range(MAX_CALLS - 1):
@@ -220,17 +231,17 @@ class _PlanDraft:
             sources, targets = {move.source for move in lost}, {move.to for move in lost}
             rest = self.accepted[len(earlier) :]
             is_torn = proposer.aim == "spread" and any(move.to in sources or move.source in targets for move in rest)
-            # Other moves in place of those that follow soon would be needless.
+            # A move that only waits for a boot or a delay follows soon, so it needs no replacement.
             refused = [move for move in refused if is_torn or move.why not in (ASLEEP, RESTING)]
             if (self.accepted != earlier and not is_torn) or not rules.add_refusals(refused, proposer.aim):
                 break
             self.moves, self.accepted = before, earlier
-            # A plugin process keeps what it has read from a view.
+            # Pass a new branch, since a plugin process caches what it has read from a view.
             answer = self._host.rebalance(view.after(Moves()), self._context.trigger, proposer)
             refused = self._add(answer.moves, placing)
 
     def _add(self, proposed: Iterable[Move], placing: Strategy | None) -> list[Move]:
-        """Add those of the moves that pass the checks together with the earlier ones. Return the refused ones."""
+        """Add the proposed moves that pass the checks together with the earlier moves, and return the refused moves."""
         scope, moved = self._scope, {move.task for move in self.moves}
         moves = [self.checks.with_task(move) for move in proposed]
         moves = [move for move in moves if not scope.nodes or {move.to, move.source} & set(scope.nodes)]
@@ -253,7 +264,10 @@ class _PlanDraft:
 
 
 def _add_and_record(draft: _PlanDraft, proposer: MoveProposer, host: Host) -> Moves:
-    """Call `add_proposer`, and record how its own moves have fared. A plan does not show whose they are."""
+    """Add a proposer's moves to the draft, note its accepted and refused moves on the host, and return its result.
+
+    The finished plan does not show which proposer a move came from.
+    """
     accepted, refused = len(draft.accepted), set(draft.refused)
     answer = draft.add_proposer(proposer)
     refusals = [api.to_reason(move.why) for key, move in draft.refused.items() if key not in refused]
@@ -268,7 +282,7 @@ def _chooses_nodes(strategy: type[Strategy]) -> bool:
 def _find_unreplicated(
     scope: PlanScope, kept: Iterable[UnmovedService], snapshot: Snapshot, rules: SlotRules
 ) -> Iterator[UnmovedService]:
-    """Yield the mover's objection to each global service or job that the scope names. Strategies pass over these."""
+    """Yield why each global service or job that the scope names cannot move. Strategies skip such services silently."""
     listed = {each.service for each in kept}
     for service in filter(None, map(snapshot.service, scope.services)):
         if (
@@ -282,7 +296,7 @@ def _find_unreplicated(
 def _imbalance_after(
     wanted: Moves, moves: Sequence[Move], context: VettingContext, host: Host, proposer: MoveProposer
 ) -> float:
-    """Return the imbalance that the proposer finds after the accepted moves alone."""
+    """Return the imbalance after only the accepted `moves`, by calling the proposer on a cluster with them applied."""
     if not moves or not wanted.imbalance_before:
         return wanted.imbalance_before
     snapshot = context.snapshot

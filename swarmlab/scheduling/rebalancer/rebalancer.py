@@ -25,8 +25,11 @@ is busy, *due* with `has_pending_plan`, and otherwise *idle*. `plan_timing` has 
 | blocked | a trigger | keeps it | blocked |
 | blocked | a resumption | sets the timer | due |
 
-In the mode "plan", nothing is due. Plans that undo each other or keep failing halt it, too: see `OscillationDetector`
-and `RebalancerState.with_result`.
+A *trigger* is an event that calls for a plan, such as a new node. *Drift* is any other change that may allow a move. A
+*trial* is a dry run. A *lasting* failure would happen again, and a *passing* one would not.
+
+In the mode "plan", no plan is ever due. The rebalancer also halts if plans undo each other or keep failing: see
+`OscillationDetector` and `RebalancerState.with_result`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -67,17 +70,15 @@ class PlanRequested(Event, frozen=True):
 
 
 class Rebalancer:
-    """Requests moves from the rebalance strategy and from plugins, and has them made a few at a time.
+    """Requests moves from the rebalance strategy and from plugins, and sends them to the mover a few at a time.
 
-    The state that must survive a change of leader is in the store: `RebalancerState`.
-
-    The cost of a commit grows with its changes, the cost of a plan with the cluster.
+    The state that must survive a change of leader is in the store: `RebalancerState`. The cost of handling a commit
+    grows with the number of its changes, and the cost of a plan with the size of the cluster.
 
     Args:
         host: The strategies in use.
-        settle: A plan is made once no trigger came for this long.
-        continues: The memory of an earlier rebalancer whose term this one continues. Without it, a term begins with a
-            plan.
+        settle: Debounce time: a plan is made once no trigger has come for this long.
+        continues: The timer state of an earlier rebalancer, to continue from. Without it, a term begins with a plan.
         on_plan: Called with each automatic plan.
         mover: Name of the component that makes the moves.
         read_failures: Returns the recent failures that the scheduler has counted.
@@ -101,7 +102,8 @@ class Rebalancer:
         self._on_plan = on_plan
         self._continues = continues
         self._settle = settle
-        #: Called after each event with the nodes that moves need, so that they wake or stay awake.
+        #: Called after each event with the target nodes of planned moves, so that autoscaling boots them or keeps them
+        #: on.
         self.on_nodes_awaited: Callable[[frozenset[api.NodeId]], None] | None = None
         self._reset(EMPTY, api.Instant(0), 1)
 
@@ -241,7 +243,7 @@ class Rebalancer:
             yield from self.term.executor.begin(plan, context)
 
     def _run_executor(self, effects: Iterator[Effect], now: api.Instant) -> Iterator[Effect]:
-        """Return the effects of the plan executor. If they end a plan, the next one may be due."""
+        """Yield the plan executor's `effects`, and schedule the next plan if they ended or unblocked a plan."""
         executor = self.term.executor
         could_begin, execution, aside = executor.can_begin(now), executor.execution, len(executor.aside)
         yield from effects

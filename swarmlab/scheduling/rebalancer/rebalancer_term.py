@@ -20,7 +20,10 @@ from swarmlab.scheduling.scheduler.views.scheduler_columns import SchedulerColum
 
 
 class RebalancerTerm:
-    """The cluster, the stored state, and the executor of all plans. `number` and `mover` are for that executor."""
+    """State that the parts of the rebalancer share during one leader term: cluster, stored state, triggers, executor.
+
+    `number` is the number of the term, and `mover` the name of the component that makes the moves.
+    """
 
     def __init__(
         self,
@@ -36,9 +39,9 @@ class RebalancerTerm:
         self.state = load_state(view)
         self.triggers = PendingTriggers(view, self.state.suspects, self.state.settings, now)
         self.executor = PlanExecutor(number, mover)
-        #: Those of the automatic plans, each of which derives only what has changed.
+        #: Node columns that automatic plans reuse, so that each plan recomputes only what has changed.
         self.columns = SchedulerColumns()
-        #: Moves of the last plan that are not made, by reason.
+        #: {reason code: number of moves of the last plan that were refused for it}
         self.blocked_moves: Counter[api.ReasonCode] = Counter()
 
     @property
@@ -56,19 +59,20 @@ class RebalancerTerm:
         nodes = self.triggers.arrivals
         history = self._read_failures()._replace(lost=nodes.losses.times)
         context = VettingContext(self.view, self.state, trigger, nodes.flapping, now, nodes.arrived, history)
-        # Measured usage and the clock are causes of their own.
+        # `since` protects freshly deployed tasks. It is left unset if measured usage or a timer may have caused the
+        # plan.
         has_cause = self.host.hooks.usages or any(each.every for each in self.host.registry.proposers)
         return context if has_cause or trigger.kind == "schedule" else context._replace(since=self.triggers.changed_at)
 
     def context(self, now: api.Instant) -> VettingContext:
-        """Return the context for the executor, which takes the trigger from its own plan."""
+        """Return the current vetting context with a placeholder trigger. The executor uses its own plan's trigger."""
         return self.vetting_context(Trigger("drift"), now)
 
     def save(self, change: Callable[[RebalancerState], RebalancerState]) -> None:
-        """Change the stored state. `state` has the change once it is committed."""
+        """Queue a change of the stored state. `self.state` shows the change only after its commit."""
         self.executor.state_writer.enqueue(change)
 
     def record_plan(self, plan: VettedPlan, trigger: Trigger, *, begins: bool) -> Record:
-        """Return the event record of a plan, and count its blocked moves."""
+        """Return the event record of a plan, and count the plan's refused moves in `blocked_moves`."""
         self.blocked_moves = Counter(api.to_reason(move.why).code for move in plan.refused)
         return to_plan_record(plan, trigger, self.executor.next_number(self.state) if begins else 0)

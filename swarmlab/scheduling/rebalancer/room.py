@@ -1,4 +1,4 @@
-"""Plans that make room: other tasks move so that waiting ones fit."""
+"""Make-room plans: running tasks move so that pending tasks fit. *Room* is free capacity."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -24,23 +24,23 @@ from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope, Ve
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 from swarmlab.scheduling.scheduler.scheduler import fault_records
 
-#: The strategy that plans these moves.
+#: Name of the built-in strategy that plans make-room moves.
 MAKE_ROOM = "make-room"
-#: Most plans that are requested for the same tasks, each without the refused moves of those before.
+#: Maximum planning attempts for the same pending tasks. Each attempt excludes the tasks of earlier refused moves.
 ATTEMPTS = 8
 
 
 class RoomRequest(NamedTuple):
-    """Tasks without a node: those of one service, or of one gang."""
+    """The pending tasks of one service, or of one gang, for which a plan should free capacity."""
 
-    #: {service: its waiting tasks}
+    #: {service: number of its pending tasks}
     counts: Mapping[api.ServiceId, int]
     #: Name of the gang; empty if each task may start alone.
     gang: str = ""
 
 
 def find_waiting(view: Snapshot, host: Host, services: Iterable[api.ServiceId] = ()) -> list[RoomRequest]:
-    """Return the tasks that wait for room, by service or gang: those of `services` and their gangs, by default all."""
+    """Return the pending tasks, as one request per service or gang. `services` limits them to these and their gangs."""
     counts = Counter(task.service_id for task in view.tasks() if waits_for_any_node(task))
     wanted = frozenset(services) or counts.keys()
     found: dict[str, RoomRequest] = {}
@@ -60,12 +60,12 @@ def plan_room(
     proposers: Sequence[MoveProposer] | Strategy,
     scope: PlanScope = EVERYTHING,
 ) -> VettedPlan:
-    """Return moves after which the tasks fit, as many as possible; all tasks of a gang, or no moves.
+    """Return a plan after which as many of the pending tasks as possible fit. For a gang, all must fit or none moves.
 
-    If one of the moves is refused, the strategy plans again without that task.
+    If a move is refused, the strategy plans again without that task.
     """
     left = max(1, MoveBudget(context.state.made, context.state.settings, context.now).moves_left)
-    # More tasks than moves that the budget has left are for a later plan.
+    # Plan for at most as many pending tasks as the budget has moves left. A later plan handles the rest.
     counts = waiting.counts if waiting.gang else {each: min(count, left) for each, count in waiting.counts.items()}
     excluded: dict[api.TaskId, api.Reason] = {}
     for _ in range(ATTEMPTS):
@@ -85,40 +85,40 @@ def plan_room(
 
 
 class RoomPlans:
-    """Makes room automatically, for the waiting tasks of one service or gang at a time. Lives for one leader term."""
+    """Makes room automatically, for the pending tasks of one service or gang at a time. Lives for one leader term."""
 
     def __init__(self, term: RebalancerTerm, settle: api.Duration) -> None:
         self._term, self._host, self._settle = term, term.host, settle
-        #: Services whose tasks had their turn.
+        #: Services whose pending tasks have had a make-room plan in the current pass over all services.
         self._tried: set[api.ServiceId] = set()
-        #: When the next turn is; None if no task waits.
+        #: When the next make-room attempt is due; None if none is scheduled.
         self._next_turn: api.Instant | None = None
-        #: Whether the last turn had to wait for another plan.
+        #: Whether the last attempt was put off because another plan was under way.
         self.is_held_up = False
-        #: When tasks may move that had to stay in these turns.
+        #: The times at which tasks become movable that were blocked in the current pass.
         self._movable_at: list[api.Instant] = []
 
     @property
     def _makes_room(self) -> bool:
-        """Whether tasks that wait for room get it automatically."""
+        """Whether make-room plans are automatic, by the setting `make-room` or by the rebalance strategy."""
         strategy = self._host.registry.rebalance_strategy
         return self._term.state.settings.make_room or (strategy is not None and strategy.name == MAKE_ROOM)
 
     def is_new(self, task: api.Task) -> bool:
-        """Return whether the task waits for room, and its service had no turn yet."""
+        """Return whether the task is pending, and its service has had no make-room plan in the current pass."""
         return waits_for_any_node(task) and task.service_id not in self._tried
 
     def plan_soon(self, now: api.Instant) -> Iterator[Effect]:
         return self._set_timer(api.after(now, self._settle))
 
     def _set_timer(self, at: api.Instant) -> Iterator[Effect]:
-        """Set the time of the next turn, unless there is an earlier one."""
+        """Schedule the next make-room attempt at `at`, unless an earlier one is scheduled."""
         if self._makes_room and (self._next_turn is None or at < self._next_turn):
             self._next_turn = at
             yield RebalancerTimer.ROOM.set_at(at)
 
     def on_timer(self, now: api.Instant) -> Iterator[Effect]:
-        """Make room for the next waiting tasks. After the last ones, begin again later."""
+        """Make room for the next service or gang with pending tasks. After the last one, schedule a new pass."""
         term, self._next_turn, self.is_held_up = self._term, None, False
         settings, soon = term.state.settings, api.Instant(now + MAX_SETTLE_PERIODS * self._settle)
         if not self._makes_room or term.state.blocking_reason:

@@ -1,7 +1,8 @@
-"""Keeps the rules of a service in a plan that makes room, as far as that takes no room from the pending tasks.
+"""Corrects a make-room plan so that moves respect their services' spread preferences and avoid failing nodes.
 
-A refusal would leave the tasks pending, and a proposer cannot tell from `move_targets` which nodes its plan will need.
-So the finished plan is corrected: a move to a less preferred node gets the best node that the plan leaves free.
+Refusing such a move would leave the tasks pending, and a proposer cannot tell from `move_targets` which nodes its plan
+will need. So the finished plan is corrected: a move to a less preferred node is redirected to the best node whose
+capacity neither the plan nor the pending tasks need.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,7 +18,10 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 def redirect_moves(view: SchedulerView, moves: Sequence[Move], waiting: Mapping[api.ServiceId, int]) -> list[Move]:
-    """Return the moves with better targets for those that worsen a rule. `waiting`: {service: its pending tasks}."""
+    """Return the moves, with a better target for each that goes to a node less preferred than its source.
+
+    `waiting` is {service: number of pending tasks}. The capacity that these tasks need stays free.
+    """
     found, before, end = list[Move](), view, view.after(Moves(moves=tuple(moves)))
     for move in moves:
         found.append(chosen := _redirect_move(move, before, end, waiting))
@@ -26,7 +30,10 @@ def redirect_moves(view: SchedulerView, moves: Sequence[Move], waiting: Mapping[
 
 
 def _redirect_move(move: Move, before: SchedulerView, end: SchedulerView, waiting: Mapping[api.ServiceId, int]) -> Move:
-    """Return the move with its best target. `before` is the branch after the earlier moves, and `end` after all."""
+    """Return the move with a better target if its target ranks below its source, or else unchanged.
+
+    `before` is the branch after the earlier moves, and `end` the branch after all moves.
+    """
     group, task = end.group_of(move.service), before.task(move.task)
     if task is None or not end._has_service_rules(group):
         return move
@@ -43,7 +50,7 @@ def _redirect_move(move: Move, before: SchedulerView, end: SchedulerView, waitin
 
 
 def _place_waiting(view: SchedulerView, waiting: Mapping[api.ServiceId, int]) -> SchedulerView:
-    """Return the branch with the pending tasks that fit. Those with the least room choose first."""
+    """Return a branch with the pending tasks placed, as far as they fit. Services with the least capacity go first."""
     groups = [view.group_of(service, count) for service, count in waiting.items()]
     for group in sorted(groups, key=view.total_room):
         view = view.after(Placement.of(group.id, fill(np.arange(len(view.nodes)), view.capacity(group), group.count)))

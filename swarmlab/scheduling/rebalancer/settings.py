@@ -1,4 +1,4 @@
-"""Settings of the rebalancer, and their texts."""
+"""Settings of the rebalancer, and their conversion from and to strings."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -21,7 +21,8 @@ from swarmlab.plugin.move_rules import (
 )
 
 DAY = api.Duration(24 * api.HOUR)
-#: A node of Kubernetes is usually added for certain pods. Automatic moves leave them so long to arrive.
+#: A Kubernetes node is usually added for certain pods. Automatic moves avoid it for this long, so those pods arrive
+#: first.
 NEW_NODE_WAIT = api.Duration(10 * api.MINUTE)
 AUTO, TRIAL, PLAN = "auto", "trial", "plan"
 _CLOCK = re.compile(r"([01][0-9]|2[0-3]):([0-5][0-9])")
@@ -34,22 +35,23 @@ class RebalancerSettings(api.Value, frozen=True, kw_only=True):
     #: "auto": triggers lead to moves; "trial": to plans that are only logged; "plan": only requests lead to moves;
     #: empty: "auto" if the cluster was started with a rebalance strategy.
     mode: str = ""
-    #: Length of the sliding window, and the most moves within it: of the cluster, of one service, to and from one node.
+    #: Move budgets: the length of the sliding window, and the maximum moves within it for the whole cluster, for one
+    #: service, and to or from one node.
     window: api.Duration = api.Duration(10 * api.MINUTE)
     cluster_moves: int = 100
     service_moves: int = 50
     node_moves: int = 50
     #: The most moves under way to one node at a time.
     arrivals: int = 5
-    #: A slot that was moved stays for at least this long.
+    #: After a move, a slot is not moved again for this long.
     cooldown: api.Duration = api.Duration(10 * api.MINUTE)
     #: A task is moved only once it is this old.
     min_age: api.Duration = api.Duration(5 * api.SECOND)
     #: A slot does not return to a node within this time after it was moved away from there.
     no_return: api.Duration = api.HOUR
-    #: Halt after so many plans that oscillate, or so many in a row in which a move failed.
+    #: Halt the rebalancer after this many oscillating plans, or this many plans in a row with a failed move.
     halt_after: int = 3
-    #: The least time between two plans that drift triggers.
+    #: Minimum time from one plan to the next if only tasks or services have changed ("drift").
     drift: api.Duration = api.Duration(5 * api.MINUTE)
     #: A flapping node that stays ready for this long is no longer flapping.
     stable: api.Duration = api.MINUTE
@@ -57,15 +59,15 @@ class RebalancerSettings(api.Value, frozen=True, kw_only=True):
     schedule: str = ""
     #: Time ranges of the day, UTC, in which automatic plans are allowed: "22:00-06:00"; empty: always.
     hours: str = ""
-    #: Move tasks automatically so that waiting ones fit, in both modes.
+    #: Move running tasks automatically so that pending tasks fit, also in the mode "plan".
     make_room: bool = False
-    #: As the labels of a service with these names, for all services.
+    #: Cluster-wide values of the service labels `MoveRules.ALLOW` and `MoveRules.SHARED`, as comma-separated lists.
     allow: str = ""
     shared: str = ""
     #: Automatic plans move only services with the label `swarmlab.rebalance=auto`.
     only_labelled: bool = False
-    #: Automatic plans move no task to a node for this long after it has joined or returned. None: no wait, except
-    #: for `NEW_NODE_WAIT`.
+    #: Automatic plans move no task to a node for this long after it has joined or returned. None: no wait, except that
+    #: new Kubernetes nodes wait `NEW_NODE_WAIT`.
     return_wait: api.Duration | None = None
 
     def find_mode(self, *, has_proposers: bool) -> str:
@@ -78,7 +80,7 @@ class RebalancerSettings(api.Value, frozen=True, kw_only=True):
         return not self.hours or any(_within(time, time_range) for time_range in parse_time_ranges(self.hours))
 
     def next_opening(self, now: api.Instant) -> api.Instant:
-        """Return the next start of a range of `hours`, after `now`."""
+        """Return when the next of the allowed time ranges (`hours`) starts, after `now`."""
         return min(_next(now, start) for start, _ in parse_time_ranges(self.hours))
 
     def next_scheduled(self, now: api.Instant) -> api.Instant | None:
@@ -218,7 +220,7 @@ KEYS = tuple(_KINDS)
 
 
 def with_settings(settings: RebalancerSettings, given: Mapping[str, str]) -> RebalancerSettings:
-    """Return the settings with changed values, such as {"window": "5m"}.
+    """Return the settings with the values in `given` parsed and applied, such as {"window": "5m"}.
 
     Raises:
         InvalidSpec: A setting does not exist, or its value is not valid.
@@ -243,5 +245,5 @@ def format_settings(settings: RebalancerSettings) -> dict[str, str]:
 
 
 def show_settings(settings: RebalancerSettings) -> dict[str, str]:
-    """Return the settings for a status, in which `return-wait` is always a duration: that of a node that returns."""
+    """Return the settings as strings for the status output, where an unset `return-wait` is shown as zero."""
     return format_settings(replace(settings, return_wait=settings.return_wait or 0))

@@ -1,8 +1,8 @@
-"""Finds the nodes that stay far below their target load, and the step of the owner that would refill them.
+"""Finds *short* nodes, which stay far below their target load, and the *step* (change of settings) that refills them.
 
-There are four steps, each for all services: to let single replicas move, to declare a folder as shared, to accept
-unreadable images, and to accept those without a digest. What a step brings is not estimated. The plan is made again
-with it, and without the guards that time alone ends.
+There are four steps, each for all services: let single replicas move, declare a directory as shared, accept unreadable
+images, and accept images without a digest. The effect of a step is not estimated. The plan is made again with the step,
+and without the guards that expire by themselves, such as cool-downs.
 """
 
 import re
@@ -31,45 +31,47 @@ from swarmlab.scheduling.rebalancer.vetted_plan import EVERYTHING, PlanScope
 from swarmlab.scheduling.scheduler.views.object_views import to_service_view
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: A node is short if it has at most this part of its target load.
+#: A node counts as underloaded ("short") if its load is at most this fraction of its target load.
 SHORT = 0.75
-#: Steps are tried in clusters with at most so many tasks, since each takes a plan.
+#: Changes of settings are tried only in clusters with at most this many tasks, since each needs a whole plan.
 MAX_TASKS = 500
-#: A suggested folder has the data of at least this part of the services that the commonest one has.
+#: A directory is suggested as shared only if it holds the data of at least this fraction of as many services as the
+#: most used directory.
 COMMON = 0.75
-#: Folders that are not suggested: they hold the mount points of unlike storage, or they always belong to their node.
+#: Directories that are never suggested as shared. `_PARENTS` hold mount points of different storage, and `_SYSTEM`
+#: directories are always local to their node.
 _PARENTS = ("/", "/home", "/media", "/mnt", "/var", "/var/lib")
 _SYSTEM: tuple[str, ...] = ("/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sys", "/tmp", "/usr")  # noqa: S108
 _SYSTEM += ("/var/lib/docker", "/var/log", "/var/run")
 
 
 class TrialResult(NamedTuple):
-    """The moves of a plan that is only tried, and the cluster after them."""
+    """The moves of a what-if plan, and the cluster after these moves."""
 
     moves: Sequence[Move]
     view: SchedulerView
 
 
 class ShortNodes(NamedTuple):
-    """Nodes that a step would refill, by their places in the table, and the note about them."""
+    """Underloaded nodes that a change of settings would refill, as indices in the node table, and a note about them."""
 
     places: tuple[int, ...] = ()
     note: api.RebalanceNote | None = None
-    #: All that the note suggests.
+    #: The `allow` and `shared` values that the note suggests.
     step: PlanScope = EVERYTHING
-    #: The places of the short nodes to which no step brings a task.
+    #: Indices of the underloaded nodes to which no change of settings would bring a task.
     unhelped: tuple[int, ...] = ()
 
 
 class _Remedy(NamedTuple):
-    """Further values of the settings with these names."""
+    """A change of settings to try: extra values for `allow` and `shared`."""
 
     allow: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
 
 
 class Shortfall(NamedTuple):
-    """About how many tasks a node lacks, and its load beside its target."""
+    """Roughly how many tasks an underloaded node lacks, and a text that compares its load with its target."""
 
     tasks: int = 0
     figures: str = "no task"
@@ -81,7 +83,10 @@ def _load_rebalance() -> Any:
 
 
 def find_shortfalls(view: SchedulerView, proposers: Sequence[MoveProposer]) -> dict[int, Shortfall]:
-    """Return the empty and the underloaded nodes, by place. Other proposers are judged by the load of `rebalance`."""
+    """Return {node index: shortfall} for the empty and the underloaded nodes.
+
+    Load is always measured as the built-in strategy `rebalance` measures it, whatever the proposer is.
+    """
     source = proposers[0].source
     return view.table.base.facts.get("shortfalls", partial(_find_shortfalls, view, source), view, source)
 
@@ -94,7 +99,7 @@ def _find_shortfalls(view: SchedulerView, source: object) -> dict[int, Shortfall
 
 
 def format_state(nodes: NodeTable, places: Sequence[int], shortfalls: Mapping[int, Shortfall]) -> str:
-    """Return that the nodes at these places stay short, with the figures of the first ones."""
+    """Return a text such as "n1, n2 stay empty" or "n1 stays underloaded with ..." for the nodes at these indices."""
     figures = sorted((nodes.hostnames[at], shortfalls[at].figures) for at in places)
     are_alike = len({text for _, text in figures}) == 1
     texts = [figures[0][1]] if are_alike else [f"{text} on {name}" for name, text in figures]
@@ -109,14 +114,14 @@ def find_short_nodes(
     plan: Callable[[VettingContext], TrialResult],
     form: str,
 ) -> ShortNodes:
-    """Return the nodes that a step would refill.
+    """Return the underloaded nodes that a wider `allow` or `shared` setting would refill, with a note that says how.
 
     Args:
         view: The cluster after the moves of the last plan.
-        context: That of the last plan.
-        proposers: Those of the last plan.
-        plan: Makes a plan.
-        form: How the owner takes a step: "flags" of a simulation, "set" or "apply".
+        context: The context of the last plan.
+        proposers: The proposers of the last plan.
+        plan: Makes a what-if plan for a context.
+        form: Which command the note suggests: "flags" of a simulation, `rebalance set` ("set") or "apply".
     """
     nodes = view.nodes
     steps = _list_steps(context) if nodes.tasks.sum() <= MAX_TASKS else []
@@ -142,7 +147,7 @@ def find_short_nodes(
         return ShortNodes(unhelped=unhelped)
     gains = {step: int((try_step(step).view.nodes.guests - has)[places].sum()) for step in steps}
     first = max((step for step in steps if len(step.allow + step.shared) == 1), key=gains.__getitem__)
-    # The best single step comes first. The smallest of the best combinations follows if it is not enough.
+    # Suggest the best single change. If that is not enough, add the smallest combination with the full gain.
     stays_short = (try_step(first).view.nodes.guests < SHORT * best + 0.5)[places].any()
     chosen = [first] if gains[first] > 0 else []
     if (stays_short and gains[steps[-1]] > gains[first]) or not chosen:
@@ -153,7 +158,7 @@ def find_short_nodes(
 
 
 def _list_steps(context: VettingContext) -> list[_Remedy]:
-    """Return the steps that might help, and then their combinations, the largest last."""
+    """Return the changes of settings that might free a task: single ones first, then combinations by size."""
     view, rules = context.snapshot, SlotRules(context)
     has_single, has_unknown, has_unpinned, folders = False, False, False, Counter[str]()
     for service in (to_service_view(each) for each in view.services() if each.spec.replicated is not None):
@@ -163,10 +168,10 @@ def _list_steps(context: VettingContext) -> list[_Remedy]:
             has_unpinned |= rules.waits_for_digest(service)
             shared = (*rules.shared, *split_list(service.labels.get(rules.SHARED, "")))
             sources = [source for _, source, _ in find_local_volumes(task) if not is_below(source, shared)]
-            # A folder frees a service only if it has all of its data.
+            # Sharing a directory makes a service movable only if all of the service's data is below it.
             folders.update(set.intersection(*map(_list_folders, sources)) if sources else ())
     steps = [_Remedy(allow=(ONE_REPLICA,))] if has_single else []
-    # A higher folder with a few more services may hold local data, too.
+    # Prefer a deep directory: a parent that covers a few more services may hold node-local data, too.
     least = max(2, COMMON * max(folders.values(), default=0))
     if common := sorted(folder for folder, services in folders.items() if services >= least):
         steps.append(_Remedy(shared=(max(common, key=lambda folder: (folder.count("/"), folders[folder])),)))
@@ -182,7 +187,7 @@ def _list_steps(context: VettingContext) -> list[_Remedy]:
 
 
 def _list_folders(source: str) -> set[str]:
-    """Return the source of a mount and the folders above it, as far as all nodes might share them."""
+    """Return a mount's source path and its parent directories, except those that cannot be shared storage."""
     if not source.startswith("/") or "," in source or is_below(source, _SYSTEM):
         return set()
     path = PurePosixPath("/", normpath(source).lstrip("/"))
@@ -190,10 +195,10 @@ def _list_folders(source: str) -> set[str]:
 
 
 def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingContext, form: str) -> NoteParts:
-    """Return the command for a step, what it brings, and what it risks."""
+    """Return note parts for a change of settings: its command, the number of tasks that would move, and its risks."""
     wider = PlanScope(allow=step.allow, shared=step.shared).widen(context).state.settings
     values = {"allow": wider.allow, "shared": wider.shared}
-    # The last plan may have had flags of its own.
+    # A manual plan may have had its own `--allow` or `--shared` flags, which the command must repeat.
     values = {
         key: text for key, text in values.items() if text and (getattr(step, key) or context.trigger.kind == "manual")
     }
@@ -227,5 +232,5 @@ def _describe(step: _Remedy, gain: int, moves: Sequence[Move], context: VettingC
 
 
 def _join_words(words: Sequence[str]) -> str:
-    """Return the words for a shell, without the quotes that enclose a command in a note."""
+    """Return the words as a shell command, escaped with backslashes since a note puts quotes around the command."""
     return " ".join(re.sub(r"[^\w@%+=:,./-]", r"\\\g<0>", word) for word in words)

@@ -1,8 +1,8 @@
-"""State of the rebalancer, as the store keeps them for the next leader.
+"""State of the rebalancer, kept in the store for the next leader.
 
-It is a resource with an extension of its own, as users may create them too, so it is replicated, part of snapshots, and
-visible in the resource API. It is not part of the cluster object, because each write would then make concurrent writes
-of that object fail, such as those of the key rotation or of an operator.
+The state is a custom resource, like those that users create. So it is replicated, part of snapshots, and visible in the
+resource API. It is not part of the cluster object, because each write would then make concurrent writes of that object
+fail, such as a key rotation or an operator's update.
 """
 
 from collections import Counter
@@ -21,14 +21,14 @@ from swarmlab.scheduling.moves import MOVE_TIMEOUT, REBALANCER_STATE, load_promi
 from swarmlab.scheduling.rebalancer.pauses import Pauses
 from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_settings, with_settings
 
-#: Kind of the object. The ids are the same in every cluster, so the object cannot be created twice.
+#: Kind of the state's resource. The ids are the same in every cluster, so the resource cannot be created twice.
 KIND = "swarmlab.rebalancer"
 EXTENSION_ID = api.ExtensionId("swarmlabrebalancer0000000")
-#: The most plans on record.
+#: Maximum number of plans in the stored state.
 PLANS = 10
-#: The most moves on record, however long the window is.
+#: Maximum number of moves in the stored state, however long the budget window is.
 MOVES = 2000
-#: The most failures on record.
+#: Maximum number of failed moves in the stored state.
 FAILURES = 200
 #: A failed move may be tried again after this time, unless it has failed `halt-after` times within `RETRY_WINDOW`.
 RETRY_BACKOFF = api.HOUR
@@ -44,16 +44,17 @@ class MoveRecord(api.Value, frozen=True):
     task: api.TaskId
     source: api.NodeId
     target: api.NodeId
-    #: The target was lost or drained later. Then the slot counts as not moved.
+    #: The target node was lost or drained after the move. The slot then counts as not moved.
     undone: bool = False
-    #: Until then, the `delay` and `monitor` of its service hold up further moves.
+    #: Until this time, the move occupies one of its service's parallel moves: its `delay` or `monitor` is not over.
     rests_until: api.Instant = api.Instant(0)
-    #: Only if the mover picks the task. The orchestrator keeps both in the labels of the new task.
+    #: The new task and the move's reason. Stored only if the mover picks the task, since swarmlab's orchestrator keeps
+    #: both in the labels of the new task.
     new_task: api.TaskId = api.TaskId("")
     reason: str = ""
-    #: The tasks of its service have got a new spec since. If they fail, the move is not the cause.
+    #: The service has got a new task spec since the move, so later task failures are not blamed on the move.
     is_superseded: bool = False
-    #: The source has lost its tasks since. So the reason for leaving it is gone, and `no-return` is over.
+    #: The source node has lost its tasks since the move. The slot may return there without waiting for `no-return`.
     may_return: bool = False
 
 
@@ -70,7 +71,7 @@ class PlanRecord(api.Value, frozen=True, kw_only=True):
     moves: int = 0
     moved: int = 0
     failed: int = 0
-    #: The reason of the first move that failed or was left, or why the plan was dropped.
+    #: Why the first failed or skipped move was not made, or why the plan was dropped.
     why: str = ""
 
 
@@ -86,22 +87,22 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     made: tuple[MoveRecord, ...] = ()
     #: The last plans, oldest first.
     plans: tuple[PlanRecord, ...] = ()
-    #: Flapping nodes, by id; not those that are `NodeTable.suspect`. Stored states have this name.
+    #: Ids of the flapping nodes. Unrelated to `NodeTable.suspect`; the name stays because stored states use it.
     suspects: tuple[api.NodeId, ...] = ()
-    #: Moves that are not repeated, oldest first.
+    #: Failed moves, which plans must not repeat for now, oldest first.
     failures: tuple[api.FailedMove, ...] = ()
-    #: Automatic plans in a row that added to `failures`.
+    #: Number of consecutive automatic plans that added to `failures`.
     failed_plans: int = 0
-    #: Settings that flags of the last start have set. They do not hold beyond it.
+    #: Names of the settings that command-line flags set at the last start. The next start resets them.
     from_flags: tuple[str, ...] = ()
     #: Earlier `failures` whose back-off is over, oldest first.
     retried: tuple[api.FailedMove, ...] = ()
-    #: Services whose tasks a plan may have left without those that they must be with.
+    #: Services whose tasks an unfinished plan may have separated from their hard-affinity partners.
     parted: tuple[api.ServiceId, ...] = ()
-    #: The node that has returned last, and when. Both are stored only while single replicas may move.
+    #: The node that returned last, and when. Both are stored only while single-replica services may move.
     returned: api.NodeId = api.NodeId("")
     returned_at: api.Instant = api.Instant(0)
-    #: Until then, nodes go and return in turn, and single replicas wait.
+    #: Until this time, a rolling restart of nodes is assumed to be under way, and single replicas do not move.
     turns_end: api.Instant = api.Instant(0)
 
     @property
@@ -120,14 +121,14 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         return self.plans[-1].number + 1 if self.plans else 1
 
     def with_moves(self, moves: tuple[MoveRecord, ...], now: api.Instant) -> RebalancerState:
-        """Return the state with further moves, and without those that are too old for every setting."""
+        """Return the state with `moves` added, and without old moves that no budget, cool-down or delay still needs."""
         settings = self.settings
         reach = api.Duration(max(settings.window, settings.cooldown, settings.no_return))
         kept = tuple(move for move in self.made if move.at > now - reach or move.rests_until > now)
         return replace(self, made=(*kept, *moves)[-MOVES:])
 
     def with_last_move(self, of: api.TaskId, /, **changes: Any) -> RebalancerState:
-        """Return the state with changed fields in the last move of this task."""
+        """Return the state with `changes` applied to the latest move record of the task `of`."""
         for at in reversed(range(len(self.made))):
             if self.made[at].task == of:
                 return replace(self, made=(*self.made[:at], replace(self.made[at], **changes), *self.made[at + 1 :]))
@@ -147,39 +148,39 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         return replace(self, failures=failures, retried=retried)
 
     def count_retries(self, failure: api.FailedMove) -> int:
-        """Return how often the same move has failed shortly before."""
+        """Return how often a move of the same service to the same target failed in the `RETRY_WINDOW` before."""
         same = (each for each in self.retried if (each.service, each.target) == (failure.service, failure.target))
         return sum(each.at > failure.at - RETRY_WINDOW for each in same)
 
     def retry_time(self, failure: api.FailedMove) -> api.Instant | None:
-        """Return when automatic plans may repeat the failed move; None if that needs an operator."""
+        """Return when automatic plans may retry the failed move; None if only an operator can allow a retry."""
         if self.count_retries(failure) + 1 >= self.settings.halt_after:
             return None
         return api.after(failure.at, max(RETRY_BACKOFF, self.settings.cooldown))
 
     def with_retries(self, now: api.Instant) -> RebalancerState:
-        """Return the state without the failures whose back-off is over."""
+        """Return the state in which the failures whose back-off is over have moved from `failures` to `retried`."""
         over = [each for each in self.failures if (at := self.retry_time(each)) is not None and at <= now]
         retried = (*self.retried, *(replace(each, why="") for each in over))[-FAILURES:]
         return replace(self, failures=tuple(each for each in self.failures if each not in over), retried=retried)
 
     def with_new_spec(self, service: str) -> RebalancerState:
-        """Return the state after the tasks of the service have got a new spec, which earlier moves did not have."""
+        """Return the state after a change of the service's task spec: its failures dropped, its moves superseded."""
         made = tuple(replace(move, is_superseded=True) if move.service == service else move for move in self.made)
         return replace(self.without_failures(service), made=made)
 
     def with_result(self, plan: PlanRecord, *, has_failed: bool) -> RebalancerState:
-        """Return the state after the end of an automatic plan. It is halted after `halt-after` failed ones in a row."""
+        """Return the state after an automatic plan has ended. It is halted by `halt-after` failed plans in a row."""
         count = self.failed_plans + 1 if has_failed else 0 if plan.moved else self.failed_plans
         halts = has_failed and count >= self.settings.halt_after and not self.blocking_reason
         halted = f"moves failed in {count} plans in a row; the last one: {plan.why}" if halts else self.halted
         return replace(self, failed_plans=count, halted=halted)
 
     def with_lost_node(self, node: api.NodeId, *, stopped: bool) -> RebalancerState:
-        """Return the state after the node has lost its tasks: the slots that were moved to it count as not moved.
+        """Return the state after the node has lost its tasks: slots that were moved to the node count as not moved.
 
-        Those that have left it may return. `stopped`: a user stopped it. Then the moves to it do not count against the
-        budgets either.
+        Slots that were moved away from the node may return. `stopped`: a user stopped the node. The moves to it are
+        then deleted, so that they do not count against the budgets either.
         """
         made = tuple(
             replace(move, undone=move.undone or move.target == node, may_return=move.may_return or move.source == node)
@@ -189,10 +190,10 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         return replace(self, made=made)
 
     def with_turn(self, node: api.NodeId, now: api.Instant, *, returns: bool) -> RebalancerState:
-        """Return the state after a node has gone or returned.
+        """Return the state after a node has left or returned, tracking a rolling restart of nodes in `turns_end`.
 
-        Nodes go *in turn* once one goes within `cooldown` after another has returned, and until none has gone or
-        returned for that long.
+        A rolling restart begins when a node leaves within `cooldown` after another node has returned. It ends once no
+        node has left or returned for `cooldown`.
         """
         turns_end = api.after(now, self.settings.cooldown)
         follows = self.returned not in ("", node) and now < self.returned_at + self.settings.cooldown
@@ -200,12 +201,12 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         return replace(state, returned=node, returned_at=now) if returns else state
 
     def with_plan(self, plan: PlanRecord) -> RebalancerState:
-        """Return the state with this plan, which replaces an earlier record of it."""
+        """Return the state with this plan record added. It replaces an earlier record with the same number."""
         others = tuple(each for each in self.plans if each.number != plan.number)
         return replace(self, plans=tuple(sorted((*others, plan), key=lambda each: each.number))[-PLANS:])
 
     def with_corrected_plan(self, plan: PlanRecord) -> RebalancerState:
-        """Return the state with this record in place of an earlier one of the plan, if it still has one."""
+        """Return the state with the record of this plan replaced; unchanged if the plan is no longer stored."""
         return replace(self, plans=tuple(plan if each.number == plan.number else each for each in self.plans))
 
 
@@ -226,7 +227,10 @@ def _decode(data: bytes) -> RebalancerState:
 
 
 def find_move_of(view: Snapshot, task: api.Task) -> MoveRecord | None:
-    """Return the move that has made this task, if its mover sets no labels. It may not have reported the task yet."""
+    """Return the stored move that created this task, for movers that pick tasks and so set no labels; else None.
+
+    A move whose new task is not reported yet is matched by service, target and time.
+    """
     if not load_promise(view, task.service_id).picks_task:
         return None
     created = task.meta.created_at or api.Instant(0)
@@ -238,25 +242,28 @@ def find_move_of(view: Snapshot, task: api.Task) -> MoveRecord | None:
 
 
 def encode_state(view: Snapshot) -> bytes:
-    """Return the state as `restore_state` reads it; empty if there is none."""
+    """Return the stored state as JSON, for `restore_state`; empty if there is no state."""
     found = view.get(api.Resource, REBALANCER_STATE)
     return found.payload.value if found is not None and found.payload is not None else b""
 
 
 def encode_failures(view: Snapshot) -> bytes:
-    """Return a state with only the failed moves and the halt, as `restore_state` reads it; empty without either."""
+    """Return only the failed moves and the halt reason of the state, as JSON; empty if there are neither."""
     state = load_state(view)
     kept = RebalancerState(failures=state.failures, halted=state.halted)
     return msgspec.json.encode(kept) if kept.failures or kept.halted else b""
 
 
 def restore_state(view: Snapshot, data: bytes) -> api.Changes:
-    """Return the changes that save the state that `encode_state` returned. Raises `StateError` if it is damaged."""
+    """Return the store changes that restore the state from `data`, its JSON. Raises `StateError` for damaged data."""
     return state_changes(view, lambda _: _decode_saved(data))
 
 
 def add_failures(view: Snapshot, data: bytes) -> api.Changes:
-    """Return the changes that add what `encode_failures` returned to the state. Raises `StateError` as above."""
+    """Return the store changes that merge saved failed moves and a saved halt into the current state.
+
+    `data` is from `encode_failures`. Raises `StateError` if it is damaged.
+    """
     kept = _decode_saved(data)
     state = reduce(RebalancerState.with_failure, kept.failures, load_state(view))
     return state_changes(view, lambda _: replace(state, halted=state.halted or kept.halted))
@@ -270,7 +277,7 @@ def _decode_saved(data: bytes) -> RebalancerState:
 
 
 def state_changes(view: Snapshot, change: Callable[[RebalancerState], RebalancerState]) -> api.Changes:
-    """Return the changes that save the state as `change` returns it; none if it stays the same."""
+    """Return the store changes that replace the stored state with `change(state)`; empty if nothing changes."""
     before = load_state(view)
     after = change(before)
     if after == before:
@@ -290,15 +297,15 @@ def state_changes(view: Snapshot, change: Callable[[RebalancerState], Rebalancer
 
 
 class StateWriter:
-    """Writes the state.
+    """Writes changes of the rebalancer's state to the store.
 
-    An operator may write at the same time. So each change is a function, which is applied to the latest state; if a
-    proposal fails, it is applied once more.
+    An operator may write at the same time. So each change is a function, which is applied to the latest state, and
+    applied again if its proposal fails.
     """
 
     def __init__(self, term: int = 0) -> None:
         self._pending: list[tuple[Callable[[RebalancerState], RebalancerState], Callable[[], None]]] = []
-        #: Each item is about the number of changes that it contains.
+        #: The payload of each proposal is the number of `_pending` changes that it contains.
         self.proposals: ProposalQueue[int] = ProposalQueue(f"{term}.")
 
     def enqueue(
@@ -330,7 +337,7 @@ class StateWriter:
         return []
 
     def on_proposal_result(self, event: Proposed, now: api.Instant) -> list[Effect]:
-        """Remove committed changes. Others will be proposed again."""
+        """Drop the pending changes that this proposal committed, and call their callbacks. The rest is retried."""
         settled = self.proposals.on_proposal_result(event, now)
         for count in settled.committed:
             self._end_changes(count)
@@ -343,7 +350,7 @@ class StateWriter:
 
 
 class MoveBudget:
-    """The budgets of the window that ends now. Each move that began counts, whatever its outcome."""
+    """Counts the moves of the sliding window that ends now against the limits. Failed moves count, too."""
 
     def __init__(self, made: Iterable[MoveRecord], settings: RebalancerSettings, now: api.Instant) -> None:
         self._settings = settings
@@ -354,7 +361,10 @@ class MoveBudget:
         self._nodes = Counter(node for move in within for node in (move.source, move.target))
 
     def exceeded_budget(self, service: api.ServiceId, source: api.NodeId, target: api.NodeId) -> api.Reason | None:
-        """Return which budget has no room for one more such move, if any. The first values: its setting and limit."""
+        """Return which budget one more such move would exceed; None if the move fits all budgets.
+
+        The reason's first two values are the name of the setting and its limit.
+        """
         settings = self._settings
         for used, most, key, whose in (
             (self._all, settings.cluster_moves, "cluster-moves", "the cluster"),
@@ -379,7 +389,7 @@ class MoveBudget:
         return max(0, self._settings.cluster_moves - self._all)
 
     def usage(self) -> tuple[api.RebalanceBudget, ...]:
-        """Return the use of the cluster's budget, and of those of each service and node that has moves, by id."""
+        """Return the used and allowed moves of each budget: the cluster's, then each service and node with moves."""
         found = [api.RebalanceBudget(of="cluster", used=self._all, most=self._settings.cluster_moves)]
         for of, counts, most in (
             ("service", self._services, self._settings.service_moves),
@@ -394,22 +404,22 @@ class MoveBudget:
         return api.after(min(self._at), api.Duration(self._settings.window + 1)) if self._at else None
 
 
-#: The reason if the operator gives none.
+#: The reason of a pause if the operator gives none.
 NO_REASON = "an operator paused it"
 
 
 def pause(view: Snapshot, reason: str) -> tuple[api.Changes, None]:
-    """Pause the rebalancer for this reason. Moves under way end, no further ones begin."""
+    """Return the changes that pause the rebalancer for this reason. Open moves finish, and no new move begins."""
     return _save_pauses(view, Pauses(reason or NO_REASON, load_state(view).pauses.held))
 
 
 def hold_pause(view: Snapshot, holder: str, reason: str) -> tuple[api.Changes, None]:
-    """Begin a pause of this holder. Raises the errors of `Pauses.with_holder`."""
+    """Return the changes that add a pause owned by `holder`. Raises `InvalidSpec` or `Precondition`."""
     return _save_pauses(view, load_state(view).pauses.with_holder(holder, reason))
 
 
 def release_pause(view: Snapshot, holder: str) -> tuple[api.Changes, None]:
-    """End the pause of this holder, but no other one, and no halt. Raises `Precondition` if it has none."""
+    """Return the changes that end only the pause owned by `holder`. Raises `Precondition` if it owns none."""
     return _save_pauses(view, load_state(view).pauses.without_holder(holder))
 
 
@@ -418,16 +428,16 @@ def _save_pauses(view: Snapshot, pauses: Pauses) -> tuple[api.Changes, None]:
 
 
 def resume(view: Snapshot) -> tuple[api.Changes, None]:
-    """Resume a rebalancer that is paused or halted. If it is neither, or was halted, allow the failed moves again.
+    """Return the changes that end all pauses and a halt. Unless it was paused, failed moves are allowed again, too.
 
     Raises:
-        Precondition: There is nothing of all this.
+        Precondition: The rebalancer is neither paused nor halted, and no move has failed.
     """
     before = load_state(view)
     if not before.blocking_reason and not before.failures:
         raise api.Precondition("the rebalancer is neither paused nor halted, and no move has failed")
     failures, retried = (before.failures, before.retried) if before.paused else ((), ())
-    # Otherwise, a pause for each deployment would prevent the halt after repeated failures.
+    # A pause keeps the count of failed plans. Otherwise, pausing for each deployment would prevent the halt.
     count = before.failed_plans if before.paused and not before.halted else 0
     return state_changes(
         view, lambda state: replace(state, paused="", halted="", failures=failures, retried=retried, failed_plans=count)
@@ -451,7 +461,7 @@ def configure(view: Snapshot, given: Mapping[str, str]) -> tuple[api.Changes, No
 
 
 def configure_start(view: Snapshot, flags: Mapping[str, str]) -> api.Changes:
-    """Set what the flags of this start say. Settings that only flags of the last start have set get their defaults.
+    """Return the changes that apply the settings flags of this start, and reset those that earlier flags had set.
 
     Raises:
         InvalidSpec: A value is not valid.

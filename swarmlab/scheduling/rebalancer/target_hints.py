@@ -1,4 +1,4 @@
-"""Proposals of the search by moves and swaps for emptying nodes. `TargetSearch` checks each move with all rules."""
+"""Suggests targets for emptying nodes, by a local search with moves and swaps. `TargetSearch` then checks all rules."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -9,20 +9,21 @@ from swarmlab import api
 from swarmlab.plugin import Flags, LocalSearch, Move, RunningProblem
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: Budget of a search, and the further steps for each task.
+#: Step budget of the local search: the base amount if it has candidate nodes to empty, and the extra steps per task.
 STEPS, STEPS_EACH = 3000, 2
-#: Samples without progress after which a node stays.
+#: The search gives up on emptying a node after this many samples without progress.
 PATIENCE = 40
-#: Larger problems get no proposals. The unit is a pair of a service and a node.
+#: No search is run if the number of services times the number of nodes exceeds this.
 MAX_PAIRS = 10_000_000
 
 
 def propose_targets(
     view: SchedulerView, moves: Sequence[Move], emptied: Flags, candidates: Sequence[int] = ()
 ) -> tuple[Flags, dict[api.TaskId, int]]:
-    """Return nodes that can be emptied together, and {task on one of them: its target}.
+    """Return a mask of nodes that can be emptied together, and {task on such a node: index of its target}.
 
-    These are all of `emptied` or none, and as many `candidates` as possible, in their order. `moves` has their tasks.
+    The mask has all nodes of `emptied` plus as many `candidates` as possible, tried in their order. It is all false if
+    `emptied` cannot be emptied. `moves` has one move for each task on these nodes.
     """
     nodes, counts = view.nodes, Counter(move.service for move in moves)
     if not 0 < len(counts) * len(nodes) <= MAX_PAIRS:

@@ -1,8 +1,8 @@
 """Finds other nodes for the tasks of nodes that are to be emptied.
 
-Each new task must fit while its old one still runs, and no task of another node moves. The largest tasks choose first.
-They spread as new tasks would. If one is left without a node, the search by moves and swaps proposes targets.
-Some backtracking follows, for the rules that this search has no model of.
+Each new task must fit while its old task still runs, and no task of another node moves. The largest tasks are placed
+first, and spread as new tasks would. If a task gets no node, a local search (`target_hints`) suggests targets. A
+limited backtracking search follows, which also checks the rules that the local search does not model.
 """
 
 from collections import Counter, deque
@@ -25,9 +25,9 @@ from swarmlab.scheduling.scheduler.pods.pod_filter import filter_of
 from swarmlab.scheduling.scheduler.pods.preference_costs import preference_costs
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: One packing takes back at most so many choices.
+#: Maximum number of choices that one backtracking search undoes.
 MAX_BACKTRACKS = 200
-#: Most nodes that are tried for one task.
+#: Maximum number of target nodes that are tried for one task.
 MAX_TARGETS = 8
 
 
@@ -36,7 +36,7 @@ class TargetChoice(NamedTuple):
 
     view: SchedulerView
     moves: tuple[Move, ...] = ()
-    #: Moves without a target, each with `why`.
+    #: Moves for which no target was found, each with the reason in `why`.
     left: tuple[Move, ...] = ()
 
 
@@ -51,19 +51,19 @@ class TargetSearch:
         self._cpu, self._memory = (int(each.max(initial=1)) for each in (nodes.cpu_total, nodes.memory_total))
         #: How often the nodes were filtered for a task: a measure of the work so far.
         self.steps = 0
-        #: Whether a packing has failed without trying all targets.
+        #: Whether a backtracking search has failed at a limit, so that a solution may still exist.
         self.is_cut_short = False
-        #: Whether a task has run out of its `MAX_TARGETS`, and had more.
+        #: Whether the search has skipped feasible targets of a task because of `MAX_TARGETS`.
         self._has_left_out = False
-        #: {task: the node that is tried first, unless tasks spread}
+        #: {task: index of the target to try first}. Ignored while tasks are being spread.
         self.hints: dict[api.TaskId, int] = {}
 
     def to_size(self, cpu: Ints, memory: Ints) -> Floats:
-        """Return one number for both resources, in shares of the largest node."""
+        """Return CPU and memory as one size: the sum of both, each as a fraction of the largest node's capacity."""
         return cpu / self._cpu + memory / self._memory
 
     def choose(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice:
-        """Return targets for all moves, or else for as many as spreading finds room for."""
+        """Choose targets for the moves: by spreading, or else by packing. If both fail, return the partial spread."""
         moves = sorted(moves, key=self._to_sort_key)
         view, made, left = self._view, list[Move](), list[Move]()
         for move in moves:
@@ -76,7 +76,7 @@ class TargetSearch:
         return packed or TargetChoice(view, tuple(made), tuple(left))
 
     def extend(self, view: SchedulerView, moves: Sequence[Move], emptied: Flags, ranks: Ints) -> TargetChoice:
-        """Send each task to the node of the lowest rank that takes it. Stop at the first one that has none."""
+        """Give each move the feasible target with the lowest value in `ranks`. Stop at the first move without one."""
         made: list[Move] = []
         for move in sorted(moves, key=self._to_sort_key):
             step = next(self._find_steps(view, move, emptied, ranks=ranks), None)
@@ -87,8 +87,8 @@ class TargetSearch:
         return TargetChoice(view, tuple(made))
 
     def check_alone(self, move: Move) -> Move:
-        """Return the move with `why` if no other node takes its task, even if nothing else moves."""
-        # The way out of a gap would not help such a task.
+        """Return the move, with `why` set if no other node can take its task even when nothing else moves."""
+        # `LEAVES_GAP` is replaced, too: the remedy that it suggests would not help a task without a target.
         if move.why not in ("", LEAVES_GAP) or self._count_targets(move.service) > 1 or self._follows(move):
             return move
         source = np.arange(len(self._is_open)) == self._view.nodes.index(move.source)
@@ -102,7 +102,7 @@ class TargetSearch:
         return sum(each.nano_cpus for each in needs) <= cpu and sum(each.memory_bytes for each in needs) <= memory
 
     def _follows(self, move: Move) -> bool:
-        """Return whether the task must be with others, which have to choose their targets first."""
+        """Return whether the task has a hard affinity to other services, whose moves must get their targets first."""
         return any(each.aims and not each.term.avoid for each in self._view.hard_choices(move.service))
 
     def _to_sort_key(self, move: Move) -> tuple[bool, int, float, str, int, str]:
@@ -113,12 +113,15 @@ class TargetSearch:
         return self._follows(move), -units, -size, move.service, move.slot, move.task
 
     def _pack(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice | None:
-        """Search depth first, with the fullest target first. Tasks that only some nodes take choose before others."""
+        """Search depth first for targets of all moves, fullest node first; None if the search fails.
+
+        Tasks with the least feasible capacity are placed first.
+        """
         self.hints = propose_targets(self._view, moves, emptied)[1]
         options = cache(lambda service: int(self._view.move_capacity(self._group_of(service))[~emptied].sum()))
         moves = sorted(moves, key=lambda move: (self._follows(move), options(move.service)))
         made: list[Move] = []
-        # Each entry holds a branch, so those that backtracking cannot reach are dropped.
+        # Each entry holds a branch of the view. To save memory, entries beyond the backtracking limit are dropped.
         stack = deque([self._find_steps(self._view, moves[0], emptied)], MAX_BACKTRACKS)
         backtracks, self._has_left_out = 0, False
         while stack and backtracks < MAX_BACKTRACKS:
@@ -136,7 +139,11 @@ class TargetSearch:
     def _find_steps(
         self, view: SchedulerView, move: Move, emptied: Flags, *, spreads: bool = False, ranks: Ints | None = None
     ) -> Iterator[TargetChoice]:
-        """Yield the move with each target, the best first: for spreading, by `ranks`, or else the fullest."""
+        """Yield the move with each feasible target, best first, with the cluster after it.
+
+        The best target has the lowest value in `ranks`, if given; or the best spread, with `spreads`; or else it is the
+        fullest.
+        """
         self.steps += 1
         group, replaced = self._group_of(move.service), view.with_replaced(move.task)
         places, nodes = self._find_targets(replaced, group, emptied), view.nodes
@@ -185,7 +192,7 @@ class TargetSearch:
 
 
 def _find_spread_keys(view: SchedulerView, group: Group, emptied: Flags) -> Iterator[Ints | Floats]:
-    """Yield costs of the nodes, the most important first: preferences, tasks of the service, scores of plugins."""
+    """Yield sort keys of the nodes, lower is better, most important first: preferences, task count, plugin scores."""
     if (pod := filter_of(group, view.table.base)) is not None:
         yield from (each.costs for each in preference_costs(pod, group.service, view.table))
     counts = np.where(emptied, 0, view.nodes.tasks_of(group.service)).astype(np.int64)

@@ -1,6 +1,9 @@
 """Triggers of plans: new nodes, changed labels and resources, the schedule, and drift.
 
-Triggers that come while a plan is pending are merged into one. It has the kind of the strongest and the nodes of all.
+*Drift* is a change of tasks or services that may allow a move, but is handled only at the `drift` interval.
+
+Triggers that come while a plan is pending are merged into one trigger, with the highest-ranking kind and all their
+nodes.
 """
 
 from collections.abc import Iterable
@@ -15,45 +18,45 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_nod
 
 
 class NodeArrivals:
-    """Nodes that became schedulable (READY and ACTIVE) since the last plan. Lives for one leader term.
+    """Tracks the nodes that became schedulable (READY and ACTIVE) since the last plan. Lives for one leader term.
 
-    A node that was in the cluster before "returns", any other "joins". A node of Kubernetes also returns when it loses
-    a taint or its cordon. Of the time before the term, only the flapping nodes are on record.
+    A node that was in the cluster before "returns", and any other node "joins". A Kubernetes node also returns when it
+    loses a taint or its cordon. From earlier terms, only the list of flapping nodes is stored.
 
     Args:
         view: The view at the start of the term.
         flapping: The flapping nodes at that time.
-        settings: `stable` and `return_wait` count.
+        settings: The rebalancer's settings, of which `stable` and `return_wait` are read.
         now: The start of the term.
     """
 
     def __init__(
         self, view: Snapshot, flapping: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
     ) -> None:
-        #: An operator may change them.
+        #: Replaced when an operator changes a setting.
         self.settings = settings
         #: Nodes that were ever schedulable, or existed when the term began.
         self._known = {node.id for node in view.nodes()}
         self._schedulable = {node.id for node in view.nodes() if api.node_takes_tasks(node)}
         self.losses = NodeLosses()
-        #: {node that was lost when the term began: since when}. The store has the time of this one earlier loss.
+        #: {node that was down when the term began: time of that loss}. The store shows no earlier losses.
         self._lost_before = {node.id: node.meta.updated_at or now for node in view.nodes() if api.is_lost(node)}
-        #: {node: "join" or "return"}
+        #: Arrivals that no plan has handled yet: {node: "join" or "return"}.
         self._pending: dict[api.NodeId, str] = {}
-        #: {flapping node: when it is released, None while it is away}
+        #: {flapping node: when it counts as stable again; None while it is not schedulable}
         self._flapping: dict[api.NodeId, api.Instant | None] = {
             node: api.after(now, settings.stable) if node in self._schedulable else None
             for node in flapping
             if node in self._known
         }
-        # A node is young if it was just added to a cluster in use.
+        # Young nodes were added within `NEW_NODE_WAIT`, to a cluster that already had tasks.
         first_task = min(filter(None, (task.meta.created_at for task in view.tasks())), default=now)
         young = (node for node in view.nodes() if (node.meta.created_at or 0) > max(first_task, now - NEW_NODE_WAIT))
-        #: Nodes of Kubernetes that were added, and have not left since. Any taint of theirs may be a startup taint.
+        #: Newly added Kubernetes nodes that have not left since. Any taint on them may be a startup taint.
         self._added = {node.id for node in young if read_traits(node).name}
         self._added |= {node.id for node in view.nodes() if node.status == NOT_ADDED}
-        #: {node whose `return_wait` is not over: (when it arrived, "join" or "return")}. The last change of a node
-        #: before this term may have been its return.
+        #: {node whose `return_wait` is not over: (when it arrived, "join" or "return")}. At the start of a term, a
+        #: node's last update is assumed to have been its return.
         self._arrived: dict[api.NodeId, tuple[api.Instant, str]] = {
             node.id: (at, "return")
             for node in view.nodes()
@@ -82,7 +85,7 @@ class NodeArrivals:
         if change.kind == api.ChangeKind.CREATED and read_traits(node).name:
             self._added.add(node.id)
         elif node.id in self._schedulable and (not there or read_traits(old).is_cordoned or is_closed_later):
-            self._added.discard(node.id)  # From now on, it can only return.
+            self._added.discard(node.id)  # Its next arrival is a return, without `NEW_NODE_WAIT`.
         if there and node.id not in self._schedulable:
             self._on_schedulable(node.id, now)
         elif there and _has_lost_taint(old, node):
@@ -116,7 +119,7 @@ class NodeArrivals:
         self._known.add(node)
 
     def release_stable_nodes(self, now: api.Instant) -> None:
-        """Turn flapping nodes that were stable for long enough into arrivals, and nodes whose wait is over."""
+        """Turn nodes into pending arrivals once their `return_wait` is over, or once they have stopped flapping."""
         for node, end in self.arrived.items():
             if end <= now:
                 _, self._pending[node] = self._arrived.pop(node)
@@ -127,7 +130,7 @@ class NodeArrivals:
 
     @property
     def has_pending(self) -> bool:
-        """Whether there is any arrival."""
+        """Whether a node has joined or returned that no plan has handled yet."""
         return bool(self._pending)
 
     @property
@@ -137,16 +140,16 @@ class NodeArrivals:
 
     @property
     def arrived(self) -> dict[api.NodeId, api.Instant]:
-        """{node whose wait is not over: its end}, sorted."""
+        """{node whose `return_wait` is not over: when the wait ends}, sorted by node."""
         return {node: api.after(since, self._wait_of(node)) for node, (since, _) in sorted(self._arrived.items())}
 
     def released_at(self, node: api.NodeId) -> api.Instant | None:
-        """Return when a flapping node is released if it stays schedulable; None while it is away."""
+        """Return when a flapping node counts as stable again if it stays schedulable; None while it is down."""
         return self._flapping.get(node)
 
     @property
     def next_release_time(self) -> api.Instant | None:
-        """The time at which the next flapping or waiting node is released."""
+        """The next time at which a node stops counting as flapping, or its `return_wait` ends."""
         return min((at for at in (*self._flapping.values(), *self.arrived.values()) if at is not None), default=None)
 
     def pop_pending(self) -> dict[api.NodeId, str]:
@@ -155,25 +158,26 @@ class NodeArrivals:
         return pending
 
 
-#: Kinds of triggers, the strongest first.
+#: Kinds of triggers, by rank. A merged trigger gets the first of its kinds.
 ORDER = ("return", "join", "labels", "capacity", "schedule", "drift")
 
 
 class PendingTriggers:
-    """Triggers that no plan has taken yet. Lives for one leader term.
+    """Collects the triggers that no plan has handled yet. Lives for one leader term.
 
-    Args: as for `NodeArrivals`.
+    The arguments are the view, flapping nodes, settings and time at the start of the term.
     """
 
     def __init__(
         self, view: Snapshot, flapping: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
     ) -> None:
         self.arrivals = NodeArrivals(view, flapping, settings, now)
-        #: {kind: its nodes}, of all triggers except arrivals.
+        #: {kind of trigger: the nodes that caused it}, for all kinds except "join" and "return".
         self._pending: dict[str, set[api.NodeId]] = {}
-        #: Something has changed since the last plan that is no trigger, but may allow or call for a move.
+        #: Whether tasks or services have changed since the last plan, which may allow a move but is no trigger.
         self.drifted = False
-        #: When a plan last had a cause other than a deployment: the start of the term, a node, or a setting.
+        #: The last time at which the term began, a node triggered a plan, or a setting changed. Deployments do not
+        #: count.
         self.changed_at = now
 
     def apply_change(self, change: api.Change, now: api.Instant) -> None:
@@ -210,13 +214,13 @@ class PendingTriggers:
                     self._pending.setdefault("labels", set())
 
     def apply_task_change(self, change: api.Change) -> None:
-        """Note drift if a task that is not part of a move occupied or left a node, or began to run."""
+        """Set `drifted` if a task took or left a node, began to run, or began to stop. Not called for moving tasks."""
         if not self.drifted:
             is_removed = change.kind == api.ChangeKind.REMOVED
             self.drifted = _stage(change.object) != _stage(None if is_removed else change.old)
 
     def add(self, kind: str) -> None:
-        """Add a trigger that is about no node."""
+        """Add a trigger that names no node, such as "schedule" or "drift"."""
         self._pending.setdefault(kind, set())
 
     @property
@@ -238,12 +242,12 @@ class PendingTriggers:
         return Trigger(first, tuple(sorted({node for nodes in due.values() for node in nodes})))
 
 
-#: Kinds that may have no nodes.
+#: Kinds of triggers that stay pending even if they name no node.
 _WITHOUT_NODES = frozenset({"labels", "schedule", "drift"})
 
 
 def _stage(task: object) -> tuple[bool, bool] | None:
-    """Return whether the task stays on its node, and whether it runs; None if it takes no room."""
+    """Return (is not shutting down, is running) for a task that occupies a node; None for anything else."""
     if not (isinstance(task, api.Task) and occupies_node(task)):
         return None
     return is_active(task), task.status.state == api.TaskState.RUNNING
@@ -256,14 +260,14 @@ def _has_lost_taint(old: api.Node, new: api.Node) -> bool:
 
 
 def _network_limits(node: api.Node) -> set[object]:
-    """Return what may keep the tasks of overlays from the node."""
+    """Return the node's failed network probes and network errors, which may make it infeasible for overlay tasks."""
     report = api.node_network(node)
     return {*report.failed_probes, *report.errors}
 
 
 def _labels(node: api.Node) -> tuple[object, object]:
     if (traits := read_traits(node)).name:
-        # Its labels in the store also change with each image that it pulls, and with each taint that it gets.
+        # Use the Kubernetes labels only. The stored labels also change with each pulled image and each taint.
         return traits.labels, {}
     engine = node.description.engine if node.description is not None else None
     return node.spec.annotations.labels, engine.labels if engine is not None else {}

@@ -11,7 +11,7 @@ from swarmlab.scheduling.rebalancer.settings import with_settings
 
 
 class PlanScope(NamedTuple):
-    """The services and nodes that a plan may touch; if empty, all."""
+    """Restricts or widens a plan on request: which services and nodes it may touch (empty: all), and its purpose."""
 
     #: Move only tasks of these services.
     services: tuple[api.ServiceId, ...] = ()
@@ -19,17 +19,17 @@ class PlanScope(NamedTuple):
     nodes: tuple[api.NodeId, ...] = ()
     #: Only repair violations of constraints.
     repair: bool = False
-    #: Only make room for the waiting tasks of these services.
+    #: Only free capacity for the pending tasks of these services.
     room_for: tuple[api.ServiceId, ...] = ()
-    #: In addition to the settings of these names.
+    #: Extra values for the settings `allow` and `shared`, for this plan only.
     allow: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
-    #: Only empty these nodes; or only find the nodes that could go.
+    #: Only move the tasks off these nodes; or, with `spare`, only report the nodes that the cluster could do without.
     empty: tuple[api.NodeId, ...] = ()
     spare: bool = False
 
     def widen(self, context: VettingContext) -> VettingContext:
-        """Return the context with the rules of this scope. Raises `InvalidSpec` for a wrong `allow` or `shared`."""
+        """Return the context with this scope applied. Raises `InvalidSpec` for an invalid `allow` or `shared`."""
         context = context._replace(
             emptied=frozenset(self.empty), finds_spare=self.spare, services=frozenset(self.services)
         )
@@ -46,32 +46,32 @@ EVERYTHING = PlanScope()
 class VettedPlan(NamedTuple):
     """A plan after all checks, with the moves and services left out. Nothing of it has begun."""
 
-    #: The names of its proposers.
+    #: Names of the strategy and plugins that proposed moves, joined by "+".
     strategy: str
     version: int
-    #: In the order in which they begin.
+    #: The accepted moves, in the order in which they begin.
     moves: tuple[Move, ...] = ()
     #: Services that the strategy leaves unbalanced.
     kept: tuple[UnmovedService, ...] = ()
-    #: Moves of the strategy that are not made, with the reason.
+    #: Proposed moves that a check refused, each with its reason in `why`.
     refused: tuple[Move, ...] = ()
-    #: As `Moves.bound`.
+    #: Lower bound on the moves of any plan that spreads each service as evenly; 0 if nothing is proven.
     bound: int = 0
     #: The imbalance before and after the moves, in the strategy's own unit.
     before: float = 0.0
     after: float = 0.0
-    #: When the first task that had to stay for now may move; None if there is none.
+    #: The earliest time at which a temporarily blocked task may move; None if no task is blocked by time.
     next_movable: api.Instant | None = None
     #: Errors of plugins and of the strategy.
     faults: tuple[api.PluginError, ...] = ()
     #: If more than 0, the strategy is still computing: request the plan again after this time.
     again: api.Duration = api.Duration(0)
     scope: PlanScope = EVERYTHING
-    #: What a user has to know before the moves are made.
+    #: Warnings and advice to show before the moves are made.
     notes: tuple[str, ...] = ()
-    #: Of a plan that empties nodes, or finds spare ones.
+    #: The result for each node, if the plan empties nodes or searches for spare nodes.
     nodes: tuple[api.RebalanceNode, ...] = ()
-    #: `RebalancerState.parted` once the plan has begun.
+    #: Services whose tasks may be separated from their affinity partners once the plan has begun.
     parted: tuple[api.ServiceId, ...] = ()
     #: Whether a proposer has read the measured usage.
     reads_usage: bool = False

@@ -1,6 +1,6 @@
-"""Finds the tasks that stock SwarmKit would stop or start because of the writes of a move, beside the one that moves.
+"""Finds *bystanders*: tasks other than the moved one that stock SwarmKit would stop or start because of a move.
 
-SwarmKit checks a node after each write of it, whatever has changed. So a write sets off all that was wrong before.
+SwarmKit rechecks a node after each update of the node, whatever has changed. So any write makes it act on old problems.
 
 | write | part of SwarmKit's `manager/orchestrator` | acts on | found by |
 |---|---|---|---|
@@ -11,8 +11,8 @@ SwarmKit checks a node after each write of it, whatever has changed. So a write 
 | a paused node | `restart` | a task with local data that fails just then, and starts elsewhere | `find_displaced` |
 | the placement of a service | `update` | any of its tasks that breaks its constraints | `find_misplaced_sibling` |
 
-The mover writes a node to mark it. SwarmKit's `allocator` writes one when it gets its first task on an overlay network,
-or loses its last one: `find_changed_overlay`.
+The mover *marks* a source node, which pauses and writes it, if a constraint alone would stop too many tasks. SwarmKit's
+`allocator` writes a node when it gets its first task on an overlay network, or loses its last: `find_changed_overlay`.
 
 The replicated orchestrator and the restart supervisor act only on nodes that are down or drained. The scheduler stops
 no task. The functions err on the safe side: they name a task that one tested Engine would stop.
@@ -32,7 +32,8 @@ from swarmlab.scheduling.moves import START_FIRST, is_being_updated
 
 #: {field of `api.Resources`: its name in a message}
 _AMOUNTS = {"memory_bytes": "memory", "nano_cpus": "CPU"}
-#: Engine 20.10 keeps the tasks of a removed job. A new leader deletes them, and checks all active nodes.
+#: Advice for Engine 20.10, which keeps the tasks of a removed job. A new leader deletes them, and checks all active
+#: nodes.
 _NEW_LEADER = (
     "they are removed, but only a new leader forgets them: pause that node, restart Docker on the leading manager, and "
     "make the node active again"
@@ -40,14 +41,15 @@ _NEW_LEADER = (
 
 
 def has_siblings(view: Snapshot, service: api.ServiceId, node: api.NodeId) -> bool:
-    """Return whether a constraint that excludes the node would hit several tasks of the service."""
+    """Return whether the node has several live tasks of the service. A constraint against it would stop them all."""
     return sum(task.service_id == service and is_live(task) for task in view.tasks_on(node)) > 1
 
 
 def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId, order: str) -> bool:
-    """Return whether a constraint that excludes the node for a whole move might stop a task that has to keep running.
+    """Return whether a move must mark its source node, since a constraint against that node might stop a needed task.
 
-    That is the old task of a move that starts first, too, if an overlay network of others may reach or leave the node.
+    That is so if the node has other tasks of the service. In a start-first move, the old task is at risk, too, if
+    another service's overlay network may be attached to or detached from the node.
     """
     if has_siblings(view, service, node):
         return True
@@ -59,7 +61,10 @@ def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId, order: 
 
 
 def find_displaced(view: Snapshot, node_id: api.NodeId) -> set[api.ServiceId]:
-    """Return the services with local data on the node that Docker would restart there, but elsewhere during a pause."""
+    """Return the services with local data on the node whose failed task would restart elsewhere if it were paused.
+
+    Only services count whose task Docker would otherwise restart on the same node.
+    """
     node = view.node(node_id)
     if node is None or not api.node_takes_tasks(node):
         return set()
@@ -68,7 +73,7 @@ def find_displaced(view: Snapshot, node_id: api.NodeId) -> set[api.ServiceId]:
 
 
 def explain_pause(view: Snapshot, node_id: api.NodeId, displaced: Iterable[api.ServiceId]) -> api.Reason | None:
-    """Return the objection to a mark of the node; None without a service of `find_displaced`."""
+    """Return the refusal of a move whose pause of the node endangers the `displaced` services; None without any."""
     node, names = view.node(node_id), [api.name_of(each) for each in map(view.service, displaced) if each is not None]
     if node is None or not names:
         return None
@@ -80,9 +85,10 @@ def explain_pause(view: Snapshot, node_id: api.NodeId, displaced: Iterable[api.S
 
 
 def find_changed_overlay(view: Snapshot, service: api.ServiceId, node: api.NodeId, leaving: Container[str] = ()) -> str:
-    """Return an overlay network of the service that no task keeps on the node; empty if there is none.
+    """Return an overlay network of the service that no active task on the node uses; empty if there is none.
 
-    `leaving`: services whose tasks do not count, since they may leave the node.
+    Docker updates the node when such a network is attached or detached. `leaving`: services whose tasks do not count,
+    since they may leave the node.
     """
     own = _to_overlays([*filter(is_live, view.tasks_of(service))] or view.tasks_of(service))
     live = (task for task in view.tasks_on(node) if _is_active(task))
@@ -91,7 +97,10 @@ def find_changed_overlay(view: Snapshot, service: api.ServiceId, node: api.NodeI
 
 
 def explain_node_write(view: Snapshot, node_id: api.NodeId, effect: str, overlay: str = "") -> api.Reason:
-    """Return the objection to a move that marks the node, or changes an overlay there. See `find_bystander`."""
+    """Return the refusal of a move that makes Docker update the node, by a mark or by a change of `overlay`.
+
+    `effect` is what Docker would then do to another task, from `find_bystander`.
+    """
     node = view.node(node_id)
     name = api.node_name(node) if node is not None else node_id
     if overlay:
@@ -101,9 +110,9 @@ def explain_node_write(view: Snapshot, node_id: api.NodeId, effect: str, overlay
 
 
 def find_bystander(view: Snapshot, node_id: api.NodeId) -> str:
-    """Return which task a write of the node would disturb, and the way out; empty if it would disturb none.
+    """Return what Docker would do to a task if the node were updated, and the remedy; empty if it would do nothing.
 
-    It reads only the node, its tasks and the services. `SlotRules` keeps the result until one of these changes.
+    This reads only the node, its tasks and the services. `SlotRules` caches the result until one of these changes.
     """
     node = view.node(node_id)
     if node is None or node.spec.availability != api.Availability.ACTIVE:
@@ -114,7 +123,10 @@ def find_bystander(view: Snapshot, node_id: api.NodeId) -> str:
 
 
 def find_misplaced_sibling(view: Snapshot, service: api.Service, source: api.NodeId) -> api.Reason | None:
-    """Return why a new placement might replace a task on another node than `source`; None if it would not."""
+    """Return a refusal if a task of the service outside `source` violates the service's constraints; else None.
+
+    After an edit of the placement, Docker might replace that task instead of the one to move.
+    """
     constraints = constraints_of(service.spec.task)
     others = {task.node_id for task in view.tasks_of(service.id) if is_live(task)} - {source} if constraints else set()
     for node in filter(None, map(view.node, sorted(others))):
@@ -134,7 +146,10 @@ def _is_active(task: api.Task) -> bool:
 
 
 def _is_displaced(view: Snapshot, task: api.Task, home: api.Node) -> bool:
-    """Of the nodes with room, the scheduler takes one with the fewest tasks of the service, then with the fewest."""
+    """Return whether Docker would restart the task on `home` normally, but on another node while `home` is paused.
+
+    Among the nodes with capacity, Docker's scheduler prefers the fewest tasks of the service, then the fewest tasks.
+    """
     service = view.service(task.service_id)
     placement = (service.spec.task.placement if service is not None else None) or api.Placement()
 
@@ -171,7 +186,10 @@ def _find_misplaced(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -
 
 
 def _find_overbooked(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:
-    """The enforcer sums up in the order of the ids. It counts finished jobs, which the scheduler does not."""
+    """Yield what Docker would do, and the remedy, if the reservations of the tasks exceed the node's CPU or memory.
+
+    Docker's constraint enforcer adds them up in id order. Unlike the scheduler, it also counts finished jobs.
+    """
     for field, what in _AMOUNTS.items():
         amount = attrgetter(field)
         holders = [task for task in tasks if is_live(task) and amount(_reservation(task))]
@@ -205,7 +223,11 @@ def _find_lost_resource(view: Snapshot, node: api.Node, tasks: Sequence[api.Task
 
 
 def _find_outdated(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:
-    """If the restart policy has given up, the last task counts. Docker's API does not show the ports of a task."""
+    """Yield what Docker would do, and the remedy, for each global service whose task on the node is outdated.
+
+    Without a live task, the last task counts. Docker's API does not show the ports of a task, so any task from before
+    an unfinished update counts as outdated.
+    """
     for service in filter(None, map(view.service, sorted({task.service_id for task in tasks}))):
         spec, status = service.spec.task, service.update_status
         if api.mode_of(service.spec) != api.Mode.GLOBAL or unmet_constraints(constraints_of(spec), node):
@@ -217,7 +239,7 @@ def _find_outdated(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) ->
             task.spec != replace(spec, placement=task.spec.placement) or created_at(task) < begun for task in current
         ):
             name = api.name_of(service)
-            # After a rollback, Docker has no earlier version, or the broken one.
+            # Suggest a rollback only during an update. After a rollback, Docker has no earlier spec, or the broken one.
             can_undo = status is not None and status.state in (api.UpdateState.UPDATING, api.UpdateState.PAUSED)
             yield (
                 f"replace the outdated task of {name} there at once; let the update of {name} end, or type "
@@ -226,7 +248,7 @@ def _find_outdated(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) ->
 
 
 def _to_overlays(tasks: Iterable[api.Task]) -> set[str]:
-    """Return the names of the overlay networks of the tasks. All nodes are always on the ingress network."""
+    """Return the names of the tasks' overlay networks, except ingress, to which all nodes are always attached."""
     networks = (each.network for task in tasks for each in task.networks)
     return {
         api.name_of(network)

@@ -1,4 +1,4 @@
-"""Carries the results for services and nodes from one plan to the next, except those that a change has outdated."""
+"""Caches check results by service and by node from one plan to the next, and evicts those that a change affects."""
 
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
@@ -10,19 +10,26 @@ from swarmlab.scheduling.scheduler.columns.derived_facts import DerivedFacts
 
 
 class _ChangedOwners(NamedTuple):
-    """The services and nodes that differ between two snapshots, in themselves, their tasks or their promises."""
+    """The ids of the services and nodes that changed between two snapshots, or whose tasks or promises changed."""
 
     services: set[str]
     nodes: set[str]
 
 
 def carry_by_service[T](facts: DerivedFacts, name: str, view: Snapshot, *inputs: object) -> dict[api.ServiceId, T]:
-    """Return a cache by service, for values that follow from it, its tasks, its promise, all nodes and `inputs`."""
+    """Return the cache `name`, keyed by service, which is kept from plan to plan.
+
+    An entry is evicted if its service, the service's tasks or its promise change. All are, if a node or `inputs`
+    change.
+    """
     return _carry(facts, name, view, lambda changed: changed.services, view.table(api.Node), *inputs)
 
 
 def carry_by_node[T](facts: DerivedFacts, name: str, view: Snapshot) -> dict[api.NodeId, T]:
-    """Return a cache by node, for values that follow from it, its tasks and all services."""
+    """Return the cache `name`, keyed by node, which is kept from plan to plan.
+
+    An entry is evicted if its node or the node's tasks change. All are, if a service changes.
+    """
     return _carry(facts, name, view, lambda changed: changed.nodes, view.table(api.Service))
 
 

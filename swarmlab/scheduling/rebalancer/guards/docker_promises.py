@@ -1,4 +1,4 @@
-"""What the mover of a Docker Swarm can promise for a service spec, live and simulated. Specs are Docker's JSON."""
+"""Derives the `MovePromise` of a live or simulated Docker Swarm from a service spec, given as Docker's JSON."""
 
 import json
 from collections.abc import Mapping
@@ -12,13 +12,14 @@ from swarmlab.plugin import MoveRules
 from swarmlab.scheduling.facts.mounts import SLOT_TEMPLATE, find_own_name, find_shared_writes
 from swarmlab.scheduling.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
 
-#: Label that an export gives a service whose image has no digest. A stack file has none either, but its deployment has.
+#: Label that an export sets on a service whose image has no digest. Without it, a missing digest in a stack file means
+#: nothing, since Docker adds the digest on deployment.
 UNPINNED_LABEL = "swarmlab.unpinned-image"
-#: SwarmKit starts a new task a minute after its creation, even if the old one still stops. The old one gets its signal
-#: some seconds after that creation.
+#: Longest stop grace period that allows a stop-first move. SwarmKit starts a new task a minute after its creation, even
+#: if the old task is still stopping, and the old task gets its signal some seconds after that creation.
 LONGEST_GRACE = api.Duration(55 * api.SECOND)
 _DEFAULT_GRACE = 10 * api.SECOND
-#: Docker's default time before the first health check; and the shortest one that a plan mentions.
+#: Docker's default interval before the first health check; and the shortest interval about which a plan warns.
 _DEFAULT_CHECK, _LONG_CHECK = 30 * api.SECOND, 10 * api.SECOND
 
 _USES_SLOT = (
@@ -29,7 +30,7 @@ _LONG_GRACE = (
     f"its stop grace period, or set {ORDER}={START_FIRST} if two tasks may run together"
 )
 _COPIED_ORDER = "an update during the move would stop a second replica first, although its updates start first"
-#: What a deployment during a move costs, whatever the mover does; see `_find_deployment_risk`.
+#: Warnings about a deployment during a move, which the mover cannot prevent; see `_find_deployment_risk`.
 _ROLLED_BACK = (
     "if a deployment of its stack is rolled back during a move, Docker may stop the old task before the new one runs"
 )
@@ -84,9 +85,10 @@ def make_spec_promise(spec: Mapping[str, Any], *, is_unpinned: bool, recent: str
 
 
 def _find_deployment_risk(spec: Mapping[str, Any], *, writes: bool) -> str:
-    """Return how a deployment during a move lacks one more replica than without it; empty if it does not.
+    """Return a warning if a deployment during a move could take down one extra replica; else an empty string.
 
-    `docker stack deploy` replaces the whole spec, and Docker acts on it before the mover can. `writes`: to a mount.
+    `docker stack deploy` replaces the whole spec, and Docker acts on it before the mover can. `writes`: the service has
+    a writable mount that old and new task may share.
     """
     update, labels = spec.get("UpdateConfig") or {}, spec.get("Labels") or {}
     has_several = spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1
@@ -103,7 +105,7 @@ def _is_rolled_back(update: Mapping[str, Any], labels: Mapping[str, Any]) -> boo
 
 
 def _has_safer_updates(spec: Mapping[str, Any]) -> bool:
-    """Return whether the updates of several replicas start first, while their moves stop first."""
+    """Return whether a service with several replicas updates start-first, but has the move order label stop-first."""
     orders = (spec.get("UpdateConfig") or {}).get("Order"), (spec.get("Labels") or {}).get(ORDER)
     return orders == (START_FIRST, STOP_FIRST) and spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1
 

@@ -1,10 +1,11 @@
-"""The hard rules that no plan breaks, under any proposer of moves.
+"""The hard rules that no plan breaks, whichever strategy or plugin proposes the moves.
 
-The rules of the moving task are those of a new task: room, constraints, its terms, and the filters and limits of
-plugins. The rules of other tasks are their terms about it, and the rules of pods.
+The moving task must meet the rules of a new task: capacity, constraints, its affinity terms, and the filters and limits
+of plugins. The move must also keep the affinity terms of other tasks, and the rules of Kubernetes pods.
 
-All of them hold after each move, with one exception. Tasks that a term keeps together move one after the other, so such
-a term has to hold only after the whole plan. If the plan ends in between, the next ones join them again.
+All rules hold after each move, with one exception. *Partners*, tasks that a hard affinity term keeps together, move one
+after the other, so such a term has to hold only after the whole plan. If the plan ends early, the tasks are *parted*,
+and later plans reunite them.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -17,21 +18,21 @@ from swarmlab.plugin import Flags, Move, Moves
 from swarmlab.scheduling.scheduler.rules.pod_violations import find_pod_violations
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: Most nodes of partners that are tried for a task that has lost its own.
+#: Maximum number of nodes with affinity partners that are tried for a task that is separated from its partners.
 MAX_PARTNERS = 4
 
 
 def index_of(view: SchedulerView, node: api.NodeId) -> int:
-    """Return the place of the node in the table."""
+    """Return the index of the node in the view's node table. The node must exist."""
     at = view.nodes.index(node)
     assert at is not None, f"node {node} is gone in the middle of a plan"
     return at
 
 
 def find_targets(view: SchedulerView, move: Move) -> Flags:
-    """Return the nodes to which the hard rules let the task of a move go: now, or once they have woken.
+    """Return a mask of the feasible targets for the move's task, including powered-off nodes that could boot.
 
-    The source's value means nothing.
+    The mask's value for the source node is meaningless.
     """
     replaced = view.with_replaced(move.task) if view.has_counting_rules(move.service) else view
     group = view.group_of(move.service)
@@ -52,9 +53,10 @@ def find_lack(branch: SchedulerView, move: Move) -> api.Reason | None:
 def find_broken_rule(
     done: SchedulerView, move: Move, may_part: Collection[api.NodeId] | bool = False
 ) -> api.Reason | None:
-    """Return which rule the move would break, of the rules that `find_lack` leaves out.
+    """Return which hard affinity term or pod rule the move would break, including those of other tasks; else None.
 
-    `may_part`: tasks may lose those that they must be with; on these nodes, or on all.
+    Capacity and filters are checked by `find_lack`. `may_part`: tasks may be separated from their affinity partners, on
+    the given nodes, or on all nodes if True.
     """
     has_pod_rules = bool(done.table.base.pod_services) and move.service in done.depended_services
     if not (has_pod_rules or move.service in done.dependents):
@@ -73,9 +75,10 @@ def find_broken_rule(
 
 
 def find_breaking_targets(view: SchedulerView, move: Move, targets: Flags) -> Flags:
-    """Return those of the targets with which the move alone would break a term.
+    """Return the mask of those `targets` with which the move, made alone, would break a hard affinity term.
 
-    Nodes in the same domains, with as many of the tasks concerned, have the same result. Only one of them is checked.
+    Nodes in the same domains and with the same counts of the relevant tasks give the same result, so only one node of
+    each such class is checked.
     """
     nodes, breaking = view.nodes, np.zeros(len(targets), np.bool_)
     terms = [term for owner in view.dependents.get(move.service, ()) for term in view.hard_choices(owner)]
@@ -94,7 +97,7 @@ def find_breaking_targets(view: SchedulerView, move: Move, targets: Flags) -> Fl
 def find_spoiling_moves(
     start: SchedulerView, end: SchedulerView, moves: Sequence[Move]
 ) -> dict[api.TaskId, api.Reason]:
-    """Return {task: reason} of moves to leave out, because a term that holds at the start does not hold at the end."""
+    """Return {task: reason} for the moves to drop because they break a hard term that held before the plan."""
     related = [move for move in moves if move.service in start.dependents]
     services = dict.fromkeys(move.service for move in related)
     broken = {_key(each): each for service in services for each in _find_new_violations(start, end, service)}
@@ -102,14 +105,17 @@ def find_spoiling_moves(
     for key, violation in broken.items():
         causes = [move for move in reversed(related) if violation.service_id in start.dependents[move.service]]
         near = sorted(causes, key=lambda move: (move.task != key[0], key[1] not in (move.source, move.to)))
-        # Several moves may have to go for one term. The caller checks again without this one.
+        # Blame a move whose removal mends the term, or else the nearest one. The caller checks again without that move.
         cause = next((move for move in near if key not in _find_violations(_undo(end, move), move.service)), near[0])
         found.setdefault(cause.task, _to_reason(violation))
     return found
 
 
 def sort_together(view: SchedulerView, moves: Sequence[Move]) -> list[Move]:
-    """Return the moves, with those side by side that may belong together. So a budget ends between such sets."""
+    """Return the moves reordered so that possible affinity partners (same source and target) are adjacent.
+
+    A budget that runs out then splits at most one such group.
+    """
     sets: dict[object, list[Move]] = {}
     for move in moves:
         sets.setdefault((move.source, move.to) if move.service in view.dependents else move.task, []).append(move)
@@ -117,20 +123,23 @@ def sort_together(view: SchedulerView, moves: Sequence[Move]) -> list[Move]:
 
 
 def find_parted(view: SchedulerView, services: Collection[api.ServiceId]) -> list[api.Violation]:
-    """Return the tasks of these services that lack those that they must be with."""
+    """Return the violations of these services' tasks that are separated from their hard-affinity partners."""
     return [each for each in view.term_violations(services) if _find_partners(view, each)]
 
 
 def list_parted(
     view: SchedulerView, earlier: Collection[api.ServiceId], moves: Sequence[Move]
 ) -> tuple[api.ServiceId, ...]:
-    """Return the services whose tasks still lack their partners, or might after these moves."""
+    """Return the services that may be separated from their affinity partners by `moves`, or still are (`earlier`)."""
     still = {each.service_id for each in find_parted(view, earlier)}
     return tuple(sorted(still.union(*(view.dependents.get(move.service, ()) for move in moves))))
 
 
 def find_reunions(view: SchedulerView, broken: api.Violation) -> Iterator[list[Move]]:
-    """Yield sets of moves that end the violation: first the task goes to its partners, then one of them comes back."""
+    """Yield alternative lists of moves that each reunite the task of a broken affinity term with its partners.
+
+    The first alternatives move the task to a partner's node. The later ones move a partner to the task's node.
+    """
     tasks = (task for service in sorted(_find_partners(view, broken)) for task in view.tasks_of(service))
     partners: dict[api.NodeId, api.TaskId] = {}
     for task in sorted(tasks, key=lambda task: (task.age, task.id)):
@@ -145,7 +154,7 @@ def find_reunions(view: SchedulerView, broken: api.Violation) -> Iterator[list[M
 
 
 def _with_companions(view: SchedulerView, tasks: Sequence[api.TaskId], target: api.NodeId, reason: str) -> list[Move]:
-    """Return moves of the tasks to the target, and of all that must be with them."""
+    """Return moves of the tasks to the target, plus moves of all tasks that hard affinity ties to them."""
     moves: dict[api.TaskId, Move] = {}
     while new := [task for task in map(view.task, tasks) if task and task.active and task.id not in moves]:
         moves |= {task.id: Move(task.id, target, reason, service=task.service, source=task.node_id) for task in new}
@@ -161,7 +170,7 @@ def _with_companions(view: SchedulerView, tasks: Sequence[api.TaskId], target: a
 
 
 def _find_partners(view: SchedulerView, broken: api.Violation) -> set[api.ServiceId]:
-    """Return the services that the broken term keeps its task with; none if it keeps tasks apart."""
+    """Return the services that the broken term requires near its task; empty for an anti-affinity term."""
     choices = view.hard_choices(broken.service_id, broken.term)
     return {service for choice in choices if not choice.term.avoid for service in choice.aims}
 

@@ -11,7 +11,7 @@ from swarmlab import api
 
 
 def write_mount_order_note(services: Iterable[api.Service], advice: str) -> Iterator[str]:
-    """Yield the safe way to change those of the services that the advice names, if the usual one restarts them."""
+    """Yield a warning if `docker service update` would restart a service named in `advice` by sorting its mounts."""
     words = set(re.findall(r"[\w-]+", advice))
     if names := sorted(api.name_of(each) for each in services if api.name_of(each) in words and _is_unsorted(each)):
         yield (

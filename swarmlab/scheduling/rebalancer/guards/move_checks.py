@@ -1,4 +1,4 @@
-"""The guards of single moves, for the planner and again for the executor."""
+"""Checks of single moves. The planner runs them, and the executor repeats them before a move begins."""
 
 from collections import Counter
 from collections.abc import Collection, Iterable
@@ -37,7 +37,7 @@ class MoveChecks:
         self._service_contexts = ServiceContexts(self._snapshot, frozenset(replicated), context.now)
 
     def with_task(self, move: Move) -> Move:
-        """Return the move with the service, slot and node of its task, and with its order."""
+        """Return the move with its service, slot, source node and order filled in, and its state reset."""
         task = self._snapshot.task(move.task)
         assert task is not None, f"task {move.task} is gone in the middle of a plan"
         service = self._snapshot.service(task.service_id)
@@ -55,7 +55,10 @@ class MoveChecks:
         )
 
     def permanent_objection(self, move: Move) -> api.Reason | None:
-        """Return why neither this task nor an equal one may make the move; None if one may."""
+        """Return a refusal due to the task's state, its service or the target; None if there is none.
+
+        Unlike after `temporary_objection`, no other task is tried in its place.
+        """
         snapshot = self._snapshot
         task = snapshot.task(move.task)
         service = snapshot.service(task.service_id) if task is not None else None
@@ -74,7 +77,7 @@ class MoveChecks:
     def check_departure(self, move: Move, *, has_passed: bool = False) -> api.Reason | None:
         """Return why the task must stay, whatever the target; None if it may leave. `move.to` is empty.
 
-        `has_passed`: the task is known to pass `check_task`.
+        `has_passed`: the task has already passed `check_task`, so that check is skipped.
         """
         task, service = self._snapshot.task(move.task), self._snapshot.service(move.service)
         if task is None or not is_live(task):
@@ -101,11 +104,13 @@ class MoveChecks:
     def check_rivals(
         self, move: Move, earlier: Iterable[Move] = (), excluded: Collection[api.NodeId] = ()
     ) -> api.Reason | None:
-        """Return which node that takes no moves Docker might choose in place of the target; None if there is none.
+        """Return a refusal if Docker might put the new task on a forbidden node instead of the target; else None.
 
-        Docker takes a node with the fewest tasks of the service. A temporary placement cannot exclude one that has
-        such a task, since that task would be replaced. `earlier`: moves that are made before this one.
-        `excluded`: nodes that swarmlab's own hard rules refuse, of which Docker has none.
+        Docker takes a node with the fewest tasks of the service. A temporary constraint cannot exclude a node that has
+        such a task, since Docker would replace that task.
+
+        `earlier`: moves that are made before this one. `excluded`: nodes that swarmlab's own hard rules forbid, which
+        Docker does not enforce.
         """
         view = self._snapshot
         service = view.service(move.service)
@@ -130,7 +135,7 @@ class MoveChecks:
         return None
 
     def temporary_objection(self, move: Move) -> api.Reason | None:
-        """Return why this task must not make the move yet; None if it may."""
+        """Return a refusal that concerns this very task or ends with time, such as a cool-down; else None."""
         task = self._snapshot.task(move.task)
         service = self._snapshot.service(move.service)
         if task is None or service is None:
@@ -139,7 +144,10 @@ class MoveChecks:
         return why or self.rules.check_return(move) or self.rules.check_pace(service)
 
     def find_substitute(self, move: Move, planned: Collection[api.TaskId]) -> Move | None:
-        """Return the same move with the newest equal task of the node that may make it; None if there is none."""
+        """Return the move with another task of the same service and source node; None if no such task may move.
+
+        The newest task that is not in `planned` and passes all checks is chosen.
+        """
         tasks = [task for task in self._snapshot.tasks_of(move.service) if task.node_id == move.source]
         for task in sorted(tasks, key=lambda task: (-created_at(task), task.id)):
             other = replace(move, task=task.id, slot=task.slot)

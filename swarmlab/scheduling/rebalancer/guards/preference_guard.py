@@ -1,4 +1,4 @@
-"""Keeps moves from making a preference of a pod worse, whichever strategy plans them."""
+"""Refuses moves that make a Kubernetes pod meet its soft preferences less, whichever strategy plans them."""
 
 from functools import cached_property
 
@@ -14,7 +14,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class PreferenceGuard:
-    """The preferences of pods, for one plan. They do not count for a workload that violates a hard rule."""
+    """Checks one plan's moves against the soft preferences of pods. Workloads that violate a hard rule are exempt."""
 
     def __init__(self, view: SchedulerView) -> None:
         self._view = view
@@ -29,9 +29,9 @@ class PreferenceGuard:
         return filter_of(group, self._view.table.base) if is_guarded else None
 
     def refusals(self, group: Group) -> list[Refusals]:
-        """Return the nodes that are worse than one with the most pods of the group, so that strategies choose others.
+        """Return filters for the nodes that meet a preference less than the group's fullest nodes, to steer strategies.
 
-        Preferences that spread the group change with each move. Only `check` has them.
+        Spread preferences are left out, since they change with each move. Only `check` covers them.
         """
         if group.service not in self._refusals:
             found = self._refusals[group.service] = []
@@ -46,7 +46,7 @@ class PreferenceGuard:
         return self._refusals[group.service]
 
     def check(self, done: SchedulerView, move: Move) -> api.Reason | None:
-        """Return which preference the move would make worse on this branch; None if it makes none worse."""
+        """Return a refusal that names the pod preference which the move worsens on the branch `done`; else None."""
         pod = self._filter_of(done.group_of(move.service)) if done.table.base.pod_services else None
         source, target = done.nodes.index(move.source), done.nodes.index(move.to)
         if pod is None or source is None or target is None:

@@ -1,7 +1,7 @@
-"""The cluster as a proposer of moves gets it, with the guards behind `view.movable_tasks` and `view.move_targets`.
+"""Builds the view that a proposer of moves gets, with the guards behind `view.movable_tasks` and `view.move_targets`.
 
-Some refusals depend on the whole plan, or cost too much to compute for each node. These are added once a move has got
-them, so that the proposer chooses another move in its next call.
+Some refusals depend on the whole plan, or cost too much to compute for each node. Such a refusal is added to the view
+only after it has hit a proposed move, so that the proposer chooses another move in its next call.
 """
 
 import random
@@ -27,12 +27,12 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 def create_view(context: VettingContext, host: Host, rules: SlotRules) -> SchedulerView:
-    """Return the cluster with what may move: flapping nodes are `on_hold`, and `move_rules` has all rules."""
+    """Return the cluster view for planning moves, with `rules` as its move rules and forbidden targets excluded."""
     columns = context.columns or SchedulerColumns()
     columns.follow(context.snapshot)
     columns.restore_failure_history(context.history)
     columns.on_hold = context.flapping
-    # The version of the view is the seed: a plan that was shown is made again when it is requested.
+    # Seed with the store version, so that applying a plan that was shown produces the same plan again.
     rng = random.Random(context.snapshot.version)
     view = columns.cluster_view(context.snapshot, context.now, rng, host)
     view.set_move_rules(rules)
@@ -46,12 +46,12 @@ def create_view(context: VettingContext, host: Host, rules: SlotRules) -> Schedu
 
 
 class _PassedTasks(NamedTuple):
-    """The active tasks of a service that have passed `check_task`."""
+    """Cache entry for one service: its active tasks that have passed `check_task`, and when that result is valid."""
 
-    #: As `_list_task_inputs`.
+    #: The cache key, from `_list_task_inputs`; and when the result was computed.
     inputs: object
     since: api.Instant
-    #: When the first of the others may pass; None if time does not help them.
+    #: When the entry expires, because a refused task may pass from then on; None if no refusal expires.
     until: api.Instant | None
     tasks: MovableTasks
     #: The service's entries in `_read_tasks`, `_passed` and `_alike` of `ProposerRules`.
@@ -60,12 +60,12 @@ class _PassedTasks(NamedTuple):
     alike: dict[api.TaskId, api.NodeId]
 
     def is_valid(self, now: api.Instant) -> bool:
-        """Return whether the same tasks pass at this time."""
+        """Return whether the cached result still holds at `now`."""
         return self.since <= now and (self.until is None or now < self.until)
 
 
 class ProposerRules(SlotRules):
-    """The rules for the calls of one proposer in one plan."""
+    """The move rules for one proposer in one plan. They track what it has read, and hide its refused moves."""
 
     def __init__(
         self, context: VettingContext, checks: MoveChecks, excluded: ExcludedTasks, scores: ScoreGuard | None = None
@@ -75,15 +75,18 @@ class ProposerRules(SlotRules):
         self._passed_tasks: dict[api.ServiceId, _PassedTasks] = self._carry_task_checks()
         #: The tasks that `view.movable_tasks` has listed.
         self._passed: set[api.TaskId] = set()
-        #: Tasks whose rules the proposer has read; and services whose targets it has read.
+        #: Tasks for which the proposer has checked movability; and services for which it has read the move targets.
         self._read_tasks: set[api.TaskId] = set()
         self._read_targets: set[api.ServiceId] = set()
-        #: {service: those of the tasks that may move, have its present spec, and may go to any node of their past}
+        #: {service: {task: its node}} of interchangeable tasks: movable, with the current spec, and with no node
+        #: blocked by `no-return`.
         self._alike: defaultdict[api.ServiceId, dict[api.TaskId, api.NodeId]] = defaultdict(dict)
-        #: By (service, source): refused targets; or, if the proposer reads no targets, why its tasks stay.
+        #: By (service, source node): the targets of refused moves. If the proposer reads no targets, `_staying` instead
+        #: holds the reason for hiding those tasks.
         self._refused: dict[tuple[api.ServiceId, api.NodeId], list[api.NodeId]] = {}
         self._staying: dict[tuple[api.ServiceId, api.NodeId], api.Reason] = {}
-        #: The branch that was read last, and its targets by (service, source); the source is "" if it has no effect.
+        #: Caches for the branch that was read last: the target mask by (service, source node), where the source is ""
+        #: if it does not matter; and the result of `find_targets` by task.
         self._branch = -1
         self._targets: dict[tuple[api.ServiceId, str], Flags] = {}
         self._answers: dict[api.TaskId, EqualTargets] = {}
@@ -96,7 +99,10 @@ class ProposerRules(SlotRules):
         return why
 
     def _recall_movable(self, service: ServiceView, check: Callable[[], MovableTasks]) -> MovableTasks:
-        """Keep the result until time ends a refusal. Time begins none."""
+        """Return the service's movable tasks, cached until an input changes or the first cool-down expires.
+
+        The passing of time never makes a movable task unmovable.
+        """
         if self._excluded or self._staying:
             return check()
         inputs, found = self._list_task_inputs(service.id), self._passed_tasks.get(service.id)
@@ -110,7 +116,7 @@ class ProposerRules(SlotRules):
         return found.tasks
 
     def _find_passed(self, service: api.ServiceId, inputs: object, check: Callable[[], MovableTasks]) -> _PassedTasks:
-        """Return the result of `check` with what it would add to these rules, whatever they have been asked before."""
+        """Run `check`, and return its result and its side effects as a cache entry. The rules' state is restored."""
         apart = self.next_movable, self._read_tasks, self._alike
         self.next_movable, self._read_tasks, self._alike = None, set(), defaultdict(dict)
         try:
@@ -123,17 +129,22 @@ class ProposerRules(SlotRules):
             self.next_movable, self._read_tasks, self._alike = apart
 
     def find_targets(self, view: SchedulerView, task: TaskView) -> EqualTargets:
-        """Return the answer behind `ClusterView.move_targets` on a branch."""
+        """Return the mask of the task's feasible targets on this branch, and the tasks with the same targets."""
         self._read_targets.add(task.service)
         return self._find_answer(view, task)
 
     def _foresee_targets(self, view: SchedulerView, tasks: Sequence[api.TaskId]) -> tuple[EqualTargets, ...]:
-        """Leave out each task whose answer would have an effect, such as the call of a plugin or a later plan."""
+        """Prefetch the move targets for the tasks' services, without marking them as read.
+
+        A service is skipped if computing its targets has a side effect, such as calling a plugin or scheduling a later
+        plan.
+        """
         found: dict[api.ServiceId, EqualTargets | None] = {}
         for stored in filter(None, map(self._snapshot.task, tasks if view.has_quiet_rules else ())):
             service = stored.service_id
             if service not in found and stored.id in self._alike[service] and (task := view.task(stored.id)):
-                has_terms = view.binding_terms(view.group_of(service))  # With them, the strategy's score may be called.
+                # With affinity terms, the strategy's score may be called.
+                has_terms = view.binding_terms(view.group_of(service))
                 has_effect = has_terms or self.may_postpone_move(service) or self._reads_source(view, service)
                 found[service] = None if has_effect else self._find_answer(view, task)
         return tuple(filter(None, found.values()))
@@ -172,7 +183,7 @@ class ProposerRules(SlotRules):
         return targets
 
     def _find_equal_tasks(self, view: SchedulerView, task: TaskView, source: str) -> tuple[api.TaskId, ...]:
-        """Return the tasks that no guard tells from this one: on `source`, or on all nodes."""
+        """Return the tasks with the same feasible targets as `task`: on its node if `source` is set, else anywhere."""
         alike, moved = self._alike[task.service], view.moved_tasks
 
         def is_usual(each: api.TaskId) -> bool:
@@ -183,10 +194,10 @@ class ProposerRules(SlotRules):
         return tuple(filter(is_usual, (each.id for each in self._snapshot.tasks_on(task.node_id)) if source else alike))
 
     def add_refusals(self, refused: Iterable[Move], aim: str) -> bool:
-        """Hide these moves from the proposer. Return whether that changes anything that it has read.
+        """Hide the refused moves from the proposer's next call. Return whether that changes anything it has read.
 
-        If it reads no targets, the tasks are hidden. For a move that is only postponed, that needs the aim "spread":
-        a proposer that empties nodes would take the remaining tasks for all, and move them in vain.
+        If the proposer reads no targets, the tasks are hidden instead. Tasks that are only postponed are hidden only if
+        `aim` is "spread": a proposer that empties nodes would overlook them, and move the node's other tasks in vain.
         """
         is_changed = False
         for move in {(move.service, move.source, move.to): move for move in refused}.values():

@@ -3,7 +3,7 @@
 | harm | rule | where |
 |---|---|---|
 | data stays behind | a task with local data stays, also with a volume of its image | `MoveRules.check_task` |
-| the same, unnoticed | a task whose image cannot be read stays | `check_task` |
+| data may stay behind unnoticed | a task whose image cannot be read stays | `check_task` |
 | another version starts | on a Docker Swarm, a task whose image has no digest stays | `check_task` |
 | clients lose the address | a task whose address belongs to its node stays | `check_task` |
 | two writers | a task with a writable mount stops first | `order_of` |
@@ -11,9 +11,9 @@
 | the mover cannot keep the order | the task stays | `check_service` |
 | the mover's writes stop other tasks | the task stays | `check_task`, `check_target` |
 | a failure is repeated | the node takes no further move of the service | `closed_nodes` |
-| the new task fails as others did | nor does a node that the scheduler avoids for it | `closed_nodes` |
+| the new task fails as others did | no move goes to a node where the service's tasks keep failing | `closed_nodes` |
 
-`PlanExecutor` holds the rest: the `delay` and `monitor` of a service, and its running replicas. The budgets, which
+`PlanExecutor` enforces the rest: the `delay` and `monitor` of a service, and its running replicas. The budgets, which
 limit the number of moves, are in `state.py` beside the moves that they count.
 """
 
@@ -84,11 +84,11 @@ JOB_RESTART_DELAY = api.Duration(15 * api.MINUTE)
 SERVER_AGE = api.Duration(24 * api.HOUR)
 #: Label of the services that swarm-cronjob starts.
 _CRON_LABEL = "swarm.cronjob.enable"
-#: Beginnings of the labels with which a service gets requests from a proxy.
+#: Prefixes of the labels that make a reverse proxy route requests to a service.
 _PROXY_LABELS = ("traefik.", "caddy")
-#: Drivers of networks on which a task has the address of its node, or one that each node allocates by itself.
+#: Network drivers that tie a task's address to its node: it is the node's own, or allocated by that node.
 NODE_NETWORKS = ("host", "macvlan", "ipvlan")
-#: {label of a service about its moves: the values that it may have; empty: any}
+#: {service label that controls moves: its valid values; empty: not checked against a list}
 _LABELS = {
     MoveRules.POLICY: (),
     MoveRules.STATEFUL: (),
@@ -103,7 +103,7 @@ _JOB_WAY_OUT = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 #: An automatic plan waits at most so long for the `delay` or `monitor` of one service while others could move.
 LONG_WAIT = api.Duration(10 * api.SECOND)
 
-#: An automatic plan keeps tasks from their partners for less than this time, as far as their pace decides that.
+#: Automatic plans refuse moves whose `delay` or `monitor` would separate tasks from their affinity partners this long.
 LONGEST_PARTING = api.Duration(10 * api.MINUTE)
 
 RESTING = api.Reason("recent", "its service waits for the delay or monitor of an earlier move")
@@ -142,44 +142,45 @@ class VettingContext(NamedTuple):
     emptied: Collection[api.NodeId] = ()
     #: The plan only finds spare nodes. It assumes that all owners have opted in.
     finds_spare: bool = False
-    #: The columns of earlier plans, with their derived facts; None: all is derived again.
+    #: Node columns and caches that earlier plans have built; None: compute everything anew.
     columns: SchedulerColumns | None = None
-    #: Only deployments have happened since then; None: the plan has another cause.
+    #: When a node, a setting or the leader last changed. A single replica that Docker placed later is not stopped for
+    #: an automatic move. None: that rule is off, since usage or a timer may have caused the plan.
     since: api.Instant | None = None
 
     @property
     def is_emptying(self) -> bool:
-        """Whether tasks have to leave their nodes. Rules that only keep the cluster calm or even do not apply then."""
+        """Whether the plan empties nodes or finds spare nodes. Cool-downs and preferences do not apply then."""
         return bool(self.emptied) or self.finds_spare
 
 
-#: {task that must stay: why}
+#: {task that must not move: reason}
 ExcludedTasks = Mapping[api.TaskId, api.Reason]
 
 
 class _ServiceChecks(NamedTuple):
-    """The results for one service that time does not change."""
+    """Cached check results for one service, which do not depend on the time."""
 
     promise: MovePromise
-    #: The stored service. A plugin may also ask about a changed copy, whose results are not kept.
+    #: The service as it is stored. A plugin may also pass a modified copy, whose results are not cached.
     service: ServiceView | None
-    #: {whether the plan is requested: `check_service`}
+    #: {whether the plan is manual: result of `check_service`}
     objections: dict[bool, api.Reason | None]
-    #: {slot: its last task that has passed `_check_spec`, and the node of that task}
+    #: {slot: (task, its node)}, for the last task of each slot that has passed `_check_spec`.
     harmless: dict[int, tuple[api.Task, api.Node]]
 
 
 class _NodeChecks(NamedTuple):
-    """The results for one node that other nodes and their tasks do not change."""
+    """Cached check results for one node, which do not depend on other nodes or their tasks."""
 
-    #: As `find_bystander`.
+    #: Which task Docker would stop if the node were updated (`find_bystander`); empty if none.
     bystander: str
-    #: Whether a task has local data. `find_displaced` names no others.
+    #: Whether a task on the node has local data. If not, `find_displaced` can be skipped.
     has_data: bool
 
 
 class SlotRules(MoveRules):
-    """All rules for moves at one instant: those of labels, specs and the mover, and those of a slot's earlier moves."""
+    """Decides which tasks may move at one instant, by labels, specs, the mover's promise, and the slots' past moves."""
 
     def __init__(self, context: VettingContext, excluded: ExcludedTasks = MappingProxyType({})) -> None:
         state = context.state
@@ -188,9 +189,9 @@ class SlotRules(MoveRules):
         self.trigger = context.trigger
         self._is_requested = context.trigger.kind in self.ON_DEMAND
         self.allowed, self.shared = split_list(state.settings.allow), split_list(state.settings.shared)
-        #: When the first of the tasks that had to stay for now may move; None if there was none.
+        #: The earliest time at which a task that was refused temporarily may move; None if there was no such task.
         self.next_movable: api.Instant | None = None
-        #: The last move of each slot, and of each slot from each node.
+        #: The last move of each (service, slot); and its last move away from each node.
         self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
         self._last_from: dict[tuple[api.ServiceId, int], dict[api.NodeId, MoveRecord]] = {}
         self._rests: dict[api.ServiceId, list[api.Instant]] = {}
@@ -202,22 +203,23 @@ class SlotRules(MoveRules):
             self._last[move.service, move.slot] = move
             if not (move.undone or move.may_return):
                 self._last_from.setdefault((move.service, move.slot), {})[move.source] = move
-        #: {service: {node, or "" for all: why a move there has failed}}
+        #: {service: {target node, or "" for all nodes: why a move there has failed}}
         self._failures: dict[api.ServiceId, dict[api.NodeId, str]] = {}
         for failure in state.failures:
             self._failures.setdefault(failure.service, {})[failure.target] = failure.why
-        #: {service: {node that the scheduler avoids for it: until when}}
+        #: {service: {node where its tasks have failed repeatedly: until when the scheduler avoids that node}}
         self._faulty = context.history.find_faulty(context.snapshot, context.now)
         self._arrived = () if self._is_requested else context.arrived
         self._facts = context.columns.facts if context.columns else DerivedFacts()
-        #: All that `_checks_of` reads, besides the store.
+        #: Cache key: all inputs of the service checks besides the store.
         self._scope = state.settings, state.failures, context.services, context.emptied, context.finds_spare
         view = context.snapshot
         self._shares_images = self._facts.get("shares images", partial(_shares_images, view), view.table(api.Node))
         self._services: dict[api.ServiceId, _ServiceChecks] = carry_by_service(
             self._facts, "service checks", view, self._scope
         )
-        #: Caches of what the mover's writes would disturb: any write of a node, its pause, a service's move from it.
+        #: Caches of the tasks that Docker would disturb if the mover updated a node, paused a node, or moved a service
+        #: off a node.
         self._nodes: dict[api.NodeId, _NodeChecks] = carry_by_node(self._facts, "node checks", view)
         self._displaced: dict[api.NodeId, set[api.ServiceId]] = self._facts.get("displaced", dict, view)
         self._effects: dict[tuple[api.ServiceId, api.NodeId], api.Reason | None] = {}
@@ -225,13 +227,14 @@ class SlotRules(MoveRules):
     # --- services
 
     def _checks_of(self, service: api.ServiceId) -> _ServiceChecks:
-        """Return the results for the service, which are those of an earlier plan if no input has changed since."""
+        """Return the cached check results for the service. An earlier plan's results are reused if no input changed."""
         if service not in self._services:
             view, context = self._snapshot, self._context
             facts, stored = self._facts.of(view, api.Service, service), view.get(api.Resource, promise_id(service))
             promise = facts.get("promise", partial(load_promise, view, service), stored)
             promise = (context.finds_spare and promise.if_opted_in) or promise
-            tasks = view.tasks_of(service) if promise.refused_orders else ()  # Only such an objection names a volume.
+            # Only the refusal of an order reads the tasks, to name a volume.
+            tasks = view.tasks_of(service) if promise.refused_orders else ()
             found = view.service(service)
             if not self._shares_images and _has_tag_only(found):
                 promise = replace(promise, has_unpinned_image=True)
@@ -247,13 +250,16 @@ class SlotRules(MoveRules):
         return self._checks_of(service).promise
 
     def view_of(self, service: api.Service) -> ServiceView:
-        """Return `to_service_view` of a service of the snapshot."""
+        """Return the cached `ServiceView` of a service of the snapshot."""
         view = self._checks_of(service.id).service
         assert view is not None, f"the snapshot has no service {service.id}"
         return view
 
     def allows(self, service: ServiceView, what: str) -> bool:
-        """Also let the only replica leave a node that is emptied, unless the mover would stop it first."""
+        """Return whether a label or setting gives the service the allowance `what`, such as "one-replica".
+
+        When nodes are emptied, a single replica may move without it, unless the mover would stop that replica first.
+        """
         stored = self._snapshot.service(service.id) if what == ONE_REPLICA and self._context.is_emptying else None
         if stored and (self.order_of(stored) == START_FIRST or STOP_FIRST in self.promise_of(stored.id).refused_orders):
             return True
@@ -298,7 +304,7 @@ class SlotRules(MoveRules):
         return None
 
     def check_pace(self, service: api.Service) -> api.Reason | None:
-        """Return `RESTING` if an automatic plan would wait long for the next move of the service."""
+        """Return `RESTING` if an automatic plan would wait over `LONG_WAIT` for the service's `delay` or `monitor`."""
         ends = () if self._is_requested else sorted(self._rests.get(service.id, ()))
         if not (ends and 0 < (most := move_parallelism(service, self._snapshot)) <= len(ends)):
             return None
@@ -306,11 +312,14 @@ class SlotRules(MoveRules):
         return RESTING
 
     def may_postpone_move(self, service: api.ServiceId) -> bool:
-        """Return whether `check_pace` or `check_target` may set `next_movable` for the service."""
+        """Return whether checking the service's moves may set `next_movable`, due to a delay or a failing node."""
         return service in self._rests or service in self._faulty
 
     def check_parting(self, service_id: api.ServiceId, earlier: int) -> api.Reason | None:
-        """Return why a tied service makes no further move after so many in one plan; None if it may."""
+        """Return a refusal if one more move of a service with affinity partners would separate them for too long.
+
+        `earlier` is the number of the service's moves that the plan already has. Only automatic plans are limited.
+        """
         service = self._snapshot.service(service_id)
         if service is None or self._is_requested or not (most := move_parallelism(service, self._snapshot)):
             return None
@@ -321,16 +330,17 @@ class SlotRules(MoveRules):
         return api.Reason("policy", text, (format_duration(LONGEST_PARTING),))
 
     def _find_local_data(self, service: ServiceView) -> api.Reason | None:
-        """Return the volume that keeps a task of the service on its node, whatever the order of the move."""
+        """Return the refusal for a task of the service that has a node-local volume; None if no task has one."""
         tasks = (to_task_view(task, self._now) for task in self._snapshot.tasks_of(service.id) if task.node_id)
         reasons = (MoveRules.check_task(self, task, service) for task in tasks)
         return next((why for why in reasons if why and why.code == "volume"), None)
 
     def order_of(self, service: api.Service) -> str:
-        """Return the order of the service's moves.
+        """Return the order of the service's moves: "start-first" or "stop-first".
 
-        The owner decides, with the label or with updates that start first. Otherwise a task stops first if it can write
-        to storage that the new one may have, too; or if it is the only replica, and its own label does not let it move.
+        The order label decides, and then an update order of start-first. Otherwise a task stops first if old and new
+        task might write to the same storage, or if it is the only replica and the service's own label does not allow
+        "one-replica".
         """
         spec, labels = service.spec, service.spec.annotations.labels
         if labels.get(ORDER) in (START_FIRST, STOP_FIRST):
@@ -366,27 +376,36 @@ class SlotRules(MoveRules):
         return api.Reason("recent", "its slot was moved {}, and stays for {}", times)
 
     def _carry_task_checks[T](self) -> dict[api.ServiceId, T]:
-        """Return a cache for the results of `check_task` by service. Each is valid with its `_list_task_inputs`."""
+        """Return a cache for the results of `check_task` by service, which is kept from plan to plan.
+
+        An entry is valid only while `_list_task_inputs` of its service stays the same.
+        """
         context = self._context
         timing = self._is_requested, bool(context.trigger.waiting), context.state.turns_end, context.since
         return carry_by_service(self._facts, "task checks", self._snapshot, timing, self._scope)
 
     def _list_task_inputs(self, service: api.ServiceId) -> tuple[object, ...]:
-        """Return what else `check_task` reads for the service's tasks, except for the time and the excluded tasks."""
+        """Return the cache key for the service's task checks: its past moves, and the store version if that matters.
+
+        The key does not cover the time or the excluded tasks.
+        """
         view = self._snapshot
-        # Whether a write of such a node is needed depends on the tasks of all services.
+        # Whether a move has to update a fragile node depends on the tasks of all services, so any commit invalidates.
         fragile = self._fragile_nodes if self._checks_of(service).promise.edits_placement else ()
         is_on_fragile = fragile and any(task.node_id in fragile for task in view.tasks_of(service))
         return self._made.get(service), view.version if is_on_fragile else None
 
     @cached_property
     def _fragile_nodes(self) -> frozenset[api.NodeId]:
-        """The nodes whose write or pause would disturb a task."""
+        """The nodes on which Docker would stop or displace a task if the mover updated or paused them."""
         ids = (node.id for node in self._snapshot.nodes())
         return frozenset(node for node in ids if self._find_bystander(node) or self._find_displaced(node))
 
     def _check_interruption(self, task: TaskView) -> api.Reason | None:
-        """Return why an automatic plan for balance leaves this only replica alone; None if it need not."""
+        """Return why an automatic balancing plan must not interrupt this single replica now; None if it may.
+
+        The reasons are a rolling restart of nodes, and a fresh deployment by Docker.
+        """
         context, service = self._context, self._snapshot.service(task.service)
         if self._is_requested or context.trigger.waiting or service is None:
             return None
@@ -402,7 +421,7 @@ class SlotRules(MoveRules):
         self.next_movable = until if self.next_movable is None else min(until, self.next_movable)
 
     def _check_harm(self, view: TaskView, service: ServiceView) -> api.Reason | None:
-        """Return what harm a move would do to the task, or to others."""
+        """Return how a move would harm the task (by its spec) or other tasks (by Docker's side effects); else None."""
         promise, stored, _, harmless = self._checks_of(service.id)
         harmless = harmless if service == stored else {}
         task = self._snapshot.task(view.id)
@@ -412,7 +431,7 @@ class SlotRules(MoveRules):
         if harmless.get(view.slot) != (task, node) and (owner := self._snapshot.service(service.id)):
             if why := self._check_spec(view, service, task, owner, node):
                 return why
-            if not _may_be_job(owner, task):  # That also depends on the time, and on earlier tasks.
+            if not _may_be_job(owner, task):  # For a possible job, the result depends on the time and on earlier tasks.
                 harmless[view.slot] = task, node
         return self._check_writes(service.id, node.id) if promise.edits_placement else None
 
@@ -456,7 +475,7 @@ class SlotRules(MoveRules):
         return self._displaced[node]
 
     def _check_writes(self, service_id: api.ServiceId, node: api.NodeId) -> api.Reason | None:
-        """Return which other task Docker would stop if a task of the service left the node."""
+        """Return a refusal if moving a task of the service off the node would make Docker stop another task."""
         view, key = self._snapshot, (service_id, node)
         if key not in self._effects and (service := view.service(service_id)):
             why = find_misplaced_sibling(view, service, node)
@@ -471,18 +490,18 @@ class SlotRules(MoveRules):
         return self._effects.get(key)
 
     def waits_for_image(self, task: api.Task, service: ServiceView) -> bool:
-        """Return whether the task's image may declare a volume, and nobody has accepted that."""
+        """Return whether the task must stay because its image's volumes are unknown, and no allowance is set."""
         is_unknown = runs_containers(self._snapshot.node(task.node_id)) and find_image(task) is None
         return is_unknown and not self.allows(service, UNKNOWN_IMAGE) and not self.allows(service, VOLUMES)
 
     def waits_for_digest(self, service: ServiceView) -> bool:
-        """Return whether a move might start another version of the image, and nobody has accepted that."""
+        """Return whether the service must stay because its image has no digest, and no allowance accepts that."""
         return self.promise_of(service.id).has_unpinned_image and not self.allows(service, UNPINNED_IMAGE)
 
     # --- targets
 
     def left_nodes(self, service: api.ServiceId, slot: int) -> Collection[api.NodeId]:
-        """Return the nodes for which `check_return` may have a reason."""
+        """Return the nodes that the slot was recently moved away from, which `no-return` may still block."""
         return self._last_from.get((service, slot), ())
 
     def check_return(self, move: Move) -> api.Reason | None:
@@ -506,7 +525,7 @@ class SlotRules(MoveRules):
         return self._check_arrival(service, node.id)
 
     def _check_arrival(self, service: api.ServiceId, node: api.NodeId) -> api.Reason | None:
-        """Return why a task of the service would do harm on the node: it fails there, or Docker stops another one."""
+        """Return why no task of the service may move to the node: its tasks fail there, or Docker would stop a task."""
         if until := self._faulty.get(service, {}).get(node):
             self._postpone(until)
             return api.Reason("target", "its tasks have failed there repeatedly")
@@ -515,7 +534,7 @@ class SlotRules(MoveRules):
         return explain_node_write(self._snapshot, node, effect, overlay) if overlay else None
 
     def closed_nodes(self, nodes: NodeTable) -> ClosedNodes | None:
-        """Return `check_target` as a filter of the strategy's view; None if it refuses no node."""
+        """Return a filter for the strategy's view that excludes the nodes which take no moves; None if all do."""
         table = self._snapshot.table(api.Node)
         closed = self._facts.get("closed nodes", lambda: [*filter(why_closed, table.rows())], table)
         is_docker = any(self.is_moved_by_docker(service.id) for service in self._snapshot.services())
@@ -578,7 +597,7 @@ def move_parallelism(service: api.Service, view: Snapshot) -> int:
 
 
 def why_closed(node: api.Node) -> str:
-    """Return what keeps all moves from the node, whatever a pod tolerates; empty if nothing does."""
+    """Return why the node takes no moves at all, whatever a pod tolerates, such as "a cordon"; else an empty string."""
     if node.spec.annotations.labels.get(MoveRules.POLICY) == "never":
         return f"the label {MoveRules.POLICY}=never"
     traits = read_traits(node)
@@ -600,7 +619,7 @@ def runs_containers(node: api.Node | None) -> bool:
 
 
 def _shares_images(view: Snapshot) -> bool:
-    """Return whether a tag names the same image on all nodes, since they have at most one Engine."""
+    """Return whether the cluster has at most one Docker Engine, so that a tag names the same image on all nodes."""
     return count_engines(filter(runs_containers, view.nodes())) <= 1
 
 
@@ -616,11 +635,12 @@ def find_image(task: api.Task) -> api.ImageFacts | None:
 
 
 def list_movable_images(services: Iterable[api.Service], allowed: Collection[str] = ()) -> set[str]:
-    """Return the images of the services that might move, and so need a lookup. `allowed` is the setting `allow`."""
+    """Return the images to inspect for volumes: those of services that might move. `allowed` is the setting `allow`."""
     images = set()
     for service in services:
         view = to_service_view(service)
-        # Only a known volume keeps such a service in place, so its image is read early.
+        # With "unknown-image", only a known volume blocks a move, so inspect the image even if the service cannot move
+        # yet.
         moves_unread = UNKNOWN_IMAGE in allowed or MoveRules().allows(view, UNKNOWN_IMAGE)
         if (container := service.spec.task.container) and (moves_unread or _can_move(service, view)):
             images.add(container.image)
@@ -628,7 +648,7 @@ def list_movable_images(services: Iterable[api.Service], allowed: Collection[str
 
 
 def _can_move(service: api.Service, view: ServiceView) -> bool:
-    """Return whether the spec lets tasks move under some flags."""
+    """Return whether the service's spec and labels let its tasks move, given suitable `--allow` flags."""
     rules = MoveRules()
     if not view.replicas or rules.check_service(view, Trigger("manual")) not in (None, ONLY_REPLICA):
         return False
@@ -647,7 +667,10 @@ def has_health_check(task: api.Task) -> bool:
 
 
 def _find_label_mistake(service: api.Service) -> str:
-    """Return what is wrong with a label about moves; empty if nothing is. Its owner may have meant to forbid one."""
+    """Return an error message for a misspelled, misplaced or invalid rebalance label; empty if there is none.
+
+    Such a service does not move, since its owner may have meant to forbid moves.
+    """
     labels, container = service.spec.annotations.labels, service.spec.task.container
     for key in container.labels if container is not None else ():
         if key in _LABELS and key not in labels:
@@ -665,7 +688,7 @@ def _find_label_mistake(service: api.Service) -> str:
 
 @lru_cache(1024)
 def _find_near_labels(key: str) -> tuple[str, ...]:
-    """Cached: the search is slow, and most services have the same keys."""
+    """Return the known label that `key` may be a typo of, if any. Cached, since the search is slow and keys repeat."""
     return tuple(get_close_matches(key, _LABELS, 1, 0.92))
 
 
@@ -678,7 +701,7 @@ def is_server(service: api.Service, task: api.Task) -> bool:
 
 
 def _find_job_sign(service: api.Service) -> str:
-    """Return what shows that a replicated service is a job; empty if nothing does."""
+    """Return the evidence that a replicated service is really a job, as a phrase; empty if there is none."""
     policy = api.restart_policy(service.spec.task)
     if service.spec.annotations.labels.get(_CRON_LABEL, "false").lower() not in ("false", "0"):
         return f"it has the label {_CRON_LABEL}"
@@ -690,7 +713,7 @@ def _find_job_sign(service: api.Service) -> str:
 
 
 def _may_be_job(service: api.Service, task: api.Task) -> bool:
-    """Return whether the task ends for good when it succeeds, and nothing shows that it is a server."""
+    """Return whether the task restarts only on failure, and has no port, proxy route or health check, like a job."""
     if api.restart_policy(task.spec).condition != api.RestartCondition.ON_FAILURE:
         return False
     labels = service.spec.annotations.labels
@@ -700,7 +723,7 @@ def _may_be_job(service: api.Service, task: api.Task) -> bool:
 
 
 def _has_served(task: api.Task, view: Snapshot) -> bool:
-    """Return whether an earlier task of the replica has run for `SERVER_AGE`, and none has succeeded since."""
+    """Return whether an earlier task of the slot ran for `SERVER_AGE`, and none has completed since, like a server."""
     has_served = False
     for earlier, later in pairwise(tasks_at(view, SlotKey(task.service_id, task.slot))):
         if earlier.status.state == api.TaskState.COMPLETE:
@@ -713,7 +736,10 @@ def _has_served(task: api.Task, view: Snapshot) -> bool:
 
 
 def _find_node_address(service: api.Service, task: api.Task) -> str:
-    """Return what clients reach only at the task's node; empty if nothing. Nobody relies on a port that it chooses."""
+    """Return a phrase that names the host port or node-bound network that ties the task to its node; empty if none.
+
+    A host port that the node picks at random does not count, since no client can rely on it.
+    """
     ports = service.spec.endpoint.ports if service.spec.endpoint is not None else ()
     numbers = [port.published_port for port in ports if port.publish_mode == api.PublishMode.HOST]
     with suppress(api.InvalidSpec):  # The scheduler reports an invalid label.
