@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 
-#: Owner of an address: a kind of object, and its id.
+#: Owner of an address: (kind of object, its id).
 Owner = tuple[str, str]
 TASK, SERVICE, NODE = "task", "service", "node"
 #: A network, and an address on it in CIDR notation.
@@ -31,7 +31,7 @@ class _AddressPool(NamedTuple):
     #: First and last address of the subnet.
     bottom: int
     top: int
-    #: First and last address that is allocated without a request.
+    #: First and last address of the range that is used when no specific address is requested.
     first: int
     last: int
     #: Never allocated: the gateway, reserved addresses, the subnet's own address and its broadcast address.
@@ -44,18 +44,18 @@ class _NetworkAddresses:
     def __init__(self, name: str, pools: Sequence[_AddressPool]) -> None:
         self.name = name
         self.pools = tuple(pools)
-        #: For each pool, the number after the last allocated one; None before the first search.
+        #: For each pool, the address (as an integer) at which the next search starts; None before the first search.
         self.following: list[int | None] = [None] * len(self.pools)
-        #: Pools without a free address since the last release.
+        #: Indices of the pools that were found full. Cleared when an address is released.
         self.exhausted: set[int] = set()
 
 
 class AddressAllocator:
     """Allocates addresses on networks to their owners. A released address is reused as late as possible.
 
-    It is an index of the objects that have the addresses. A new allocation stays reserved until its object changes, so
-    a later proposal never contradicts one that may still be committed: it would be rejected, because the object has
-    another version.
+    It mirrors the addresses of the stored objects. A new allocation stays reserved until its object changes. So a later
+    proposal never conflicts with an earlier one that may still be committed: after the change, that proposal would be
+    rejected for its outdated object version.
     """
 
     def __init__(self) -> None:
@@ -66,7 +66,7 @@ class AddressAllocator:
         self._addresses: dict[Owner, tuple[NetworkAddress, ...]] = {}
 
     def add_network(self, network: api.Network) -> None:
-        """Add an allocated network. One without addresses is forgotten."""
+        """Register the address pools of an allocated network. A network without pools is unregistered."""
         configs = network.ipam.configs if network.ipam is not None and network.driver_state is not None else ()
         if not configs:
             self._networks.pop(network.id, None)
@@ -85,7 +85,7 @@ class AddressAllocator:
         return owner in self._addresses
 
     def set_addresses(self, owner: Owner, addresses: Iterable[NetworkAddress]) -> set[api.NetworkId]:
-        """Replace the addresses of the owner, except those of others. Return the networks on which it released one."""
+        """Set the owner's addresses, except any that another owner has. Return the networks where it released one."""
         wanted = tuple(addresses)
         before = self._addresses.get(owner, ())
         if wanted == before:
@@ -114,7 +114,7 @@ class AddressAllocator:
 
     @contextmanager
     def transaction(self, owner: Owner) -> Iterator[None]:
-        """Release all addresses that the owner gets within this context if an error leaves it."""
+        """Roll back the owner's new addresses if the `with` block raises an exception."""
         before = self._addresses.get(owner, ())
         try:
             yield
@@ -123,9 +123,9 @@ class AddressAllocator:
             raise
 
     def allocate(self, owner: Owner, network_id: api.NetworkId, wanted: Sequence[str] = ()) -> tuple[str, ...]:
-        """Return the owner's addresses on the network in CIDR notation, one per family.
+        """Return the owner's addresses on the network in CIDR notation, one per IP version, allocating them if needed.
 
-        Allocate them if there are none; those in `wanted`, with or without a prefix, exactly.
+        `wanted`: specific addresses to allocate, with or without a prefix length.
 
         Raises:
             NoAddress: A requested address is not available, or none is left. Nothing is allocated then.
@@ -207,13 +207,13 @@ def _pool(config: api.IPAMConfig) -> _AddressPool:
 
 
 def _after_all(taken: Iterable[str], pool: _AddressPool) -> int:
-    """Return the number after the highest one in use, so that a new leader does not reuse what was just released."""
+    """Return the address after the pool's highest one in use, so that a new leader avoids recently released ones."""
     numbers = (int(ipaddress.ip_address(text)) for text in taken if _version(text) == pool.version)
     return max((number + 1 for number in numbers if pool.first <= number <= pool.last), default=pool.first)
 
 
 def _rotate(pool: _AddressPool, start: int) -> Iterator[int]:
-    """Yield every number of the pool once, from `start` on."""
+    """Yield every address of the pool once, as integers, beginning at `start` and wrapping around."""
     if not pool.first <= start <= pool.last:
         start = pool.first
     yield from range(start, pool.last + 1)

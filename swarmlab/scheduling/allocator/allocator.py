@@ -33,7 +33,7 @@ from swarmlab.scheduling.allocator.networks import (
 from swarmlab.scheduling.facts.task_states import is_live, may_be_running, tasks_holding
 
 _NETWORK = "network"
-# Read for every task of every commit: a name of the module is faster than one of the class.
+# Read for every task of every commit. A module global is faster than an enum attribute.
 _NEW, _CREATED, _REMOVED = api.TaskState.NEW, api.ChangeKind.CREATED, api.ChangeKind.REMOVED
 
 
@@ -41,8 +41,8 @@ class Allocator:
     """Allocates subnets, ports, addresses and network attachments.
 
     If a network gets no subnet, or a service no port or address, it keeps what it has, and its tasks stay NEW with the
-    reason. It is tried again when something is released that may help. A task gets all its attachments and becomes
-    PENDING in one commit. It keeps them until it ends.
+    reason. The allocation is retried when something is released that may help. A task gets all its attachments and
+    becomes PENDING in one commit. It keeps them until it ends.
 
     Only one proposal is under way at a time. It holds all allocations that a commit made necessary, so each decision
     takes all earlier ones into account. The cost of a step grows with the changes and the objects that wait for them.
@@ -69,19 +69,19 @@ class Allocator:
         self._services: dict[api.ServiceId, None] = {}
         self._tasks: dict[api.TaskId, None] = {}
         self._nodes: dict[api.NodeId, None] = {}
-        #: Networks that were allocated before any node carried networks.
+        #: Networks whose driver is provisional, because no node supported any driver when they were allocated.
         self._undecided: set[api.NetworkId] = set()
         #: {network without a subnet: reason}
         self._without_subnet: dict[api.NetworkId, str] = {}
-        #: {service that lacks something: reason}. The reason is empty if the next commits will allocate it.
+        #: {service with an incomplete allocation: reason}. The reason is empty if it only waits for upcoming commits.
         self._failed: dict[api.ServiceId, str] = {}
         #: {network without free addresses: objects that need one}
         self._without_address: dict[api.NetworkId, dict[Owner, None]] = {}
         #: Networks to delete once they are unused.
         self._to_delete: dict[api.NetworkId, None] = {}
-        #: {network that is to be moved or deleted: one of the tasks for whose end that waits}
+        #: {network that is to change its driver or be deleted: a task on it that must end first}
         self._held: dict[api.NetworkId, api.TaskId] = {}
-        #: {network of one machine: the driver with which its tasks run, if it has another one}
+        #: {single-machine network: the driver that its running tasks use}, where that differs from its stored driver.
         self._misplaced: dict[api.NetworkId, str] = {}
         #: {service: its NEW tasks}. The empty id stands for tasks without a service.
         self._waiting: dict[api.ServiceId, dict[api.TaskId, None]] = {}
@@ -89,7 +89,7 @@ class Allocator:
 
     @property
     def ignores_routine(self) -> bool:
-        """See `Component`."""
+        """Whether the allocator is idle, so that the runner may skip routine commits; see `Component`."""
         return not (self._held or self._has_work())
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
@@ -195,7 +195,7 @@ class Allocator:
                 self._networks[network.id] = None
 
     def _hold_network(self, network_id: api.NetworkId) -> bool:
-        """Return whether a task holds the network. If so, the network is processed again when that task has ended."""
+        """Return whether a task may still run on the network. If so, requeue the network when that task has ended."""
         if network_id not in self._held and (tasks := tasks_holding(self._view, network_id)):
             self._held[network_id] = tasks[-1].id
         return network_id in self._held
@@ -207,20 +207,20 @@ class Allocator:
                 self._networks[network_id] = None
 
     def _requeue_services(self) -> None:
-        """Process the services that need other addresses now."""
+        """Queue all services whose allocation no longer matches their spec and networks."""
         self._services.update(
             (service.id, None) for service in self._view.services() if not self._is_allocated(service)
         )
 
     def _apply_driver(self) -> None:
-        """Process the services and waiting tasks of a network that other nodes carry now."""
+        """After a network has changed its driver, queue the affected services and pending tasks again."""
         self._requeue_services()
         for task in self._view.tasks():
             if self._is_outdated(task):
                 self._add_new_task(task)
 
     def _is_outdated(self, task: api.Task) -> bool:
-        """Return whether the task waits for a node with an earlier driver of its network."""
+        """Return whether the task is PENDING with an attachment whose network has since changed its driver."""
         if not task.networks or task.status.state != api.TaskState.PENDING:
             return False
         attached = [attachment.network for attachment in task.networks if attachment.network is not None]
@@ -258,7 +258,7 @@ class Allocator:
         if node.attachments or self._addresses.has_addresses((NODE, node.id)):
             self._set_addresses((NODE, node.id), () if removed else endpoints.attachment_addresses(node.attachments))
         if old is not None and not removed and node.attachments != old.attachments:
-            self._nodes[node.id] = None  # A proposal without an answer may commit after its tasks have changed.
+            self._nodes[node.id] = None  # A proposal of unknown outcome may commit late, with stale attachments.
         if self._without_subnet and (old is None or api.node_network(node).routes != api.node_network(old).routes):
             self._networks.update(dict.fromkeys(self._without_subnet))
         had_engines = self._carriers.engines > 0
@@ -275,7 +275,7 @@ class Allocator:
             self._requeue_waiting(network_id)
 
     def _requeue_waiting(self, network_id: api.NetworkId) -> None:
-        """Process the objects that need an address on the network again."""
+        """Queue again the objects that wait for a free address on the network."""
         self._requeue(self._without_address.pop(network_id, ()))
 
     def _add_new_task(self, task: api.Task) -> None:
@@ -326,7 +326,7 @@ class Allocator:
         return [*records, *(self._proposals.propose(items) if items else ())]
 
     def _allocated_networks(self, records: list[Effect]) -> list[api.Network]:
-        """Return networks with their subnets and ids. Note those that fail, and process their tasks."""
+        """Allocate the queued networks, and return those that changed. Log failures, and requeue the waiting tasks."""
         allocated = []
         queue, self._networks = self._networks, {}
         for network_id in queue:
@@ -365,7 +365,7 @@ class Allocator:
         return allocated
 
     def _allocated_services(self, records: list[Effect]) -> list[api.Service]:
-        """Return services with their new endpoints. Note those that fail, and process their tasks."""
+        """Allocate the queued services, and return them with new endpoints. Log failures, and requeue their tasks."""
         allocated = []
         taken: dict[tuple[api.PortProtocol, int], api.ServiceId] = {}
         queue, self._services = self._services, {}
@@ -394,9 +394,9 @@ class Allocator:
         return allocated
 
     def _advanced_tasks(self, now: api.Instant) -> list[api.Task]:
-        """Return tasks that are PENDING now because all is allocated, and tasks with a new reason why they are not.
+        """Return the queued tasks that changed: to PENDING if all is allocated, or with a new error that says why not.
 
-        Tasks that were shut down while NEW end here, because no node will report their end.
+        Tasks that were shut down while NEW become SHUTDOWN here, because no node will report their end.
         """
         advanced = []
         queue, self._tasks = self._tasks, {}
@@ -433,9 +433,9 @@ class Allocator:
     def _requested_networks(
         self, task: api.Task, service: api.Service | None
     ) -> tuple[endpoints.RequestedNetworks | None, str]:
-        """Return the networks of the task; None and the reason if they are not ready.
+        """Return (the task's networks, ""), or (None, reason) if they are not ready.
 
-        The reason is empty if the next commits will allocate them.
+        The reason is empty if the task only waits for upcoming commits.
         """
         if service is not None and not self._is_allocated(service):
             return None, self._failed.get(service.id, "")
@@ -445,7 +445,7 @@ class Allocator:
             return None, self._reason(error, (TASK, task.id))
 
     def _attached_nodes(self, records: list[Effect]) -> list[api.Node]:
-        """Return nodes whose network attachments changed."""
+        """Update the network attachments of the queued nodes, and return the nodes that changed."""
         attached = []
         queue, self._nodes = self._nodes, {}
         for node_id in queue:
@@ -474,7 +474,10 @@ class Allocator:
         return endpoints.is_allocated(service, self._view, self._ingress)
 
     def _reason(self, error: PortTaken | NetworkNotReady | NoAddress, owner: Owner) -> str:
-        """Return the reason for users; empty if the next commits will resolve it."""
+        """Return an allocation error as a message for users; empty if upcoming commits will resolve it.
+
+        For a missing address, this also registers `owner` for a retry.
+        """
         if isinstance(error, NetworkNotReady) and error.network_id in self._without_subnet:
             network = self._view.network(error.network_id)
             assert network is not None, "what is not there has no reason"
@@ -488,9 +491,9 @@ class Allocator:
 
 
 def _find_misplaced(view: Snapshot) -> dict[api.NetworkId, str]:
-    """Return {network of one machine: the driver of all its tasks}, for those that have another driver.
+    """Return {single-machine network: the driver that its running tasks use}, where none uses the stored driver.
 
-    A leader of version 0.4 or earlier moves a network as soon as its node disconnects, as it does for its upgrade.
+    A leader of version 0.4 or earlier moved a network as soon as its node disconnected, as a node does for an upgrade.
     """
     local = {one.id: name for one in view.networks() if (name := driver_state_name(one)).startswith(api.LOCAL_DRIVER)}
     used: dict[api.NetworkId, set[str]] = {}

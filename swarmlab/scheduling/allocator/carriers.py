@@ -1,4 +1,7 @@
-"""Which nodes carry a network: stock Engines, swarmlab's own nodes as an overlay, or those of one machine."""
+"""Chooses which nodes *carry* a network, which means that they can connect its tasks.
+
+These are stock Docker Engines, swarmlab's own nodes as an overlay, or the nodes of one machine.
+"""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -8,20 +11,22 @@ from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.scheduling.allocator.networks import OVERLAY, VXLAN_IDS, vxlan_ids
 from swarmlab.scheduling.facts.task_states import node_is_lost
 
-#: Option of a network that chooses its kind of node, and {its values: the driver}.
+#: The network option that selects the kind of node to carry it; and {value of that option: driver}.
 NODES_OPTION = "swarmlab.nodes"
 NODE_KINDS = {"swarmlab": api.OWN_OVERLAY, "docker": OVERLAY, "one-machine": LOCAL_DRIVER}
-#: Begins the options that only the bridge of an Engine has.
+#: Prefix of the options that only Docker's bridge driver supports.
 BRIDGE_OPTIONS = "com.docker.network.bridge."
-#: Counted like drivers: own nodes that could get tasks on an overlay, and those of the machine whose id follows.
+#: Extra keys in the node counter. `_ACTIVE`: swarmlab's own overlay nodes that are neither down nor drained. `_MACHINE`
+#: plus a machine id: such nodes on that machine.
 _ACTIVE, _MACHINE = "active", "machine "
 
 
 class NetworkCarriers:
-    """Chooses the driver of a network by the nodes that can carry it. An index of the nodes."""
+    """Counts the nodes that support each network driver, and chooses a network's driver from these counts."""
 
     def __init__(self, nodes: Iterable[api.Node] = ()) -> None:
-        #: {driver: nodes}. That of one machine counts while its nodes keep tasks: a network leaves a lost machine.
+        #: {driver: number of nodes}. A single-machine driver counts only nodes that are neither down nor drained, so
+        #: that a network leaves a lost machine.
         self._nodes: Counter[str] = Counter()
         #: Number of stock Engines.
         self.engines = 0
@@ -29,7 +34,7 @@ class NetworkCarriers:
             self.update(node, None)
 
     def update(self, node: api.Node | None, old: api.Node | None) -> bool:
-        """Track a change of a node; None: it does not exist. Return whether it carries other networks now."""
+        """Update the counts for a change of a node (None: it does not exist). Return whether any count changed."""
         before, after = _drivers_of(old), _drivers_of(node)
         if before == after:
             return False
@@ -40,16 +45,17 @@ class NetworkCarriers:
         return True
 
     def __bool__(self) -> bool:
-        """Whether any node carries networks."""
+        """Whether any node supports an overlay or a single-machine network."""
         return bool(self._nodes[OVERLAY] or self._nodes[api.OWN_OVERLAY] or self._machines())
 
     def choose(self, network: api.Network, current: str) -> str:
-        """Return the driver for a network that has `current`, or none yet.
+        """Return the driver that the network should have. `current` is its present driver, or empty.
 
-        A network stays where it is while a node carries it, since its tasks run there. A new one spans machines if it
-        can, on the kind of node of which there are more. Otherwise it is on the machine with the most nodes. A network
-        of containers never becomes one of processes. One of a machine never becomes an overlay of the own nodes: its
-        bridge may still have the subnet.
+        A network keeps its driver while a node supports it, since its tasks run there. A new network spans machines if
+        it can, on the more numerous kind of node. Otherwise it goes to the machine with the most nodes.
+
+        A container network never becomes a process network. A single-machine network never becomes an overlay of
+        swarmlab's own nodes, since its bridge may still have the subnet.
         """
         if current and self._nodes[current] > 0:
             return current
@@ -71,7 +77,7 @@ class NetworkCarriers:
         return min(local)[2] if local else current or OVERLAY
 
     def obstacle(self, network: api.Network) -> str:
-        """Return why the network cannot be an overlay of the own nodes that carry overlays; empty if it can."""
+        """Return why swarmlab's own overlay driver does not support this network; empty if it does."""
         configs = network.spec.ipam.configs if network.spec.ipam is not None else ()
         if network.spec.ipv6_enabled or any(":" in config.subnet for config in configs):
             return "swarmlab's overlays have no IPv6"
@@ -87,13 +93,13 @@ class NetworkCarriers:
 
     @property
     def has_several_machines(self) -> bool:
-        """Whether the own nodes that run containers are on more than one machine. Copied Engines have one id."""
+        """Whether swarmlab's own container nodes are on more than one machine, even if cloned Engines share an id."""
         engines = sum(driver != PROCESS_NETWORK for driver in self._machines())
         return max(engines, sum(key.startswith(_MACHINE) for key in self._nodes)) > 1
 
     @property
     def has_overlays(self) -> bool:
-        """Whether own nodes carry overlays. Drained and lost ones count only if no other machine runs containers."""
+        """Whether swarmlab's own nodes support overlays. Drained or lost nodes count only without other Engines."""
         return self._nodes[_ACTIVE] > 0 or (
             self._nodes[api.OWN_OVERLAY] > 0 and set(self._machines()) <= {PROCESS_NETWORK}
         )
@@ -103,7 +109,7 @@ class NetworkCarriers:
 
 
 def why_no_overlay(network: api.Network, carriers: NetworkCarriers, nodes: Iterable[api.Node]) -> str:
-    """Return why a network is within one machine. `carriers` is the index of `nodes`."""
+    """Return why a network is limited to one machine, and is no overlay. `carriers` must be built from `nodes`."""
     if carriers.has_overlays:
         return carriers.obstacle(network) or "it becomes an overlay if you remove it and create it again"
     lacking = sorted((api.name_of(node), lacks) for node in nodes if (lacks := api.node_network(node).lacks))
@@ -116,7 +122,7 @@ def has_driver(node: api.Node, driver: str) -> bool:
 
 
 def runs_containers(node: api.Node) -> bool:
-    """Return whether the node has networks that connect its tasks, whatever its state."""
+    """Return whether the node has a network driver for containers, whatever its state."""
     drivers = (plugin.name for plugin in _plugins(node) if plugin.type == "Network")
     return any(name == OVERLAY or (name.startswith(LOCAL_DRIVER) and name != PROCESS_NETWORK) for name in drivers)
 
@@ -134,12 +140,15 @@ def count_engines(nodes: Iterable[api.Node]) -> int:
 
 
 def is_stock_engine(node: api.Node | None) -> bool:
-    """Return whether the node is a Docker Engine that joined by itself."""
+    """Return whether the node is an unmodified Docker Engine that joined the cluster, not a swarmlab daemon."""
     return carrier_of(node) == OVERLAY and api.RAFT_PLUGIN not in _plugins(node)
 
 
 def carrier_of(node: api.Node | None) -> str:
-    """Return Docker's overlay driver if the node has it, else the driver of its machine while it keeps tasks, or ""."""
+    """Return the node's network driver: Docker's overlay, or else its single-machine driver, or else "".
+
+    The single-machine driver counts only while the node is neither down nor drained.
+    """
     local_driver = ""
     for plugin in _plugins(node):
         if plugin.type == "Network":
@@ -151,7 +160,7 @@ def carrier_of(node: api.Node | None) -> str:
 
 
 def _keeps_tasks(node: api.Node | None) -> bool:
-    """Return whether the tasks of the node stay there. Those of a disconnected one do: its process may restart."""
+    """Return whether the node is neither lost nor drained. A disconnected node counts: its daemon may restart."""
     return node is not None and not node_is_lost(node) and node.spec.availability is not api.Availability.DRAIN
 
 

@@ -36,7 +36,7 @@ def virtual_ip_addresses(service: api.Service) -> Iterator[NetworkAddress]:
 
 
 def is_allocated(service: api.Service, view: Snapshot, ingress: api.Network | None) -> bool:
-    """Return whether all that the spec of the service requests is allocated."""
+    """Return whether the service's endpoint is up to date: it has the ports and virtual IPs that the spec requests."""
     wanted = set(_wanted_vips(service, view, ingress))
     if service.endpoint is None:
         return service.spec.endpoint is None and not wanted
@@ -57,7 +57,7 @@ def virtual_ips(
     found = []
     for network_id in _wanted_vips(service, view, ingress):
         network = require_network(view, network_id)
-        # The API has one virtual IP address per service and network. The first one is of IPv4.
+        # The API has one virtual IP per service and network, so use the first address, which is IPv4.
         found.append(api.VirtualIP(network.id, addresses.allocate((SERVICE, service.id), network.id)[0]))
     return tuple(found)
 
@@ -72,7 +72,7 @@ def endpoint(
 
 
 def _wanted_vips(service: api.Service, view: Snapshot, ingress: api.Network | None) -> Iterable[api.NetworkId]:
-    """Return the networks on which the service needs an address. Unknown names are returned unchanged."""
+    """Return the networks on which the service needs a virtual IP. Names of unknown networks are returned as given."""
     if service.spec.endpoint is not None and service.spec.endpoint.mode != api.ResolutionMode.VIP:
         return ()
     wanted: dict[api.NetworkId, None] = {}
@@ -119,7 +119,7 @@ class PortAllocator:
         return self._owners.get((protocol, port))
 
     def set_ports(self, service: api.ServiceId, ports: Iterable[api.PortConfig]) -> bool:
-        """Replace the ports of the service, except those that another one owns. Return whether it released a port."""
+        """Set the service's ingress ports, skipping any that another service owns. Return whether one was released."""
         wanted = tuple(
             dict.fromkeys(
                 (port.protocol, port.published_port)
@@ -192,7 +192,7 @@ class PortAllocator:
 
 
 def _identity(port: api.PortConfig) -> tuple[str, api.PortProtocol, int]:
-    """Return the key by which a port keeps its number."""
+    """Return the key by which a port keeps its dynamic number across updates: (name, protocol, target port)."""
     return port.name, port.protocol, port.target_port
 
 
@@ -255,7 +255,7 @@ def requested_attachments(
 ) -> RequestedNetworks:
     """Return the networks of a task: first the ingress network, then the requested ones in their order.
 
-    Without a task, those of the service's next one.
+    If `task` is None, return the networks that the service's next task would get.
 
     Raises:
         NetworkNotReady: A network cannot be used now.
@@ -269,7 +269,7 @@ def requested_attachments(
     return requests
 
 
-#: Node and networks of a task that needs none.
+#: The (node, networks) entry of a task that needs no node attachment.
 _NOWHERE: tuple[api.NodeId, tuple[api.NetworkId, ...]] = (api.NodeId(""), ())
 
 
@@ -289,7 +289,7 @@ class NodeAttachments:
         """Track a change of the task. Return the nodes that now need other attachments."""
         networks: tuple[api.NetworkId, ...] = ()
         if task.node_id and api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING and not removed:
-            # Own nodes balance without an address of their own.
+            # On swarmlab's own overlays, a node needs no address of its own for load balancing.
             stock = tuple(one for one in task.networks if not api.is_own_overlay(one.network))
             networks = tuple(dict.fromkeys(network_id for network_id, _ in attachment_addresses(stock)))
         before, now = self._of.pop(task.id, _NOWHERE), (task.node_id, networks) if networks else _NOWHERE
@@ -302,7 +302,7 @@ class NodeAttachments:
             for network_id in used:
                 uses = self._uses[node_id]
                 uses[network_id] += step
-                if uses[network_id] == max(0, step):  # The last user is gone, or this is the first one.
+                if uses[network_id] == max(0, step):  # The count has just fallen to 0, or risen to 1.
                     changed.add(node_id)
         return changed
 
@@ -334,7 +334,7 @@ class NodeAttachments:
             except NoAddress as error:
                 missing.append(error)
                 continue
-            # The node gets one address even if the network has two families: that of the network's load balancer.
+            # The attachment is the node's load balancer address, and there is only one even with IPv4 and IPv6.
             attachments.append(api.NetworkAttachment(network=network, addresses=allocated[:1]))
         if set(present) == {each.network.id for each in attachments if each.network is not None}:
             return node, tuple(missing)

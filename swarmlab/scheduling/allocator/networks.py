@@ -18,8 +18,8 @@ from swarmlab.framework.store import Snapshot
 PREDEFINED_LABEL = "com.docker.swarm.predefined"
 
 
-#: Label of the cluster's own networks. Before the field `ingress` existed, it marked the ingress network, with the
-#: name.
+#: Label of the cluster's internal networks. Before the field `ingress` existed, this label and the name "ingress"
+#: marked the ingress network.
 INTERNAL_LABEL = "com.docker.swarm.internal"
 
 
@@ -61,7 +61,7 @@ def driver_state_name(network: api.Network) -> str:
 
 
 def new_ingress_network(engine: api.Node) -> api.Network:
-    """Return the ingress network for the first stock Engine. Its id follows from that of the node."""
+    """Return a new ingress network for the first stock Engine. Its id is derived from that node's id."""
     spec = api.NetworkSpec(annotations=api.Annotations("ingress"), driver_config=api.Driver(OVERLAY), ingress=True)
     return api.Network(id=api.NetworkId(api.new_id(random.Random(f"ingress/{engine.id}"))), spec=spec)
 
@@ -72,7 +72,7 @@ def is_node_local(network: api.Network) -> bool:
 
 
 def connects_tasks(network: api.Network) -> bool:
-    """Return whether the tasks on the network must reach each other, so that it needs nodes that can carry it."""
+    """Return whether the network connects tasks across nodes, and so needs a choice of driver. Ingress does not."""
     return not (_has_local_driver(network) or is_ingress(network))
 
 
@@ -86,12 +86,12 @@ def find_network(view: Snapshot, target: str) -> api.Network | None:
 
 
 def to_removed(network: api.Network) -> api.Network:
-    """Return the network as the store has it between its removal and the end of its tasks. Its name is free then."""
+    """Return the network marked as removed, as it is stored until its tasks end. It is renamed to free its name."""
     return _with_name(replace(network, pending_delete=True), f"{api.name_of(network)}.{network.id}")
 
 
 def with_former_name(network: api.Network) -> api.Network:
-    """Return the network with the name that it had before `to_removed`."""
+    """Return a removed network with its original name, without the id suffix that `to_removed` has added."""
     return _with_name(network, api.name_of(network).removesuffix(f".{network.id}"))
 
 
@@ -154,12 +154,12 @@ DEFAULT_POOL = ("10.0.0.0/8",)
 DEFAULT_SIZE = 24
 
 
-#: Where the subnets of swarmlab's own overlays begin in the default pool. Unlike Docker's, they are routes of their
-#: machines, so they keep away from the beginning of the pool, where most other networks are.
+#: The part of the default pool where the subnets of swarmlab's own overlays begin. Unlike Docker's, they become routes
+#: on the hosts, so they avoid the start of the pool, where most other networks are.
 OWN_REGION = ipaddress.IPv4Network("10.64.0.0/11")
 
 
-#: Their pool if the routes of the nodes leave nothing of the default one. Engines do not use it.
+#: Fallback pool for swarmlab's own overlays if host routes cover the whole default pool. Docker Engines do not use it.
 SPARE_POOL = "172.16.0.0/16"
 
 
@@ -171,7 +171,7 @@ INGRESS_SIZE = 20
 VXLAN_IDS = range(4096, 1 << 24)
 
 
-#: {IP version: longest prefix} that has room for a gateway, a load balancer and a task.
+#: {IP version: the longest prefix that leaves addresses for a gateway, a load balancer and a task}
 LONGEST_PREFIX = {4: 29, 6: 125}
 
 
@@ -201,7 +201,7 @@ class SubnetAllocator:
         self._next_id = VXLAN_IDS.start
 
     def register(self, network: api.Network) -> None:
-        """Replace the allocation of the network with what the network has."""
+        """Record the subnets and VXLAN ids that the stored network has, replacing any earlier reservation."""
         subnets = tuple(_subnets(network))
         ids = tuple(vxlan_ids(network.driver_state))
         if subnets or ids:
@@ -217,9 +217,9 @@ class SubnetAllocator:
     def allocate(self, network: api.Network, view: Snapshot, driver: str = "") -> api.Network:
         """Allocate all that the network's driver needs, and return the network with it.
 
-        Networks that each node sets up alone need nothing, nor those with a `driver` for one machine: its Engine knows
-        which subnets are free there. Others get a subnet, a gateway and a VXLAN id for each requested pool. Without a
-        request, they get one pool; for an overlay of swarmlab's own nodes, one to which no node has a route.
+        Node-local networks need nothing. Nor do those with a single-machine `driver`, whose Engine picks a free subnet.
+        Other networks get a subnet, a gateway and a VXLAN id for each requested pool. Without a request, they get one
+        pool; for an overlay of swarmlab's own nodes, a pool to which no node has a route.
 
         Raises:
             NoSubnet: Another network has a requested subnet or id, or none is left. Or a removed network of this name
@@ -237,7 +237,7 @@ class SubnetAllocator:
         try:
             ipam = self._ipam(network, view.cluster(), earlier, list(_used_by_hosts(view)) if is_own else None)
             if is_own:
-                # Each cluster begins elsewhere, since several may share a machine.
+                # Each cluster starts at a different VXLAN id, since several clusters may share a machine.
                 self._next_id = max(self._next_id, VXLAN_IDS[_cluster_number(view.cluster()) % (len(VXLAN_IDS) // 2)])
             ids = self._ids(len(ipam.configs), options, earlier)
         except NoSubnet:
@@ -260,7 +260,10 @@ class SubnetAllocator:
         earlier: _NetworkAllocation | None,
         routes: list[IPNetwork] | None,
     ) -> api.IPAMOptions:
-        """Return the pools of the network. `routes`: what the nodes use; None: the network is no route of theirs."""
+        """Return the network's address pools, each with a subnet and a gateway.
+
+        `routes`: subnets that the hosts use, which a new subnet must avoid; None unless it is swarmlab's own overlay.
+        """
         requested = network.spec.ipam
         driver = requested.driver if requested is not None else None
         if driver is not None and driver.name == "null":
@@ -298,9 +301,9 @@ class SubnetAllocator:
     def _next(
         self, cluster: api.Cluster | None, mine: Iterable[IPNetwork], *, has_many: bool = False, is_own: bool = False
     ) -> ipaddress.IPv4Network:
-        """Return the next free subnet of the cluster's pools, after the last allocated one.
+        """Return the next free subnet of the cluster's pools, after the last allocated one and outside of `mine`.
 
-        `has_many`: it is to have room for the tasks of all services, if the pools are large enough. `is_own`: it is
+        `has_many`: prefer a large subnet, as the ingress network needs, if the pools allow it. `is_own`: the subnet is
         for an overlay of swarmlab's own nodes.
         """
         pools = [ipaddress.IPv4Network(text, strict=False) for text in default_pools(cluster)]
@@ -375,7 +378,7 @@ def _used_by_hosts(view: Snapshot) -> Iterator[IPNetwork]:
     """Yield the subnets to which any node has a route, and the addresses of the nodes."""
     for node in view.nodes():
         for text in filter(None, (node.status.addr, *(route.subnet for route in api.node_network(node).routes))):
-            with suppress(ValueError):  # A node may report any text.
+            with suppress(ValueError):  # A node may report an invalid address.
                 yield ipaddress.ip_network(text, strict=False)
 
 
@@ -391,7 +394,10 @@ def _overlap(one: IPNetwork, other: IPNetwork) -> bool:
 def _free_subnet(
     pool: ipaddress.IPv4Network, size: int, taken: Iterable[tuple[int, int]], start: int
 ) -> ipaddress.IPv4Network | None:
-    """Return the first subnet of the pool from `start` on that overlaps with none of `taken`, which is sorted."""
+    """Return the pool's first free subnet with prefix length `size`, from address `start` on; None if there is none.
+
+    `taken` has the (first, last) addresses of the used subnets as integers, sorted.
+    """
     width = 1 << (32 - size)
     candidate = -(-max(start, int(pool[0])) // width) * width
     for first, last in taken:
@@ -402,7 +408,7 @@ def _free_subnet(
 
 
 def _completed(config: api.IPAMConfig, subnet: IPNetwork) -> api.IPAMConfig:
-    """Return the pool with its subnet and gateway."""
+    """Return the pool config with its subnet, family and gateway filled in. Raises `NoSubnet` if they conflict."""
     reserved = {ipaddress.ip_interface(text).ip for text in config.reserved.values()}
     within = ipaddress.ip_network(config.range, strict=False) if config.range else subnet
     if within.version != subnet.version or within[0] not in subnet or within[-1] not in subnet:

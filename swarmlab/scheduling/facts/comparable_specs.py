@@ -7,7 +7,10 @@ from swarmlab.scheduling.facts.data_nodes import follows_docker
 
 
 def to_comparable(task: api.TaskSpec, endpoint: api.EndpointSpec | None, view: Snapshot) -> api.ServiceSpec:
-    """Return a spec with these two parts, in a form that is equal wherever the cluster sees no difference."""
+    """Return a service spec with this task and endpoint, normalized so that equivalent specs compare equal.
+
+    A cluster that follows Docker compares specs literally, so nothing is normalized there.
+    """
     spec = api.ServiceSpec(task=task, endpoint=endpoint)
     if follows_docker(view):
         return spec
@@ -20,5 +23,5 @@ def to_comparable(task: api.TaskSpec, endpoint: api.EndpointSpec | None, view: S
 
 
 def is_same_task_spec(one: api.TaskSpec, other: api.TaskSpec, view: Snapshot) -> bool:
-    """Return whether the cluster sees no difference between the two."""
+    """Return whether the two task specs are equivalent in this cluster, so that no task needs replacing."""
     return one == other or to_comparable(one, None, view) == to_comparable(other, None, view)

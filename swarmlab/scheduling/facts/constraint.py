@@ -13,10 +13,10 @@ from swarmlab.plugin import NODE_KEYS
 
 NODE_LABELS = "node.labels."
 ENGINE_LABELS = "engine.labels."
-#: Keys that name one attribute of a node. They match in any case, unlike the names of labels.
+#: Constraint keys that name one attribute of a node. Unlike the names of labels, they are case-insensitive.
 ATTRIBUTES = NODE_KEYS
-#: Keys that no constraint can name. PLATFORM: "os<newline>architecture", "" if unknown. DRIVERS: a line "engine", then
-#: a line "type<space>name" for each driver; "" if the node reported no engine.
+#: Internal attribute keys, which no constraint can name. The value of PLATFORM is "os<newline>architecture", or "" if
+#: unknown. That of DRIVERS is a line "engine", then a line "type<space>name" for each driver; "" without an engine.
 PLATFORM, DRIVERS = " platform", " drivers"
 
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -59,11 +59,11 @@ def node_attribute(node: api.Node, key: str) -> str:
 
 
 class Constraint(api.Value, frozen=True):
-    """One parsed expression."""
+    """One parsed placement constraint, such as "node.role == manager"."""
 
     #: The key as written, without surrounding blanks.
     key: str
-    #: True for "==".
+    #: True for "==", false for "!=".
     equal: bool
     value: str
 
@@ -73,8 +73,8 @@ class Constraint(api.Value, frozen=True):
     def accepts(self, text: str) -> bool:
         """Return whether a node whose value is `text` satisfies the expression.
 
-        Whole strings are compared, in any case; there are no globs. `node.ip` may be compared with an address or a
-        network. Any other value there never matches, whichever the operator.
+        Whole strings are compared, ignoring case; there are no globs. `node.ip` may be compared with an address or a
+        network. Any other value for it never matches, whichever the operator.
         """
         if self.key.lower() != "node.ip":
             return (self.value.casefold() == text.casefold()) is self.equal
@@ -113,7 +113,7 @@ class Constraints(api.Value, frozen=True):
     ) -> npt.NDArray[np.bool_]:
         """Return for each of `n` nodes whether all expressions hold.
 
-        `column(canonical key)` returns the code of each node and the string of each code.
+        `column(canonical key)` returns the attribute as a categorical column: each node's code, and each code's string.
         """
         result = np.ones(n, np.bool_)
         for item in self.items:
@@ -127,7 +127,10 @@ class Constraints(api.Value, frozen=True):
 
 @lru_cache(maxsize=1024)
 def drop_invalid(stored: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the stored constraints of a service; none if one is invalid, as in SwarmKit. Requests refuse those."""
+    """Return the stored constraints unchanged, or none at all if one is invalid, as SwarmKit does.
+
+    The API rejects invalid constraints, but the store may still contain some.
+    """
     try:
         Constraints.parse(stored)
     except api.InvalidSpec:
@@ -142,7 +145,7 @@ def unmet_constraints(constraints: Sequence[str], node: api.Node) -> list[Constr
 
 
 def normalize_architecture(name: str) -> str:
-    """Return the usual name of an architecture that has two."""
+    """Return Go's name for an architecture that has two names, such as "amd64" for "x86_64"."""
     return ARCHITECTURES.get(name, name)
 
 
@@ -160,7 +163,7 @@ def attribute_text(node: api.Node, key: str) -> str:
 
 
 def attribute_texts(nodes: Sequence[api.Node], key: str) -> list[str]:
-    """Return the value of `key` for each node, as `attribute_text`."""
+    """Return each node's value of `key`: a canonical key of constraints, PLATFORM or DRIVERS."""
     if key.startswith(NODE_LABELS):
         # The name of the label is the same for all nodes, so it is extracted once.
         name = key.removeprefix(NODE_LABELS)
@@ -169,7 +172,7 @@ def attribute_texts(nodes: Sequence[api.Node], key: str) -> list[str]:
 
 
 def meets_constraints(spec: api.TaskSpec, node: api.Node) -> bool:
-    """Return whether the node meets the constraints of the spec. Invalid ones exclude no node."""
+    """Return whether the node meets the constraints of the spec. If one of them is invalid, all are ignored."""
     if spec.placement is None:
         return True
     return Constraints.parse(drop_invalid(tuple(spec.placement.constraints))).match(node)

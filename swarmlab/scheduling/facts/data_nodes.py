@@ -1,4 +1,4 @@
-"""The data that binds a replica to its node, and how long the replica waits for that node."""
+"""The local data that binds a replica to its node, its *home*, and how long the replica waits for that node."""
 
 from collections.abc import Container, Iterable, Mapping
 from posixpath import normpath
@@ -16,24 +16,25 @@ from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.facts.pending_causes import VOLUME_TAKEN, read_cause
 from swarmlab.scheduling.moves import PROMISE_EXTENSION, REBALANCER_STATE
 
-#: Label of a service. "true": its replicas always wait for their data; a duration: for so long; "false": they are
-#: placed without regard to it, as by Docker.
+#: Service label. "true": replicas always wait for the node with their data; a duration: they wait at most that long;
+#: "false": they are placed without regard to their data, as by Docker.
 RETURN_TO_DATA = "swarmlab.return-to-data"
-#: Label of the cluster object of a simulation that stands for a Docker Swarm.
+#: Label on the cluster object that marks a simulation of a Docker Swarm.
 FOLLOWS_DOCKER = "swarmlab.follows-docker"
 
 
 class DataHome(NamedTuple):
-    """The node that has the data of a replica, and the most important mount of that data."""
+    """The node that holds a replica's local data, and the most important volume or directory of that data."""
 
-    #: Empty if the data was given up.
+    #: Empty if the operator has given up the data.
     node: api.NodeId
     source: str
-    #: It is a named volume of the driver `local`. A folder, or the volume of a plugin, may be shared.
+    #: Whether the data is certainly node-local: a named volume of the driver `local`. A directory or a plugin's volume
+    #: may be on shared storage.
     is_certain: bool
     service: str
     slot: int
-    #: The replica goes there if it can, but does not wait.
+    #: The replica prefers this node, but does not wait for it.
     is_optional: bool = False
 
     @property
@@ -43,7 +44,7 @@ class DataHome(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The source as the node names it."""
+        """The name of the volume or directory on the node, with its template filled in."""
         return name_on_node(self.source, self.service, str(self.slot))
 
     @property
@@ -53,7 +54,7 @@ class DataHome(NamedTuple):
 
 
 def name_on_node(source: str, service: str, slot: str = "N") -> str:
-    """Return the source with its template filled in; unchanged if that needs more than these two."""
+    """Return a mount source with its Go template filled in; unchanged if that needs more than service and slot."""
     if "{{" not in source:
         return source
     try:
@@ -63,25 +64,28 @@ def name_on_node(source: str, service: str, slot: str = "N") -> str:
 
 
 def is_attached(view: Snapshot) -> bool:
-    """Return whether the view is that of a cluster which others manage, or of a prediction about one."""
+    """Return whether the view is of a cluster that Docker or Kubernetes manages, or of a prediction about one."""
     return bool(view.get(api.Extension, PROMISE_EXTENSION.id)) or is_kubernetes(view.cluster())
 
 
 def follows_docker(view: Snapshot) -> bool:
-    """Return whether tasks are replaced as by Docker: the old one stops at once, and its data is not awaited."""
+    """Return whether the cluster replaces tasks as Docker does: the old task stops at once, and data is ignored."""
     cluster = view.cluster()
     return is_attached(view) or (cluster is not None and FOLLOWS_DOCKER in cluster.spec.annotations.labels)
 
 
 def remembers_data(view: Snapshot, spec: api.ServiceSpec) -> bool:
-    """Return whether the cluster stores where the data of this service lies. A simulation does so on request."""
+    """Return whether the cluster records which nodes hold the local data of this service.
+
+    swarmlab's own clusters do so for all replicated services. A simulation of Docker needs the label `RETURN_TO_DATA`.
+    """
     if spec.replicated is None or not follows_docker(view):
         return spec.replicated is not None
     return RETURN_TO_DATA in spec.annotations.labels and not is_attached(view)
 
 
 def parse_return(labels: Mapping[str, str]) -> bool | api.Duration | None:
-    """Return the value of `RETURN_TO_DATA`; None without the label. Raises InvalidSpec."""
+    """Parse the label `RETURN_TO_DATA` into a flag or a maximum wait; None if it is absent. Raises InvalidSpec."""
     if RETURN_TO_DATA not in labels:
         return None
     value = parse_switch(labels[RETURN_TO_DATA])
@@ -101,20 +105,20 @@ def _read_return(labels: Mapping[str, str]) -> bool | api.Duration | None:
     try:
         return parse_return(labels)
     except api.InvalidSpec:
-        return None  # A version without the label has stored it.
+        return None  # An older swarmlab, which did not validate the label, has stored it.
 
 
 def is_disposable(labels: Mapping[str, str]) -> bool:
-    """Return whether the service lets its replicas move without their data."""
+    """Return whether the service's labels let its replicas move and leave their local data behind."""
     return RETURN_TO_DATA not in labels and VOLUMES in split_list(labels.get(MoveRules.ALLOW, ""))
 
 
 def find_longest_wait(
     labels: Mapping[str, str], home: DataHome, node: api.Node, *, is_excluded: bool = False
 ) -> api.Duration | None:
-    """Return how long a replica waits for its node, while that does not take it. None: without a limit.
+    """Return how long a replica waits for its data node while that node cannot take it; None means forever.
 
-    `is_excluded`: the placement rules of its service exclude the node.
+    `is_excluded`: the placement rules of the replica's service exclude the node.
     """
     if home.is_optional or is_disposable(labels):
         return api.Duration(0)
@@ -129,11 +133,14 @@ class _StoredSettings(api.Value, frozen=True):
 
 
 def to_shared_storage(stored: api.Resource | None) -> tuple[str, ...]:
-    """Return the setting `shared` of the rebalancer, which is built on the orchestrator and cannot be imported."""
+    """Return the setting `shared` from the rebalancer's stored state: the storage that all nodes share.
+
+    The state is decoded here because importing the rebalancer would be an import cycle.
+    """
     try:
         state = msgspec.json.decode(stored.payload.value if stored and stored.payload else b"{}", type=_StoredSettings)
     except msgspec.DecodeError:
-        return ()  # The rebalancer halts, and reports it.
+        return ()  # The rebalancer itself reports a damaged state, and halts.
     return split_list(str(state.settings.get("shared", "")))
 
 
@@ -143,9 +150,10 @@ def read_shared_storage(view: Snapshot) -> tuple[str, ...]:
 
 
 def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = (), written: Container[str] = ()) -> dict[str, bool]:
-    """Return the volumes and folders that a task writes, and that the next one finds only on the same node.
+    """Return the node-local volumes and directories that a task writes, and that its successor needs again.
 
-    Each comes with `DataHome.is_certain`. `written`: those that earlier tasks have written count even if it only reads.
+    The result is {source: whether it is certainly node-local}. `shared`: storage to leave out. `written`: sources that
+    earlier tasks have written, which count even if this spec mounts them read-only.
     """
     found: dict[str, bool] = {}
     for mount in find_mounted_data(spec):
@@ -162,7 +170,11 @@ def find_lasting_data(spec: api.TaskSpec, shared: Iterable[str] = (), written: C
 def find_binding_data(
     spec: api.ServiceSpec, shared: Iterable[str] = (), written: Container[str] = ()
 ) -> dict[str, bool]:
-    """Return the part of `find_lasting_data` to which the replicas of a service return. `shared`: the setting."""
+    """Return {volume or directory: is certainly node-local} for the data that pins the replicas to their nodes.
+
+    Empty unless the service is replicated. `shared`: the cluster's shared storage, to which the service's label adds.
+    `written`: sources that count even if they are mounted read-only.
+    """
     if spec.replicated is None or _read_return(spec.annotations.labels) is False:
         return {}
     shared = (*shared, *split_list(spec.annotations.labels.get(MoveRules.SHARED, "")))
@@ -170,7 +182,7 @@ def find_binding_data(
 
 
 def find_common_volume(data: Mapping[str, bool]) -> str:
-    """Return a local volume in a result of `find_binding_data` that has one name for all replicas, or nothing."""
+    """Return a local volume of `data` whose name is the same for all replicas; an empty string if there is none."""
     return min((name for name, is_certain in data.items() if is_certain and ".Task.Slot" not in name), default="")
 
 
@@ -182,7 +194,7 @@ def describe_unready(node: api.Node) -> str:
 
 
 def describe_departure(spec: api.ServiceSpec, home: DataHome, node: api.Node, why: str) -> str:
-    """Return the warning about a replica that a placement rule takes away from its data, without its subject."""
+    """Return the warning for a replica that a placement rule moves away from its data: "leaves its ... behind"."""
     sources = dict.fromkeys((home.source, *find_binding_data(spec)))
     data = ", ".join(home._replace(source=source).text for source in sources)
     text = f"leaves its {data} behind on {api.node_name(node)}, which {why}"
@@ -193,7 +205,7 @@ def describe_departure(spec: api.ServiceSpec, home: DataHome, node: api.Node, wh
 
 
 def describe_ways_out(spec: api.TaskSpec, labels: Mapping[str, str], service: str, slot: int) -> tuple[str, ...]:
-    """Return what the operator can do about a replica that waits for its data: now, and for good."""
+    """Return the commands and labels with which an operator can unblock a replica that waits for its data node."""
     update = "swarmlab service update"
     sources = (mount.source for mount in find_mounted_data(spec) if mount.is_local and mount.source)
     shared = ",".join(dict.fromkeys((*split_list(labels.get(MoveRules.SHARED, "")), *sources)))
@@ -206,9 +218,9 @@ def describe_ways_out(spec: api.TaskSpec, labels: Mapping[str, str], service: st
 
 
 def list_remedies(task: api.Task) -> tuple[str, ...]:
-    """Return `describe_ways_out` for a pending task."""
+    """Return the operator's options for a task that is pending because of its local data, one sentence each."""
     service = task.service_annotations
     first, *others = describe_ways_out(task.spec, service.labels, service.name, task.slot)
     if task.job_iteration is not None:
-        return (others[-1],)  # The location of its data is not stored, so the flags cannot change it.
+        return (others[-1],)  # A job's data nodes are not stored, so the data flags do not apply.
     return "add a node" if read_cause(task).code == VOLUME_TAKEN else first, *others

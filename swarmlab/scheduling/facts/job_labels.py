@@ -11,22 +11,24 @@ from swarmlab import api
 USER_LABEL, QUEUE_LABEL, PRIORITY_LABEL = "swarmlab.user", "swarmlab.queue", "swarmlab.priority"
 #: Label of a task without a service: the unique name of its job.
 JOB_LABEL = "swarmlab.job"
-#: Label of a replicated job whose tasks are one job.
+#: Label of a replicated job whose tasks form one gang.
 GANG_LABEL = "swarmlab.gang"
 
-#: Labels of the task of a service, in nanoseconds: its start, and the time that its job ran before it.
+#: Task labels, in nanoseconds: when the queue started the task, and how long its job had run in earlier tasks.
 STARTED, RAN = "swarmlab.job.started", "swarmlab.job.ran"
-#: Node whose room is held for a pending task until the victims there have stopped.
+#: Task label: the node whose capacity is reserved for this pending task until the preempted tasks there have stopped.
 HELD_NODE = "swarmlab.job.held-node"
-#: Why the queue stopped this task, or the one before it in its slot: "preempted by urgent.0".
+#: Task label: why the queue stopped this task or its predecessor, such as "preempted by urgent.0".
 STOPPED = "swarmlab.job.stopped"
-#: Instants of the job's latest preemptions, with commas.
+#: Task label: the times of the job's latest preemptions, comma-separated.
 PREEMPTED_AT = "swarmlab.job.preempted-at"
-#: Of the stopped task of an elastic job: how many tasks replace all, and that only a change of size has stopped it.
+#: Labels on the stopped tasks of an elastic job: the job's next number of tasks; and a flag that the stop was only a
+#: resize, not a preemption.
 NEXT_SIZE, NOT_PREEMPTED = "swarmlab.job.next-size", "swarmlab.job.not-preempted"
-#: Status messages of a pending task whose `err` is its place in the queue, and of a victim.
+#: Status messages: of a queued task, whose `err` is its position in the queue; and of a preempted task.
 QUEUED, PREEMPTED = "waits in the queue", "task was preempted"
-#: Only these places are written. Each start changes all of them, and a queue can be long.
+#: Names of the first queue positions. Later positions are not written to tasks, since each job start would rewrite the
+#: whole queue.
 PLACES = (
     *("first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth", "tenth"),
     *(f"{number}th" for number in range(11, 21)),
@@ -46,7 +48,7 @@ def parse_priority(labels: Mapping[str, str]) -> int:
 
 
 def priority_of(labels: Mapping[str, str]) -> int:
-    """Return the priority of a stored service. An invalid one, which other managers may have stored, is 0."""
+    """Return the priority in the labels of a stored service; 0 if it is invalid, as other managers may store it."""
     try:
         return parse_priority(labels)
     except api.InvalidSpec:
@@ -54,9 +56,9 @@ def priority_of(labels: Mapping[str, str]) -> int:
 
 
 def has_slot_number(task: api.Task) -> bool:
-    """Return whether a task is named by its slot, and not by its node.
+    """Return whether a task is identified by its slot number, and not by its node as a global task is.
 
-    The slot 0 of a replicated job looks like that of a global one, unless it has no node or a queue has started it.
+    Slot 0 of a replicated job looks like a global job's task, unless it has no node or a queue has started it.
     """
     if task.slot or task.job_iteration is None:
         return bool(task.slot)
@@ -64,18 +66,18 @@ def has_slot_number(task: api.Task) -> bool:
 
 
 def read_number(task: api.Task, label: str) -> int | None:
-    """Return the value of `STARTED` or `RAN`; None if the task has no such label."""
+    """Return the integer value of a task label such as `STARTED` or `RAN`; None if the task lacks the label."""
     text = task.annotations.labels.get(label)
     return None if text is None else int(text)
 
 
 def preemption_times(task: api.Task) -> list[int]:
-    """Return the value of `PREEMPTED_AT`."""
+    """Return the times of the latest preemptions of the task's job, in nanoseconds."""
     return [int(text) for text in task.annotations.labels.get(PREEMPTED_AT, "").split(",") if text]
 
 
 def successor_labels(task: api.Task, now: api.Instant) -> dict[str, str]:
-    """Return the labels that the next task of its slot inherits; none unless a queue has started it."""
+    """Return the queue's labels that the slot's next task inherits: total run time, and preemption times."""
     labels = task.annotations.labels
     found = {key: labels[key] for key in (RAN, PREEMPTED_AT) if key in labels}
     started = read_number(task, STARTED)

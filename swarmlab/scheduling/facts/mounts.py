@@ -12,7 +12,7 @@ from swarmlab.api.mount_sources import ENGINE_SOCKETS, WITHOUT_DATA, find_driver
 from swarmlab.formats.kubernetes.pod_mounts import VOLUME_KIND
 from swarmlab.plugin.move_rules import is_below
 
-#: Like `WITHOUT_DATA`, as long as the task only reads them.
+#: Host paths that hold no data of a task, as long as they are mounted read-only.
 _SYSTEM_FILES = (
     *(
         "/etc/ssl/certs",
@@ -24,11 +24,11 @@ _SYSTEM_FILES = (
     *("/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/etc/machine-id", "/etc/os-release"),
     *("/etc/passwd", "/etc/group", "/proc", "/sys", "/lib/modules"),
 )
-#: File systems of the driver `local` that are on a server.
+#: Network file systems, as the `type` option of a volume of the driver `local`.
 _NETWORK_TYPES = frozenset({"nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "lustre"})
-#: In the options or the device of such a volume: each node is its own server.
+#: Matches a loopback address in a network volume's options or device. Each node then mounts from itself.
 _OWN_SERVER = re.compile(r"(addr=|,|//)(127\.[0-9.]+|localhost|\[?::1\]?)([,:/]|$)")
-#: Parts of the names of volume plugins whose volumes are on a server. Others, such as `local-persist`, may be local.
+#: Substrings of the names of volume plugins that use network storage. Others, such as `local-persist`, may be local.
 _NETWORK_DRIVERS = (
     "nfs",
     "cifs",
@@ -42,9 +42,9 @@ _NETWORK_DRIVERS = (
     "juicefs",
     "cloudstor",
 )
-#: A template that Docker fills in differently for the new task of a move.
+#: Matches a template with the node, task id or task name, which expands differently for the new task of a move.
 _OWN_NAME = re.compile(r"\{\{[^}]*\.(Node|Task\.(ID|Name))\b[^}]*\}\}")
-#: The kind of a volume that only the image declares.
+#: The `kind` of a volume that the image declares, and that the spec does not mount.
 IMAGE_VOLUME = "volume of the image"
 #: A template that reads the slot of its task.
 SLOT_TEMPLATE = re.compile(r"\{\{[^}]*\.Slot\b")
@@ -54,19 +54,19 @@ class MountedData(NamedTuple):
     """A mount that has data."""
 
     kind: str
-    #: Path on the node, or name of the volume. Empty: a volume of this task alone.
+    #: Path on the node, or name of the volume. Empty for an anonymous volume.
     source: str
     target: str
     is_local: bool
     is_writable: bool
-    #: A template in its source that another node or task fills in differently, so that no storage can share the data.
+    #: A template in the source that expands differently per node or task. Such data is never shared.
     template: str = ""
-    #: It is a volume of the driver `local` that stands for no folder.
+    #: Whether it is a plain volume of the driver `local`, not one that binds a directory or network storage.
     is_default_volume: bool = False
 
 
 def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
-    """Yield the mounts of the spec that have data."""
+    """Yield the mounts of the spec that can hold data, without tmpfs, pipes, sockets and system files."""
     for mount in spec.container.mounts if spec.container is not None else ():
         kind, is_local = mount.type.name.lower(), mount.type != api.MountType.CLUSTER
         source, driver = find_source(mount), find_driver(mount)
@@ -79,7 +79,7 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
         without_data = (*WITHOUT_DATA, *ENGINE_SOCKETS, *(_SYSTEM_FILES if mount.readonly else ()))
         if kind != "bind" or not is_below(source, without_data):
             named = mount.volume_options.labels.get(VOLUME_KIND) if mount.volume_options is not None else None
-            # The volume of a plugin is known by its name; one of the driver `local` by its device.
+            # The name identifies a plugin's volume. A network volume of the driver `local` is identified by its device.
             names = (source,) if is_local or driver.name not in ("", "local") else ()
             template = find_own_name(*names, *driver.options.values())
             is_default = kind == "volume" and is_local and driver.name in ("", "local")
@@ -99,7 +99,7 @@ def _is_own_server(driver: api.Driver) -> bool:
 
 
 def redact_mount(mount: api.Mount) -> api.Mount:
-    """Return the mount without driver options, which may have passwords. `find_mounted_data` judges both alike."""
+    """Return the mount without driver options that may hold passwords. It is still classified the same way."""
     options = mount.volume_options
     if options is None or options.driver_config is None:
         return mount
@@ -114,14 +114,14 @@ def redact_mount(mount: api.Mount) -> api.Mount:
 
 
 def find_own_name(*texts: str) -> str:
-    """Return the first template in these texts that names the node or the task; empty if there is none."""
+    """Return the first template in these strings that expands to the node or the task; empty if there is none."""
     return next((template[0] for text in texts if (template := _OWN_NAME.search(text))), "")
 
 
 def find_local_volumes(task: api.Task) -> tuple[tuple[str, str, str], ...]:
-    """Return (kind, source, target) of the mounts whose data is on the task's node, also of those of its image.
+    """Return (kind, source, target) of the task's node-local mounts, including volumes that its image declares.
 
-    The source is empty if no other task would find the data under it.
+    The source is empty if no other task could find the data under it.
     """
     container, status = task.spec.container, task.status.container
     mounts = container.mounts if container is not None else ()
@@ -142,7 +142,10 @@ def find_local_volumes(task: api.Task) -> tuple[tuple[str, str, str], ...]:
 
 
 def find_shared_writes(spec: api.TaskSpec) -> MountedData | None:
-    """Return a mount to which tasks on two nodes might both write. A folder of the node may be on a server, too."""
+    """Return a writable mount that tasks on two nodes might share; None if there is none.
+
+    Bind mounts and named volumes count, too, since the directory may be on network storage.
+    """
     shared = (each for each in find_mounted_data(spec) if each.is_writable and (each.source or not each.is_local))
     return next(shared, None)
 

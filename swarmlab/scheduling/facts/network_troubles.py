@@ -1,6 +1,6 @@
-"""Finds what is wrong with networks, from the reports of the nodes, and the nodes that a network does not reach.
+"""Finds network problems in the reports of the nodes, and the nodes that an overlay network does not reach.
 
-The scheduler, `doctor`, the page and the metrics all read these functions, so they agree.
+The scheduler, `doctor`, the web UI and the metrics all use these functions, so they agree.
 """
 
 import ipaddress
@@ -13,17 +13,17 @@ from msgspec.structs import replace
 
 from swarmlab import api
 
-#: Share of the addresses of a network from which it is nearly full.
+#: A network counts as nearly full once this fraction of its addresses is in use.
 NEARLY_FULL = 0.8
-#: Most pairs of nodes that are named for one network. A port that is blocked everywhere has one for each two nodes.
+#: Maximum number of node pairs that are reported per network. A port that is blocked everywhere affects all pairs.
 MAX_PAIRS = 200
 
 
 class NetworkTrouble(api.Value, frozen=True, kw_only=True):
-    """One trouble of networks."""
+    """One network problem, with a description and a remedy."""
 
     cause: api.NetworkCause
-    #: Names of the networks that have it, sorted.
+    #: Names of the affected networks, sorted.
     networks: tuple[str, ...] = ()
     #: Names of the pair of nodes, or of the one node; none for a full subnet.
     nodes: tuple[str, ...] = ()
@@ -41,21 +41,21 @@ class NetworkTrouble(api.Value, frozen=True, kw_only=True):
 
 
 class _BrokenPair(NamedTuple):
-    """Two nodes whose probes fail in both directions."""
+    """Two nodes between which the network probes fail in both directions."""
 
     one: api.Node
     other: api.Node
-    #: Bytes of the largest probe that passes; 0: none does.
+    #: Size in bytes of the largest probe that passes; 0 if none does.
     passed: int
-    #: That of the network.
+    #: The MTU of the network, in bytes.
     mtu: int
 
 
 def find_node_troubles(
     nodes: Sequence[api.Node], networks: Iterable[api.Network], port: int = 0
 ) -> list[NetworkTrouble]:
-    """Return the troubles of nodes and of pairs of them. `port` is the cluster's data path port; 0: the default."""
-    #: {trouble without its networks: their names}
+    """Return the overlay problems of single nodes and of node pairs. `port`: the data path port; 0 is the default."""
+    #: {problem, with `networks` left empty: names of the affected networks}
     affected: dict[NetworkTrouble, list[str]] = {}
     for network in sorted(filter(api.is_own_overlay, networks), key=api.name_of):
         pairs = (
@@ -69,7 +69,7 @@ def find_node_troubles(
 
 
 def find_full_subnets(networks: Iterable[api.Network], used: Counter[api.NetworkId]) -> list[NetworkTrouble]:
-    """Return the networks that are nearly full. `used` has the sums of `held_addresses`."""
+    """Return a problem for each network that is nearly full. `used` is {network: number of addresses in use}."""
     troubles = []
     for network in sorted((one for one in networks if used[one.id]), key=api.name_of):
         pools = [one for one in (network.ipam.configs if network.ipam is not None else ()) if "." in one.subnet]
@@ -102,18 +102,18 @@ def held_addresses(holder: api.StoreObject | None) -> Sequence[api.NetworkId]:
 
 
 def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iterable[api.Task]) -> dict[str, str]:
-    """Return {id of a node that must get no task of the overlay: why}.
+    """Return {id of a node that must get no task on this overlay: reason}.
 
-    Of two nodes that do not reach each other, one is enough: that with more such peers, else that with fewer tasks on
-    any network, else the newer one. So it is the same for all networks of a service. `tasks` are read only if there is
-    such a pair.
+    Of two nodes that cannot reach each other, only one is excluded: the node with more unreachable peers, else with
+    fewer tasks on any network, else the newer node. So the choice is the same for all networks of a service. `tasks` is
+    read only if there is such a pair.
     """
     unreached: dict[str, str] = {node.id: trouble.text for node, trouble in _node_troubles(network, nodes)}
     pairs = [pair for pair in _pairs(network, nodes) if pair.one.id not in unreached and pair.other.id not in unreached]
     if not pairs:
         return unreached
     load = Counter(task.node_id for task in tasks if held_addresses(task))
-    #: {node: {peer that it does not reach: their pair}}. A drained node has no tasks that others could miss.
+    #: {node: {unreachable peer: their pair}}. Drained nodes are left out, since they have no tasks to reach.
     peers: dict[api.NodeId, dict[api.NodeId, _BrokenPair]] = {}
     for pair in (pair for pair in pairs if api.hosts_tasks(pair.one) and api.hosts_tasks(pair.other)):
         peers.setdefault(pair.one.id, {})[pair.other.id] = pair
@@ -133,10 +133,10 @@ def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iter
 
 
 def _pairs(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[_BrokenPair]:
-    """Yield the ready nodes between which the packets of the network do not pass.
+    """Yield the pairs of ready nodes between which the packets of the network do not pass.
 
-    Both must report it: the probes to a machine that has died fail too, before its node is down. So do those of a
-    node that cannot set up its part, which has a trouble of its own.
+    Both nodes must report the failure, since probes to a dead machine fail, too, before its node is DOWN. A node that
+    cannot set up the network is left out, since it is reported separately.
     """
     is_encrypted = api.is_encrypted(network)
     reporting = [
@@ -147,7 +147,7 @@ def _pairs(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[_BrokenP
     if not reporting:
         return
     mtu = api.overlay_mtu(network, api.smallest_mtu(api.node_network(node).mtu for node in nodes))
-    #: {(address, that of its peer): bytes that pass}
+    #: {(address of a node, address of its peer): size in bytes of the largest probe that passes}
     failed = {
         (node.status.addr, probe.address): probe.passed
         for node in reporting
@@ -184,7 +184,7 @@ def _pair_trouble(pair: _BrokenPair, network: api.Network, port: int) -> Network
 
 
 def _name_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[NetworkTrouble]:
-    """Yield the nodes on which names do not resolve. They still get tasks, of which many need no names."""
+    """Yield a problem for each node on which DNS fails. Such nodes still get tasks, since many need no DNS."""
     for node in filter(_is_ready, nodes):
         errors, name = api.node_network(node).errors, _name(node)
         if (error := errors.get(api.NAMES_ERROR + network.id)) and network.id not in errors:
@@ -197,7 +197,7 @@ def _name_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[
 
 
 def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[tuple[api.Node, NetworkTrouble]]:
-    """Yield what keeps an overlay from single ready nodes."""
+    """Yield (node, problem) for each ready node that cannot join the overlay, such as for an overlapping route."""
     carriers = [(node, report) for node in nodes if (report := api.node_network(node)).machine and _is_ready(node)]
     has_tunnels = len({report.machine for _, report in carriers}) > 1
     for node, report in carriers:

@@ -1,4 +1,4 @@
-"""The availability of a node: as commands and the page show it, and whether its machine sleeps."""
+"""The availability of a node as the CLI and the web UI show it, and whether its machine is powered off."""
 
 from contextlib import suppress
 
@@ -13,7 +13,7 @@ NOT_ADDED = api.NodeStatus(state=api.NodeState.UNKNOWN, message="not added yet")
 
 
 def is_asleep(node: api.Node | None) -> bool:
-    """Return whether the node would take tasks once its machine has booted."""
+    """Return whether the node is powered off or booting, and would take tasks once it is up."""
     return (
         node is not None
         and node.status in (SWITCHED_OFF, BOOTING)
@@ -22,12 +22,15 @@ def is_asleep(node: api.Node | None) -> bool:
 
 
 def shown_availability(node: api.Node) -> api.Availability:
-    """Return the availability. A cordoned node of Kubernetes is paused; the store has it active for some pods."""
+    """Return the availability to display. A cordoned Kubernetes node is shown as paused.
+
+    The store keeps such a node active, since some pods tolerate the cordon.
+    """
     return api.Availability.PAUSE if read_traits(node).is_cordoned else node.spec.availability
 
 
 def read_traits(node: api.Node) -> NodeTraits:
-    """Return the traits of a node of Kubernetes. Those of any other node are empty, and have no name."""
-    with suppress(api.InvalidSpec):  # A user has written the label. The scheduler reports that.
+    """Return the Kubernetes traits of a node, such as its taints. For other nodes, they are empty, with no name."""
+    with suppress(api.InvalidSpec):  # A user wrote an invalid label, which the scheduler reports.
         return node_traits(node) or NodeTraits()
     return NodeTraits()

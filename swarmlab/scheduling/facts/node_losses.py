@@ -17,18 +17,18 @@ from swarmlab import api
 
 #: From this number of recent losses on, a node is suspect or flapping.
 REPEATED_LOSSES = 3
-#: How long a loss counts for each of the rules. Losses are stored for the longer time.
+#: Windows in which losses count toward "suspect" and "flapping". Losses are kept for the longer window.
 SUSPECT_WINDOW, FLAPPING_WINDOW = api.Duration(10 * api.MINUTE), api.Duration(5 * api.MINUTE)
 
-#: (time, node), oldest first.
+#: (time of a loss, lost node), oldest first.
 LossTimes = tuple[tuple[api.Instant, api.NodeId], ...]
 
 
 class NodeLosses:
-    """The losses of nodes within `SUSPECT_WINDOW`.
+    """Records when nodes were lost (went down), for the last `SUSPECT_WINDOW`.
 
     Args:
-        earlier: The `times` of an instance that this one continues.
+        earlier: Losses to start with, such as the `times` of an earlier instance.
     """
 
     def __init__(self, earlier: Iterable[tuple[api.Instant, api.NodeId]] = ()) -> None:
@@ -40,7 +40,7 @@ class NodeLosses:
         return tuple(self._times)
 
     def apply_change(self, change: api.Change) -> api.Instant | None:
-        """Track one change of a node. Return the time of the loss if it is one. A removed node has no losses."""
+        """Record a change of a node, and return its time if it is a loss. Removing a node drops its losses."""
         node = change.object
         assert isinstance(node, api.Node)
         if change.kind is api.ChangeKind.REMOVED:
@@ -57,7 +57,7 @@ class NodeLosses:
         return sum(lost == node and at > after for at, lost in self._times)
 
     def find_suspects(self, now: api.Instant) -> list[api.NodeId]:
-        """Return the nodes that are suspect at `now`, and drop the losses that no longer count."""
+        """Return the nodes with at least `REPEATED_LOSSES` recent losses, and drop expired losses."""
         if not self._times:
             return []
         self._expire(now)

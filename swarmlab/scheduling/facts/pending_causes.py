@@ -11,23 +11,24 @@ from swarmlab import api
 from swarmlab.scheduling.facts.service_health import place_of, slot_name
 from swarmlab.scheduling.facts.task_states import is_excluded, waits_for_room
 
-#: The node with its data does not take it.
+#: The task waits for the node with its data, which does not take it now.
 DATA: Final = "data"
-#: The same, and only an operator can change that.
+#: The node with the task's data does not take the task, and only an operator can change that.
 DATA_BLOCKED: Final = "data-blocked"
-#: It has left its data, and each node with room has the volume of another replica.
+#: The replica has given up its data, and each node with free capacity holds another replica's volume of that name.
 VOLUME_TAKEN: Final = "volume-taken"
-#: It is a start-first successor with data, and lacks only the ports or the room of its predecessor.
+#: The task has local data and replaces another start-first, but needs the ports or resources of that old task.
 PREDECESSOR: Final = "predecessor"
-#: Its job is in the queue. The value is its place, from 1 on; there is none if it only waits for its victims to stop.
+#: The task's job is queued. The value is its 1-based position; there is none while it waits for preempted tasks to
+#: stop.
 TURN: Final = "turn"
-#: Its job would not fit even without other jobs.
+#: The task's job would not fit even in an otherwise empty cluster.
 NEVER_FITS: Final = "never-fits"
 #: A pod has scheduling gates. The values are their names.
 GATES: Final = "gates"
 _BY_DATA = (DATA, DATA_BLOCKED, VOLUME_TAKEN, PREDECESSOR)
 
-# Up to 0.7.0, only texts were stored. These are theirs, and must not follow the present ones.
+# Versions up to 0.7.0 stored only messages, without a code. These are the old messages: do not update them.
 _EARLIER_ERRORS = {
     "it waits for a node without the ": VOLUME_TAKEN,
     "it waits for the place of the task that it replaces": PREDECESSOR,
@@ -64,12 +65,12 @@ def waits_for_data(task: api.Task) -> bool:
 
 
 def waits_for_any_node(task: api.Task) -> bool:
-    """Return whether room on some node would let the task start."""
+    """Return whether the task is pending for lack of a feasible node, and is not pinned to a node by its data."""
     return waits_for_room(task) and read_cause(task).code not in _BY_DATA
 
 
 def describe_blocked(live: Sequence[api.Task], updating: Container[api.ServiceId]) -> dict[api.ServiceId, str]:
-    """Return, by service, why a replica waits for its data, or a new task of an update finds no node."""
+    """Return {service: why it is stuck}, where a replica waits for its data or an update's new task finds no node."""
     running = {(task.service_id, place_of(task)) for task in live if task.status.state is api.TaskState.RUNNING}
     pending = [task for task in live if task.status.state is api.TaskState.PENDING and task.status.err]
     reasons: dict[api.ServiceId, str] = {}
@@ -81,6 +82,6 @@ def describe_blocked(live: Sequence[api.Task], updating: Container[api.ServiceId
 
 
 def find_queue_place(task: api.Task) -> int:
-    """Return the place of a pending task in the queue, from 1 on; 0 if it has none."""
+    """Return the 1-based position of a pending task's job in the queue; 0 if it has none."""
     cause = read_cause(task)
     return int(cause.values[0]) if cause.code == TURN and cause.values else 0

@@ -1,4 +1,4 @@
-"""The node to which each replica of a service is bound: by its own data, or by a volume of another service."""
+"""Finds the *home* of each replica: the node with its own local data, or with a volume that another service shares."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
@@ -25,11 +25,11 @@ from swarmlab.scheduling.facts.task_states import SlotKey, age_key, created_at, 
 
 
 class _RecordIndex:
-    """All records of one version of the store."""
+    """Index of all `ReplicaData` records in one version of the store, by source and by service."""
 
     def __init__(self, resources: ObjectTable[api.Resource]) -> None:
         self.by_source: dict[str, list[ReplicaData]] = {}
-        #: The names of services are in lower case.
+        #: Keyed by the lower-case name of the service.
         self.by_service: dict[str, list[ReplicaData]] = {}
         for record in filter(None, map(to_replica_data, resources.rows())):
             self.by_service.setdefault(record.service.lower(), []).append(record)
@@ -41,7 +41,7 @@ _index_records = lru_cache(1)(_RecordIndex)
 
 
 def find_local_volumes(view: Snapshot, spec: api.ServiceSpec) -> dict[str, bool]:
-    """Return `find_named_volumes` without those that are declared as shared or disposable."""
+    """Return {named local volume: whether the service writes it}, without shared or disposable volumes."""
     volumes, spec = find_named_volumes(spec.task), replace(spec, replicated=api.ReplicatedService())
     if not volumes or not remembers_data(view, spec):
         return {}
@@ -50,13 +50,13 @@ def find_local_volumes(view: Snapshot, spec: api.ServiceSpec) -> dict[str, bool]
 
 
 class ServiceData:
-    """The local data of the replicas of one service, in one view. `spec`: the spec of the service, or a new one."""
+    """Answers where the replicas of one service have their local data. `spec` is its current spec, or a new one."""
 
     def __init__(self, view: Snapshot, service: api.Service, spec: api.ServiceSpec) -> None:
         self._view, self._service, self._spec = view, service, spec
         self._assigned: Mapping[api.TaskId, api.NodeId] = {}
         self.name = spec.annotations.name
-        #: As from `find_binding_data`; empty if the replicas may run anywhere.
+        #: {volume or directory that pins the replicas: is certainly node-local}; empty if they may run anywhere.
         self.sources: Mapping[str, bool] = {}
         mounts = [mount for mount in find_mounted_data(spec.task) if mount.is_local]
         if not mounts:
@@ -73,9 +73,9 @@ class ServiceData:
     def of_task(
         cls, view: Snapshot, task: api.Task, assigned: Mapping[api.TaskId, api.NodeId] = {}
     ) -> ServiceData | None:
-        """Return the data for the spec of a task; None if it has no mounts or no service.
+        """Return the `ServiceData` for a task's own spec; None if the task has no mounts or no service.
 
-        `assigned`: the nodes that a scheduling round has chosen since the view.
+        `assigned`: {task: node}, for the placements that the current scheduling round has made since the view.
         """
         container = task.spec.container
         service = view.service(task.service_id) if container is not None and container.mounts else None
@@ -86,7 +86,7 @@ class ServiceData:
         return data
 
     def _find_written(self) -> set[str]:
-        """Return what its own replicas have written, and its volumes to which any service writes."""
+        """Return the sources that this service's replicas have written, plus its volumes that any service writes."""
         written = {source for record in self._records for source in record.nodes}
         for volume in find_named_volumes(self._spec.task):
             if not is_followed(self._view, volume):
@@ -101,13 +101,13 @@ class ServiceData:
 
     @property
     def pins_replicas(self) -> bool:
-        """Whether the replicas wait for their data even if its node is away. A mere bind mount is not awaited."""
+        """Whether the replicas wait for their data node even while it is down. Bind mounts need a label for that."""
         has_label = RETURN_TO_DATA in self._spec.annotations.labels
         return any(is_certain or has_label for is_certain in self.sources.values())
 
     @cached_property
     def volumes(self) -> Sequence[str]:
-        """The part of `sources` for which it waits for the nodes of other services."""
+        """The local volumes for which the replicas must run on the same node as other services that mount them."""
         return [name for name in self._followed if keeps_together(self._view, self._spec, name)]
 
     @property
@@ -143,20 +143,23 @@ class ServiceData:
         if home is None and slot in self._inherited:
             return self._inherited[slot]
         if joined := self._joined.get(slot):
-            # It does not wait if its own data was given up.
+            # The node is only a preference if the replica's own data was given up, or if waiting could block it.
             return joined._replace(is_optional=home is not None or self._may_conflict(joined))
         return home
 
     def _may_conflict(self, home: DataHome) -> bool:
-        """Return whether the other services of the volume may be what keeps a task off its node."""
+        """Return whether the home node is up, but the volume's other services may leave no way to run there."""
         return home.source not in self.volumes and api.node_takes_tasks(self._view.node(home.node))
 
     def _find_job_home(self, slot: int, own: DataHome | None) -> DataHome | None:
-        """Return a copy of another service; the tasks of a job take turns. `own`: where the slot has run before."""
+        """Return the home of a job's slot: a node where another service has its volume, chosen round-robin by slot.
+
+        `own`: the node where the slot has run before, which is only a preference.
+        """
         of_services = [each for each in self._copies.values() if not each.is_optional]
         copies = of_services or [*self._inherited.values()] or [*self._copies.values()]
         if not copies:
-            return None if own is None else own._replace(is_optional=True)  # It may be scratch space.
+            return None if own is None else own._replace(is_optional=True)  # The job's own data may be scratch space.
         best = copies[0]
         ready = [
             each for each in copies if each.source == best.source and api.node_takes_tasks(self._view.node(each.node))
@@ -172,11 +175,11 @@ class ServiceData:
 
     @cached_property
     def _copies(self) -> Mapping[api.NodeId, DataHome]:
-        """The nodes that the constraints allow and on which other services use its volumes, the best first."""
+        """{node: home}, best first, for the nodes that meet the constraints and where others use the same volumes."""
         found: dict[api.NodeId, list[DataHome]] = {}
         for volume in self._followed:
             nodes, has_service = self._locate(volume)
-            # A volume that only jobs use may be a cache, so they do not queue for its node.
+            # A volume that only jobs use may be a cache, so jobs do not wait for its node.
             is_optional = self._spec.replicated_job is not None and not has_service
             for node in map(self._view.node, nodes):
                 if node is not None and meets_constraints(self._spec.task, node):
@@ -192,9 +195,9 @@ class ServiceData:
         return {node: min(found[node], key=lambda home: home.is_optional) for node in sorted(found, key=rank)}
 
     def _locate(self, volume: str) -> tuple[Iterable[api.NodeId], bool]:
-        """Return the nodes on which other services write the volume; else those of jobs that do, or of its readers.
+        """Return the nodes on which other services use the volume, and whether any of its users is not a job.
 
-        Also return whether one of its users is no job.
+        The nodes are those of writing services, or else of writing jobs, or else of readers.
         """
         view = self._view
         nodes, jobs, readers = list[api.NodeId](), list[api.NodeId](), list[api.NodeId]()
@@ -214,7 +217,7 @@ class ServiceData:
 
     @cached_property
     def _joined(self) -> Mapping[int, DataHome]:
-        """One of `_copies` for each replica without data of its own, as far as there are enough."""
+        """{slot: home on a node where other services use the same volume}, at most one new replica for each node."""
         if not self._copies:
             return {}
         live = sorted(filter(is_live, self._view.tasks_of(self._service.id)), key=age_key)
@@ -229,7 +232,7 @@ class ServiceData:
         return joined | dict(zip(sorted(pending.difference(joined, inherited, self.slots)), free, strict=False))
 
     def _find_unreported(self, record: ReplicaData) -> DataHome | None:
-        """Return the node of a task that may have started, although its node has not reported that yet."""
+        """Return a home on the node of a task that may have started without a report yet; None if there is none."""
         for task in reversed(tasks_at(self._view, SlotKey(self._service.id, record.slot))):
             if created_at(task) > record.since and may_be_running(self._view, task):
                 nodes = dict.fromkeys(find_lasting_data(task.spec), (task.node_id,))
@@ -237,7 +240,7 @@ class ServiceData:
         return None
 
     def is_misplaced(self, task: api.Task) -> bool:
-        """Return whether the operator has named another node for the data of the task, since it got its node."""
+        """Return whether the task runs away from its data, because the operator has since named another data node."""
         if not self.sources or not task.node_id:
             return False
         record = load_replica_data(self._view, self._service, task.slot)
@@ -248,30 +251,30 @@ class ServiceData:
 
     @cached_property
     def common_volume(self) -> str:
-        """As from `find_common_volume`."""
+        """A local volume whose name is the same for all replicas; empty if there is none."""
         return find_common_volume(self.sources)
 
     @cached_property
     def may_meet(self) -> bool:
-        """Whether two replicas would use one volume, if they met on a node."""
+        """Whether two replicas would share one volume if they were placed on the same node."""
         replicas = self._spec.replicated.replicas if self._spec.replicated is not None else 0
         return bool(self.common_volume) and (replicas > 1 or len(self.common_nodes) > 1)
 
     @cached_property
     def common_nodes(self) -> Mapping[int, api.NodeId]:
-        """{slot: the node with its data in `common_volume`}, also of slots that a scaling has removed."""
+        """{slot: the node that holds its data in `common_volume`}, including slots that a scale-down has removed."""
         volume = self.common_volume
         return {each.slot: each.nodes[volume][0] for each in self._records if volume in each.nodes}
 
     def is_used_together(self) -> bool:
-        """Return whether some replicas use `common_volume` on one node, as those of a web server may."""
+        """Return whether several live replicas already share `common_volume` on one node, as web servers may."""
         slots = {task.slot for task in self._view.tasks_of(self._service.id) if is_live(task)}
         nodes = [node for slot in slots if (node := self.common_nodes.get(slot))]
         return len(set(nodes)) < len(nodes)
 
     @cached_property
     def _inherited(self) -> Mapping[int, DataHome]:
-        """By slot, the volume of that name which a removed service has left on a node that the constraints allow."""
+        """{slot: home}, for volumes of the same name that a removed service has left on a node that is allowed."""
         found: dict[int, DataHome] = {}
         for source in (name for name, is_certain in self.sources.items() if is_certain and ".Service." not in name):
             left: list[ReplicaData] = []
@@ -281,7 +284,7 @@ class ServiceData:
                     left.append(record)
                 elif ".Task.Slot" not in source:
                     in_use.append(record)
-            # One that the keeper has not marked yet was removed last.
+            # Most recently removed first. A record without `removed_at` is the newest, since it is not marked yet.
             left.sort(key=lambda each: (each.removed_at is None, each.removed_at, each.since), reverse=True)
             for record in left:
                 node = self._view.node(record.nodes[source][0])
@@ -295,7 +298,7 @@ class ServiceData:
         return found
 
     def _may_inherit(self, left: ReplicaData, source: str, in_use: Sequence[ReplicaData]) -> bool:
-        """Return whether the copy of a removed service is a better choice than those that existing services write."""
+        """Return whether to reuse the volume that a removed service has `left`, rather than a copy that is in use."""
         users = [each.service for each in in_use if each.nodes[source][0] == left.nodes[source][0]]
         if users:
             is_joined = left.service != self.name and source in self._followed

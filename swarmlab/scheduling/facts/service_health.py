@@ -1,4 +1,4 @@
-"""Finds services that are not in their wanted state: tasks that fail again and again or are missing, failed updates."""
+"""Finds unhealthy services: those with crash loops, missing tasks, or failed updates."""
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
@@ -9,11 +9,11 @@ from swarmlab.api.spec_meaning import normalize_task_spec
 from swarmlab.formats.kubernetes.store_labels import WORKLOAD
 from swarmlab.scheduling.facts.job_labels import has_slot_number
 
-#: Time for a new task to start. A missing task is reported after it, or as soon as a task of its slot has failed.
+#: Time that a new task may take to start. A missing task is reported after it, or as soon as a task of its slot fails.
 START = 60 * api.SECOND
-#: Failures that are not older count for a crash loop.
+#: Only task failures within this time count toward a crash loop.
 RECENT = 5 * 60 * api.SECOND
-#: Number of recent ends of one slot from which its tasks fail, or end, again and again.
+#: A slot is in a crash loop once this many of its tasks have ended recently.
 LOOP = 2
 #: The error of a simulated task whose machine has lost its power.
 MACHINE_STOPPED = "the machine stopped"
@@ -29,7 +29,7 @@ _Slots = Mapping[tuple[int, str], Sequence[api.Task]]
 
 
 class ServiceProblem(api.Value, frozen=True):
-    """A difference between a service and its wanted state."""
+    """A way in which a service differs from its desired state."""
 
     service: str
     #: What is wrong, without the name of the service.
@@ -38,9 +38,9 @@ class ServiceProblem(api.Value, frozen=True):
     remedy: str
     #: Whether the service does less than it should: tasks are missing, or an update is stuck.
     severe: bool = True
-    #: Whether the only problem is that tasks have not started.
+    #: Whether the only problem is that tasks have not started yet.
     waits: bool = False
-    #: The last failed task of each slot whose tasks fail.
+    #: The last failed task of each failing slot.
     failed: tuple[api.Task, ...] = ()
 
     @property
@@ -74,12 +74,12 @@ def logs_command(pod: api.Task) -> str:
 
 
 def counts_completions(service: api.Service) -> bool:
-    """Return whether the service is a job whose completed tasks are known. Pods that have ended are not."""
+    """Return whether the service is a job whose completed tasks can be counted. Ended Kubernetes pods cannot."""
     return api.mode_of(service.spec).is_job and WORKLOAD not in service.spec.annotations.labels
 
 
 def place_of(task: api.Task) -> tuple[int, str]:
-    """Return the slot of the task; for a global service 0 and its node."""
+    """Return a key for the task's slot: (slot number, ""), or (0, node id) for a global task."""
     return task.slot, "" if has_slot_number(task) else task.node_id
 
 
@@ -104,7 +104,8 @@ def find_problems(
         now: Present time.
         lost: Nodes that are down. Their tasks keep the last reported state, but do not serve.
     """
-    from swarmlab.scheduling.facts.task_states import is_excluded  # It loads the store, which lists do not need.
+    # Imported late: it loads the store, which list commands do not need.
+    from swarmlab.scheduling.facts.task_states import is_excluded
 
     by_place: dict[tuple[int, str], list[api.Task]] = defaultdict(list)
     excluded = {place_of(task) for task in tasks if is_excluded(task)}
@@ -134,9 +135,9 @@ def _is_outdated_failure(task: api.Task, service: api.Service) -> bool:
 
 
 def _is_late_report(task: api.Task, successor: api.Task) -> bool:
-    """Return whether the end of a task was reported after it had been replaced, as by a node that returns.
+    """Return whether the end of a task was reported only after its replacement, as by a node that returns.
 
-    Both times are a manager's. The clock of a node that is ahead would hide real failures.
+    Both times come from a manager's clock, since a node's clock that is ahead would hide real failures.
     """
     reported, replaced = task.status.applied_at, successor.meta.created_at
     has_ended = (task.status.state in _FAILED or _is_complete(task)) and task.desired_state > api.TaskState.COMPLETE
@@ -159,7 +160,7 @@ def _update_problems(service: api.Service) -> Sequence[ServiceProblem]:
 
 
 def _server_problems(service: api.Service, by_place: _Slots, lost: Collection[api.NodeId]) -> Sequence[ServiceProblem]:
-    """Report tasks that have ended with exit code 0 for good, although a published port needs them."""
+    """Return a problem if a service with a published port has tasks that exited with 0 and are not restarted."""
     spec, name = service.spec, api.name_of(service)
     is_server = spec.endpoint is not None and spec.endpoint.ports and not api.mode_of(spec).is_job
     restart = api.restart_policy(spec.task)
@@ -184,15 +185,15 @@ def _task_problems(
     service: api.Service, by_place: _Slots, now: api.Instant, lost: Collection[api.NodeId]
 ) -> Sequence[ServiceProblem]:
     mode, name = api.mode_of(service.spec), api.name_of(service)
-    #: Slots that should have a task. Those of an earlier, larger number of replicas have only tasks that should stop.
+    #: Slots that should have a task. Slots that a scale-down has removed only have tasks that should stop.
     wanted = {place: found for place, found in by_place.items() if _is_wanted(found)}
     running = [place for place, found in wanted.items() if any(_serves(task, lost) for task in found)]
     total = len(wanted)
     if mode is api.Mode.REPLICATED and service.spec.replicated is not None:
-        # A program may end with exit code 0 if the restart policy does not replace it.
+        # A replica that exited with code 0 and that the restart policy does not replace is not missing.
         complete = [found for place, found in by_place.items() if place not in wanted and _is_complete(found[0])]
         total = max(service.spec.replicated.replicas - len(complete), 0)
-    # Failures on a node that is down are no sign of a fault in the service.
+    # Failures on a node that is down are not the service's fault.
     own = ([one for one in found if one.node_id not in lost and not died_with_node(one)] for found in wanted.values())
     looping = [found for found in own if found and _ends_repeatedly(found, now, _FAILED)]
     broken = [found for place, found in wanted.items() if place not in running and _has_failed(found)]
@@ -254,13 +255,13 @@ def _serves(task: api.Task, lost: Collection[api.NodeId]) -> bool:
 
 
 def _has_failed(tasks: Sequence[api.Task]) -> bool:
-    """Return whether the newest task of a slot that got as far as running, or ended, failed."""
+    """Return whether the slot's newest task that has run or ended is a failed one. `tasks` is newest first."""
     newest = next((task for task in tasks if task.status.state >= api.TaskState.RUNNING), None)
     return newest is not None and newest.status.state in _FAILED
 
 
 def _ends_repeatedly(tasks: Sequence[api.Task], now: api.Instant, states: Collection[api.TaskState]) -> bool:
-    """Return whether tasks of this slot ended so several times lately, and none has run for long since then."""
+    """Return whether `LOOP` tasks of the slot recently ended in one of `states`, and it has not recovered since."""
     ended = [task for task in tasks if task.status.state in states and now - (task.status.timestamp or now) <= RECENT]
     newest = tasks[0]
     if newest.status.state is api.TaskState.COMPLETE:

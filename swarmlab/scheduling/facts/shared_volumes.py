@@ -12,7 +12,7 @@ from swarmlab.scheduling.facts.job_labels import GANG_LABEL
 from swarmlab.scheduling.facts.mounts import find_mounted_data
 from swarmlab.scheduling.facts.task_states import has_stopped, host_ports, is_live, reservations
 
-#: Most mounts of one volume whose services are placed together. The cost grows with the square of their number.
+#: Services that share a volume are placed together only up to this many mounts of it, since the cost is quadratic.
 MAX_MOUNTS = 50
 
 
@@ -35,7 +35,7 @@ def _index_mounts(services: ObjectTable[api.Service]) -> dict[str, list[api.Serv
 
 
 def list_volume_users(view: Snapshot, volume: str, but: str) -> list[api.Service]:
-    """Return the services that mount the volume, by name, without the one named `but`."""
+    """Return the services that mount the local volume, sorted by name, except the service named `but`."""
     return [user for name, user in _index_users(view.table(api.Service), volume).items() if name != but]
 
 
@@ -46,7 +46,10 @@ def _index_users(services: ObjectTable[api.Service], volume: str) -> dict[str, a
 
 
 def is_followed(view: Snapshot, volume: str) -> bool:
-    """Return whether the volume has at most `MAX_MOUNTS`. Those of finished jobs do not count."""
+    """Return whether the volume has few enough mounts (`MAX_MOUNTS`) for its services to be placed together.
+
+    Mounts of finished jobs do not count.
+    """
     mounts = _index_mounts(view.table(api.Service)).get(volume, ())
     return len(mounts) <= MAX_MOUNTS or _count_unfinished(view, volume) <= MAX_MOUNTS
 
@@ -61,7 +64,7 @@ def _is_finished_job(view: Snapshot, service: api.Service) -> bool:
 
 
 def keeps_together(view: Snapshot, spec: api.ServiceSpec, volume: str) -> bool:
-    """Return whether the services that mount the volume wait for one node. They do unless their specs prevent it."""
+    """Return whether the services that mount the volume must share a node. They must unless their specs prevent it."""
     if not is_followed(view, volume):
         return False
     others = (each.spec for each in list_volume_users(view, volume, spec.annotations.name))
@@ -70,17 +73,17 @@ def keeps_together(view: Snapshot, spec: api.ServiceSpec, volume: str) -> bool:
 
 
 def _has_own_companions(spec: api.ServiceSpec) -> bool:
-    """Return whether a gang or a hard affinity decides beside which tasks the service runs."""
+    """Return whether the service is a gang, or has a hard affinity term about another service."""
     labels = spec.annotations.labels
     try:
         terms = affinity_terms(labels).values()
     except api.InvalidSpec:
-        return True  # An earlier version has stored the label. It may be meant as a hard term.
+        return True  # An older version stored the invalid label, which may be meant as a hard term.
     return GANG_LABEL in labels or any(term.hard and term.service != OWN for term in terms)
 
 
 def _fit_one_node(view: Snapshot, specs: Sequence[api.ServiceSpec]) -> bool:
-    """Return whether their host ports and reservations let a task of each service run on one node."""
+    """Return whether one task of each service would fit on some empty node together, by host ports and reservations."""
     ports = [port for spec in specs for port in host_ports(api.Endpoint(spec=spec.endpoint))]
     wanted = [reservations(spec.task) for spec in specs]
     cpus, memory = sum(each.nano_cpus for each in wanted), sum(each.memory_bytes for each in wanted)
@@ -95,7 +98,10 @@ def _list_sizes(nodes: ObjectTable[api.Node]) -> set[tuple[int, int]]:
 
 
 def group_by_volume(volumes: Mapping[str, Collection[str]]) -> Iterator[Sequence[str]]:
-    """Yield the keys that common volumes connect. In a group, each later key shares a volume with an earlier one."""
+    """Yield the connected components of the keys, where two keys are connected if they share a volume.
+
+    Within a component, each key after the first shares a volume with an earlier key.
+    """
     users, seen = defaultdict(list), set()
     for key, names in volumes.items():
         for name in names:

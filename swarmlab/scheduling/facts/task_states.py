@@ -1,4 +1,4 @@
-"""Small questions about tasks that all components ask: their slot, their age, and whether they live."""
+"""Small queries about tasks that all components use: their slot, their age, and whether they are live."""
 
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
@@ -8,11 +8,11 @@ from swarmlab.api.defaults import may_finish
 from swarmlab.api.nodes import STOPPED_WITH_DAEMON
 from swarmlab.framework.store import Snapshot
 
-# Read for every task of every commit: a name of the module is faster than one of the class.
+# Read for every task of every commit. A module global is faster than an enum attribute.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
-#: Label of a task: the plugins without whose rules it was placed, separated by commas.
+#: Task label: the plugins whose hard rules were not checked when the task was placed, comma-separated.
 UNCHECKED = "swarmlab.unchecked"
-#: Code of `status.cause`: a filter or a hard term keeps a global service off the node of this pending task.
+#: Code in `status.cause` of a global service's pending task: a filter or a hard affinity term excludes its node.
 EXCLUDED = "excluded"
 _NO_RESOURCES = api.Resources()
 
@@ -48,22 +48,22 @@ def age_key(task: api.Task) -> tuple[int, str]:
 
 
 def is_live(task: api.Task) -> bool:
-    """Return whether the task fills its slot, or is meant to: its desired state is COMPLETE or an earlier one."""
+    """Return whether the task is not marked for shutdown or removal: its desired state is COMPLETE or earlier."""
     return task.desired_state <= _COMPLETE
 
 
 def has_stopped(task: api.Task) -> bool:
-    """Return whether the task ended for any reason, or was given up."""
+    """Return whether the task is in a final state, such as COMPLETE, FAILED or ORPHANED."""
     return task.status.state > _RUNNING
 
 
 def has_stopped_with_daemon(task: api.Task) -> bool:
-    """Return whether a graceful shutdown of its daemon has ended the task. That says nothing about the task."""
+    """Return whether the task ended because its daemon shut down gracefully, which is no failure of the task."""
     return task.status.message == STOPPED_WITH_DAEMON
 
 
 def has_finished(task: api.Task) -> bool:
-    """Return whether the task has ended with exit code 0, and nothing depended on it."""
+    """Return whether the task exited with code 0 and is allowed to, as a job or a one-shot task is."""
     return task.status.state is _COMPLETE and may_finish(task)
 
 
@@ -90,14 +90,14 @@ def node_is_lost(node: api.Node | None) -> bool:
 
 
 def may_be_running(view: Snapshot, task: api.Task | None) -> bool:
-    """Return whether the task has a node, has not ended, and was not given up with that node."""
+    """Return whether the task is assigned to a node that is not lost, and has not ended."""
     if task is None or not api.TaskState.ASSIGNED <= task.status.state <= _RUNNING:
         return False
     return not node_is_lost(view.node(task.node_id))
 
 
 def tasks_holding(view: Snapshot, network_id: api.NetworkId) -> list[api.Task]:
-    """Return the tasks that may be running on a network. While there is one, it is neither moved nor deleted."""
+    """Return the tasks that may be running on a network. They block its deletion and a change of its driver."""
     return [
         task
         for task in view.tasks()
@@ -109,13 +109,14 @@ def tasks_holding(view: Snapshot, network_id: api.NetworkId) -> list[api.Task]:
 def newest_task(tasks: Sequence[api.Task]) -> api.Task | None:
     """Return the task that was created last, or None.
 
-    In virtual time, a task can be given up before it has a node, and be replaced in the same instant. It is the older.
+    In virtual time, a task can be stopped before it has a node, and be replaced in the same instant. It then counts as
+    the older task.
     """
     return max(tasks, key=lambda task: (created_at(task), bool(task.node_id) or is_live(task), task.id), default=None)
 
 
 def is_overlay_attachment(task: api.Task) -> bool:
-    """Return whether the task stands for a plain container on an overlay of swarmlab's own nodes."""
+    """Return whether the task represents a standalone container on an overlay network of swarmlab's own nodes."""
     return task.spec.attachment is not None and bool(task.networks) and api.is_own_overlay(task.networks[0].network)
 
 
@@ -132,7 +133,7 @@ def host_ports(endpoint: api.Endpoint | None) -> tuple[tuple[str, int], ...]:
 
 
 def is_unschedulable(task: api.Task) -> bool:
-    """Return whether the scheduler has left the task pending. That of a global service has a node even so."""
+    """Return whether the scheduler has tried the task and left it pending. A global task has a node id even then."""
     return task.status.state == api.TaskState.PENDING and bool(task.status.err) and is_live(task)
 
 
@@ -142,13 +143,13 @@ def waits_for_room(task: api.Task) -> bool:
 
 
 def is_failover(task: api.Task, snapshot: Snapshot) -> bool:
-    """Return whether the slot has had another task. Without a history, only the restart delay shows that."""
+    """Return whether the task replaces an earlier task of its slot, as shown by the history or a restart delay."""
     is_delayed = task.desired_state is api.TaskState.READY
     return bool(task.service_id) and (is_delayed or snapshot.slot_size(task.service_id, task.slot) > 1)
 
 
 def is_excluded(task: api.Task) -> bool:
-    """Return whether the task only stands by on a node that its global service should not run on. Nothing awaits it."""
+    """Return whether this is a global service's pending placeholder on an excluded node. Nothing waits for it."""
     cause = task.status.cause
     return cause is not None and cause.code == EXCLUDED and is_live(task)
 

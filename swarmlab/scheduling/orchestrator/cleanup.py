@@ -42,7 +42,7 @@ from swarmlab.scheduling.orchestrator.slots import (
 MESSAGE = "task rejected by constraint enforcer"
 
 
-#: Deletions wait this long for others, unless there are more than `BATCH_SIZE`. Source: SwarmKit `taskreaper`.
+#: Deletions are batched for this long, unless more than `BATCH_SIZE` are pending. Source: SwarmKit `taskreaper`.
 BATCH_DELAY = api.Duration(250 * api.MILLISECOND)
 BATCH_SIZE = 1000
 BATCH = "batch"
@@ -54,10 +54,10 @@ class TaskReaper:
     * Tasks of a removed service get the desired state REMOVE.
     * Tasks of a removed node become ORPHANED, because their end will never be reported.
     * Tasks to remove are deleted once they cannot run any more; tasks without a service once they are ORPHANED;
-      attachments to overlays of own nodes once they have ended.
+      attachments to swarmlab's own overlays once they have ended.
     * Each slot keeps as many tasks as the cluster's history limit, or one more than the `max_attempts` of its service,
-      from which restarts are counted. It also keeps the tasks that later decisions need: its last one, the one that a
-      delayed task waits for, and the completed ones of a job's current run.
+      since restarts are counted from that history. It also keeps the tasks that later decisions need: its last task,
+      the task that a delayed task waits for, and the completed tasks of a job's current run.
     """
 
     name = "reaper"
@@ -151,7 +151,7 @@ class TaskReaper:
                 self._on_task_change(task, None)
 
     def _note_everything(self) -> None:
-        """Collect all work in one pass over the tasks."""
+        """Scan all tasks for cleanup work: lost services and nodes, disposable tasks, and excess slot history."""
         nodes = {node.id for node in self._view.nodes()} | {api.NodeId("")}
         services = {service.id: (mode_if_any(service), self._limit(service)) for service in self._view.services()}
         counts: dict[SlotKey, int] = {}
@@ -254,12 +254,13 @@ class TaskReaper:
 
 
 def tasks_to_delete(slot: Sequence[api.Task], service: api.Service, limit: int) -> Iterator[api.TaskId]:
-    """Yield the tasks of a slot to delete so that `limit` are left, oldest first; none if it is negative."""
+    """Yield the tasks to delete so that the slot keeps `limit` tasks, oldest first. A negative limit keeps all."""
     excess = len(slot) - limit
     if limit < 0 or excess <= 0:
         return
     needed = _needed(slot, service)
-    # Restarts are counted from the newest tasks, so an older one that still runs must not displace them.
+    # With `max_attempts`, restarts are counted from the newest tasks. Never delete these in place of an older task that
+    # still runs.
     for task in slot[:excess] if api.restart_policy(service.spec.task).max_attempts else _order_for_deletion(slot):
         if excess <= 0:
             return
@@ -269,9 +270,9 @@ def tasks_to_delete(slot: Sequence[api.Task], service: api.Service, limit: int) 
 
 
 def _order_for_deletion(slot: Sequence[api.Task]) -> Sequence[api.Task]:
-    """Return the tasks oldest first, except that the last run before a stored restart delay is deleted last.
+    """Return the slot's tasks in deletion order: oldest first, but during a restart delay the last run goes last.
 
-    Each drain during the delay adds a task that never ran. Only the last run shows why the slot waits.
+    Each drain during the delay adds a task that never ran. Only the last task that ran shows why the slot waits.
     """
     runs = [task for task in slot if ended_without_shutdown(task)]
     is_delayed = (slot[-1].not_before or 0) > created_at(slot[-1])
@@ -281,7 +282,7 @@ def _order_for_deletion(slot: Sequence[api.Task]) -> Sequence[api.Task]:
 
 
 def _needed(slot: Sequence[api.Task], service: api.Service) -> set[api.TaskId]:
-    """Return the tasks of a slot that later decisions need."""
+    """Return the tasks of a slot that must stay in the history, since restart and job decisions read them."""
     needed: set[api.TaskId] = set()
     last = last_serving_task(slot)
     if last is not None:
@@ -300,7 +301,7 @@ def _needed(slot: Sequence[api.Task], service: api.Service) -> set[api.TaskId]:
 
 
 def _cannot_run(task: api.Task) -> bool:
-    """Return whether the task ended, or was given up before it was assigned to a node."""
+    """Return whether the task has ended, or was marked for shutdown before it was assigned to a node."""
     return has_stopped(task) or (task.status.state < api.TaskState.ASSIGNED and not is_live(task))
 
 
@@ -314,10 +315,10 @@ def _is_disposable(task: api.Task) -> bool:
 
 
 class ConstraintEnforcer:
-    """Rejects tasks whose node no longer suits them. Lives for one leader term.
+    """Rejects tasks whose node no longer meets their constraints or reservations. Lives for one leader term.
 
-    An ACTIVE node is checked when it changes, and when it gets a task that was placed on an older version of it. If the
-    tasks need more than the node has, the newest ones are rejected.
+    An ACTIVE node is checked when it changes, and when it gets a task that was placed on an older version of the node.
+    If the tasks need more than the node has, the newest tasks are rejected.
     """
 
     name = "enforcer"
@@ -328,7 +329,7 @@ class ConstraintEnforcer:
         self._proposals: ProposalQueue[api.NodeId] = ProposalQueue()
         #: Nodes to check.
         self._nodes: set[api.NodeId] = set()
-        #: Changed nodes as they were when all their tasks last passed the check.
+        #: {changed node: its earlier version, with which all its tasks last passed the check}
         self._before: dict[api.NodeId, api.Node] = {}
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
@@ -393,14 +394,14 @@ class ConstraintEnforcer:
 
 
 def find_violating_tasks(node: api.Node, view: Snapshot, before: api.Node | None = None) -> list[tuple[api.Task, str]]:
-    """Return the tasks that the node no longer suits, each with the reason, oldest first.
+    """Return the tasks whose constraints or reservations the node no longer meets, with reasons, oldest first.
 
-    The constraints are the current ones of the service; for a task without a service, its own. Tasks that are ASSIGNED
-    or further reserve resources in the order of their age. A task that finds too little is rejected, and reserves
-    nothing. Neither does one that waits to take the room of its predecessor.
+    The constraints are the service's current ones, or the task's own if it has no service. Assigned tasks claim
+    resources, oldest first. A task that does not fit is rejected, and claims nothing. A task that waits to take over
+    its predecessor's resources claims nothing either.
 
-    `before` is the node before its change. With it, a task that only a change of its service has misplaced is left to
-    the update, which keeps it running until a successor can take over.
+    `before` is the node before its change. If it is given, a task that is misplaced only by a change of its service is
+    left to the update, which keeps it running until a successor can take over.
     """
     capacity = _NodeCapacity(node)
     found: list[tuple[api.Task, str]] = []
@@ -426,7 +427,8 @@ def _is_misplaced(task: api.Task, node: api.Node, before: api.Node | None, view:
         return False
     if before is None or service.spec.replicated is None or task.spec.placement == service.spec.task.placement:
         return True
-    # A node is not checked while it is paused, and a new leader does not see how it has changed meanwhile.
+    # Changes of a paused node are not checked, and a new leader has not seen them. So if even the earlier specs do not
+    # match, blame the node.
     earlier = task.spec, (service.previous_spec or service.spec).task
     if before.spec.availability is not api.Availability.ACTIVE and not any(
         meets_constraints(one, node) for one in earlier
@@ -457,7 +459,7 @@ class _NodeCapacity:
 
 
 def _amounts(resources: api.Resources, generic: Iterable[api.GenericResource]) -> Counter[str]:
-    """Return {resource, in the words of a rejection: its amount}."""
+    """Return {resource: amount}. Each key is the phrase that names the resource in a rejection message."""
     found = Counter(
         {
             "CPUs that the task reserves": resources.nano_cpus,

@@ -18,14 +18,14 @@ from swarmlab.scheduling.facts.replica_data import (
 )
 from swarmlab.scheduling.facts.task_states import SlotKey, node_is_lost
 
-#: Most replicas of removed services whose data is remembered. Those that were removed first are dropped.
+#: Maximum number of data records that are kept for replicas of removed services. The oldest removals are dropped.
 MAX_REMOVED = 1_000
 
 
 class DataKeeper:
     """Keeps a `ReplicaData` in the store for each replica with local data. Lives for one leader term.
 
-    It reads all tasks at the start of a term, so it also fills a cluster that an earlier version has run.
+    It reads all tasks at the start of a term, so it also adds the records that an earlier version did not write.
     """
 
     name = "data"
@@ -39,16 +39,16 @@ class DataKeeper:
         self._proposals.reset()
         #: Services whose tasks have or had local data.
         self._services: set[api.ServiceId] = set()
-        #: {slot to check: its service}. That is kept, since it may be removed before the check.
+        #: {slot to check: its service}. The service is kept here, since it may be removed before the check.
         self._slots: dict[SlotKey, api.Service] = {}
-        #: Such a service was created or removed, or a machine may have rejoined.
+        #: Whether to check all records: a service with data was created or removed, or a machine may have rejoined.
         self._needs_sweep = bool(view.count(api.Resource))
         for service in view.services():
             self._add_service(service)
 
     @property
     def ignores_routine(self) -> bool:
-        """See `Component`."""
+        """Whether it has no pending work, so that the runner may skip routine commits; see `Component`."""
         return not (self._slots or self._needs_sweep)
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
@@ -116,7 +116,7 @@ class DataKeeper:
         return items
 
     def _sweep(self, now: api.Instant) -> Iterator[ProposalItem[SlotKey | None]]:
-        """Follow rejoined machines, mark the records of removed services, and delete those beyond `MAX_REMOVED`."""
+        """Update the ids of rejoined nodes, mark the records of removed services, and delete the oldest of those."""
         if not self._needs_sweep:
             return
         self._needs_sweep = False

@@ -36,7 +36,7 @@ class JobsOrchestrator(Orchestrator):
         old = change.old
         assert old is None or isinstance(old, api.Task)
         if task.status.state == api.TaskState.COMPLETE and (old is None or not has_stopped(old)):
-            # The task completed, even if it was being shut down: the one created in its place is not needed.
+            # The task completed, perhaps while it was being shut down. A replacement for it is no longer needed.
             self._slots.add(slot_of(task, mode))
         progress = self._progress.get(task.service_id)
         if progress is None:
@@ -102,7 +102,7 @@ class JobsOrchestrator(Orchestrator):
         return changes._replace(actions=(*changes.actions, *self._removals(key, context)))
 
     def _removals(self, key: SlotKey, context: ServiceContext) -> Iterator[api.Action]:
-        """Remove the running tasks of older iterations."""
+        """Yield updates that remove the slot's unfinished tasks from earlier runs of the job."""
         for task in tasks_at(self._view, key):
             if (
                 not _is_current(task, context.service)
@@ -139,17 +139,17 @@ class JobSlotState(Enum):
 
 
 class JobProgress:
-    """Progress of one run of a replicated job. An update costs only as much as the changed slots."""
+    """Tracks the slots of one run of a replicated job. The cost of an update grows only with the changed slots."""
 
     def __init__(self, service: api.Service, job: api.ReplicatedJob) -> None:
         self._run = _iteration(service)
         self._job = job
         self._slot_states: dict[int, JobSlotState] = {}
         self._active = 0
-        #: All numbers from this one on are free, and so are those in `_freed`.
+        #: All slot numbers from `_fresh` on are unused. `_freed` is a heap of the free numbers below it.
         self._fresh = 0
         self._freed: list[int] = []
-        #: Slots whose state must be set again.
+        #: Slot numbers whose state must be recomputed.
         self.is_stale: set[int] = set()
 
     def matches(self, service: api.Service, job: api.ReplicatedJob) -> bool:

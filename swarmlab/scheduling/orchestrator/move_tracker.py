@@ -1,4 +1,4 @@
-"""Follows the orchestrator's moves by the labels of their new tasks, and reports them."""
+"""Tracks the orchestrator's moves by the labels of their new tasks, and reports them to the rebalancer."""
 
 from swarmlab import api
 from swarmlab.framework.store import Snapshot
@@ -24,8 +24,8 @@ _FAILURES = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTE
 class MoveTracker:
     """Reports when moves begin and end. Lives for one leader term; moves of an earlier term are found in the view.
 
-    A move ends when the new task runs and the old one has stopped and released its resources, or when one of the two is
-    given up. If the node of the old task is down, its end is not awaited.
+    A move ends when the new task runs and the old task has stopped and released its resources, or when the new task is
+    stopped or fails. If the old task's node is down, the tracker does not wait for that task to stop.
     """
 
     def __init__(self, view: Snapshot) -> None:
@@ -43,7 +43,7 @@ class MoveTracker:
         return bool(self._old_by_new)
 
     def track(self, new: api.Task, view: Snapshot) -> None:
-        """Follow the move of this new task."""
+        """Start tracking the move that created this task, and queue its `MoveBegun` report."""
         labels = new.annotations.labels
         key = self._old_by_new[new.id] = api.TaskId(labels[MOVE_FROM])
         old = view.task(key)
@@ -59,7 +59,7 @@ class MoveTracker:
         self._begun.append(MoveBegun(key, move, new.id))
 
     def pop_reports(self, view: Snapshot, now: api.Instant) -> list[MoveBegun | MoveEnded]:
-        """Return what has happened since the last call."""
+        """Return the reports of the moves that have begun or ended since the last call."""
         reports: list[MoveBegun | MoveEnded] = [*self._begun]
         self._begun.clear()
         for new, old in list(self._old_by_new.items()):
@@ -74,7 +74,7 @@ def _is_under_way(view: Snapshot, new_id: api.TaskId, old_id: api.TaskId) -> boo
     if new is None or has_stopped(new) or not is_live(new):
         return False
     if old is None or has_stopped(old):
-        # A stop-first move: the new task starts only now. If its node is down, the task is given up later.
+        # In a stop-first move, the new task starts only now. If its node is down, it is stopped later.
         return is_stop_first(new) and new.status.state < api.TaskState.RUNNING
     node = view.node(old.node_id)
     return node is not None and node.status.state == api.NodeState.READY

@@ -1,7 +1,7 @@
-"""Evidence that a service is one-shot, as a migration is, so that exit code 0 does not fail its update.
+"""Evidence that a service is one-shot, like a database migration, so that exit code 0 does not fail its update.
 
-A server that daemonizes has the same spec and the same exit code, so only the past tells them apart. The history of a
-slot is short. The label `ONE_SHOT` therefore hands the answer on from task to task.
+A server that daemonizes has the same spec and the same exit code, so only its history tells them apart. A slot keeps
+few old tasks, so the label `ONE_SHOT` passes the result on from each task to the next.
 """
 
 from collections.abc import Callable, Sequence
@@ -25,7 +25,7 @@ from swarmlab.scheduling.facts.task_states import (
 
 
 class OneShotEvidence:
-    """Labels the new tasks of one service, whose spec would suit a one-shot task."""
+    """Decides the `ONE_SHOT` label for the new tasks of one service whose spec would allow a one-shot task."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class OneShotEvidence:
         self._rolls_back = rolls_back
 
     def find_labels(self, key: SlotKey) -> dict[str, str]:
-        """Return the label for the next task of the slot. The first version in a slot has none."""
+        """Return the `ONE_SHOT` label for the slot's next task. Tasks of the slot's first spec version get no label."""
         slot = self._list_tasks(key)
         if all(map(_is_blank, slot)):
             return {}
@@ -57,7 +57,7 @@ class OneShotEvidence:
         return [task for task in tasks_at(self._view, key) if task.desired_state < api.TaskState.REMOVE]
 
     def _has_served(self, task: api.Task) -> bool:
-        """Return whether the task has lived too long for a migration, without completing."""
+        """Return whether the task has lived longer than the start timeout without completing, as a server does."""
         if task.status.state not in (api.TaskState.RUNNING, api.TaskState.FAILED):
             return False
         end = ended_at(task) if has_stopped(task) else self._now
@@ -68,18 +68,18 @@ class OneShotEvidence:
         if not is_one_shot(last):
             return has_finished(last)
         if self._rolls_back:
-            return True  # The label is about the earlier version.
+            return True  # The label describes the earlier version, which the rollback restores.
         running = [task for task in slot if task.status.state in (api.TaskState.STARTING, api.TaskState.RUNNING)]
         if not running:
             return not self._has_served(last)
-        # This version may be a server after all, unless it is in a crash loop.
+        # A running task may be a server after all. It still counts as one-shot if it is young and in a crash loop.
         failed = [task for task in slot if task.status.state is api.TaskState.FAILED]
         is_young = self._now - ended_at(running[0]) <= monitor_time(api.update_config(self._service.spec))
         return is_young and any(is_same_task_spec(task.spec, last.spec, self._view) for task in failed)
 
     @cached_property
     def _has_server(self) -> bool:
-        """Whether any slot has or had a server. One replica of a server may exit with 0, too."""
+        """Whether any slot has or had a long-running server. One exit with code 0 then proves nothing."""
         mode = api.mode_of(self._service.spec)
         for task in self._view.tasks_of(self._service.id):
             if is_known_server(task):
@@ -91,6 +91,6 @@ class OneShotEvidence:
 
 
 def _is_blank(task: api.Task) -> bool:
-    """Return whether the task says nothing about its service: it has found no node or no image, and has no label."""
+    """Return whether the task gives no evidence: it got no node or was rejected, and has no `ONE_SHOT` label."""
     has_not_started = not task.node_id or task.status.state is api.TaskState.REJECTED
     return has_not_started and ONE_SHOT not in task.annotations.labels

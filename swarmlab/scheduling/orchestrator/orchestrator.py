@@ -45,18 +45,19 @@ from swarmlab.scheduling.orchestrator.slots import (
 )
 from swarmlab.scheduling.orchestrator.update import IN_PROGRESS, PAUSED, Rollout
 
-#: Used in place of a slot number: the update of the service, and the whole service.
+#: Special values of `SlotKey.number`. They stand for the service's rollout, and for the whole service.
 UPDATE = -1
 EVERYTHING = -2
-#: Most new tasks of a service in one pass. Between two passes, other changes have their turn, such as its removal.
+#: Maximum number of tasks that one pass creates for a service. Other changes, such as its removal, can commit in
+#: between.
 MAX_NEW_TASKS = 1_000
 
 
 class Orchestrator(ABC):
-    """Reconciles the services of some modes: their tasks follow their specs. Lives for one leader term.
+    """Reconciles the tasks of services with their specs, for the service modes in `modes`. Lives for one leader term.
 
-    Commits mark services and slots. A pass reconciles what is marked, in one proposal. All other state is derived from
-    the view: the services of these modes, the slots with two live tasks, and the progress of updates.
+    Commits mark services and slots as changed. A *pass* reconciles all that is marked, in one proposal. All other state
+    is derived from the view: the services of these modes, the slots with two live tasks, and the progress of updates.
     """
 
     name = ""
@@ -71,26 +72,26 @@ class Orchestrator(ABC):
         self._view = view
         self._proposals.reset()
         self._delayed: DelayQueue[SlotKey] = DelayQueue()
-        #: {service of these modes: its mode}
+        #: {service that this orchestrator manages: its mode}
         self._own: dict[api.ServiceId, api.Mode] = {}
         self._rollouts: dict[api.ServiceId, Rollout] = {}
-        #: Slots with more than one live task. Once one of these runs, another may have to stop.
+        #: Slots with more than one live task. Once one of the tasks runs, another may have to stop.
         self._doubled: set[SlotKey] = set()
-        #: Tasks that the current proposal creates or changes; and those of them that it removes with their slots.
+        #: Tasks that the current proposal creates or changes; and the tasks that it removes in a scale-down.
         self._sent: set[api.TaskId] = set()
         self._removing: set[api.TaskId] = set()
         # Marked for the next pass: services, slots, and services with an update in progress.
         self._services: set[api.ServiceId] = set()
         self._slots: set[SlotKey] = set()
         self._rolling: set[api.ServiceId] = set()
-        #: {service: new tasks of this pass in slots that had none}
+        #: {service: tasks that this pass creates in empty slots}
         self._fresh: dict[api.ServiceId, list[api.Task]] = {}
-        #: Event records that follow from commits.
+        #: Event records to emit at the end of the current step.
         self._records: list[Record] = []
 
     @property
     def ignores_routine(self) -> bool:
-        """See `Component`."""
+        """Whether it has no services and no work, so that the runner may skip routine commits; see `Component`."""
         return not (self._own or self._records or self._is_marked())
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
@@ -127,7 +128,7 @@ class Orchestrator(ABC):
         return [*effects, *self._delayed.timer()]
 
     def _on_other_event(self, event: Event) -> bool:
-        """Handle an event of a subclass. Return whether it was one."""
+        """Let a subclass handle an event of its own. Return whether the event was handled."""
         del event
         return False
 
@@ -164,7 +165,7 @@ class Orchestrator(ABC):
             elif type(obj) is api.Service:
                 self._on_service_change(change, obj)
             elif type(obj) is api.Resource and (data := to_replica_data(obj)) is not None:
-                # The operator may have sent the replica to another node.
+                # The replica's data record changed: the operator may have assigned it to another node.
                 service = self._view.by_name(api.Service, data.service)
                 if service is not None and own.get(service.id) is api.Mode.REPLICATED:
                     self._slots.add(SlotKey(service.id, data.slot))
@@ -209,7 +210,7 @@ class Orchestrator(ABC):
         return task.node_id != old.node_id and must_leave_node(self._view, task)
 
     def _on_tasks_orphaned(self, task: api.Task, now: api.Instant) -> None:  # noqa: B027 - not every mode has something to do here
-        """Handle a live task that another component gave up."""
+        """Handle a live task that another component has marked for shutdown or removal."""
 
     def _on_node_change(self, change: api.Change, node: api.Node) -> None:
         """Mark the slots of a node that was lost or drained. A node that comes back changes nothing here."""
@@ -266,7 +267,10 @@ class Orchestrator(ABC):
         return bool(self._services or self._slots or self._rolling)
 
     def _pass(self, now: api.Instant) -> list[ProposalItem[SlotKey]]:
-        """Reconcile all that is marked. What must wait for the result of other changes stays marked."""
+        """Reconcile the marked services, slots and rollouts, and return the changes to propose.
+
+        Slots and rollouts that must wait for the result of other changes stay marked.
+        """
         contexts = ServiceContexts(self._view, self._own, now)
         services, self._services = self._services, set()
         slots, self._slots = self._slots, set()
@@ -298,7 +302,7 @@ class Orchestrator(ABC):
         return self._with_created_records(items) if self._fresh else items
 
     def _with_created_records(self, items: list[ProposalItem[SlotKey]]) -> list[ProposalItem[SlotKey]]:
-        """Add one `created` record for each service with fresh tasks, to the item of the first one."""
+        """Add one `created` record for each service with new tasks, to the proposal item of its first new task."""
         fresh, self._fresh = self._fresh, {}
         firsts = {tasks[0].id: service_id for service_id, tasks in fresh.items()}
         for place, item in enumerate(items):
@@ -323,10 +327,10 @@ class Orchestrator(ABC):
     def _with_first_task(
         self, changes: SlotChanges, key: SlotKey, slot: Sequence[api.Task], context: ServiceContext
     ) -> SlotChanges:
-        """Create the task of a node that needs one and has none, if the slot has no other changes."""
+        """Return changes that create the task of a node's empty slot; `changes` itself if it needs no task now."""
         if not changes.vacant or changes.actions or needs_no_task(slot, context):
             return changes
-        # A node that was drained or lost during a restart delay has returned.
+        # The node has returned from a drain or loss during a restart delay. The new task continues that delay.
         is_delayed = bool(slot) and context.find_open_delay(slot[-1]) is not None
         task = context.new_task(self._ids, key, api.TaskState.READY if is_delayed else None)
         self._fresh.setdefault(key.service, []).append(task)
@@ -347,7 +351,7 @@ class Orchestrator(ABC):
         return ProposalItem(key, changes.actions, changes.records)
 
     def _tasks_at(self, key: SlotKey, context: ServiceContext) -> tuple[api.Task, ...]:
-        """Return the relevant tasks of a slot, oldest first."""
+        """Return the tasks of a slot, oldest first. Jobs override this to leave out earlier runs."""
         del context
         return tasks_at(self._view, key)
 
@@ -361,7 +365,8 @@ class Orchestrator(ABC):
     ) -> None:
         """Start, continue or end the update of a service, after its slots were examined.
 
-        `slots` are those that the service keeps, with their tasks, oldest first; in `dirty` ones, all tasks are dirty.
+        `slots`: the slots that the service keeps, with their tasks, oldest first. `dirty`: the slots in which all tasks
+        have an outdated spec.
         """
         service_id = context.service.id
         status = context.service.update_status
@@ -384,7 +389,7 @@ class Orchestrator(ABC):
         self._delayed.schedule(SlotKey(service_id, UPDATE), None)
 
     def _advance(self, context: ServiceContext, touched: set[SlotKey]) -> list[ProposalItem[SlotKey]]:
-        """Return the next step of a service's update. The `touched` slots have other changes in this pass and wait."""
+        """Return the next changes of a service's rollout. The `touched` slots already change in this pass, and wait."""
         service = context.service
         rollout = self._rollouts.get(service.id)
         if rollout is None:
@@ -463,7 +468,7 @@ def _status_record(service: api.Service) -> Record:
 
 
 def _is_new_request(service: api.Service, old: api.Service) -> bool:
-    """Return whether the requested service changed, by its user or by a rollback, and not only its status."""
+    """Return whether the service's spec or job run changed, or a rollback began or ended, and not just its status."""
     if service.spec_version != old.spec_version or (service.spec is not old.spec and service.spec != old.spec):
         return True
     if service.update_status is None and old.update_status is not None:

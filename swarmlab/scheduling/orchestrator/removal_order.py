@@ -1,4 +1,4 @@
-"""The order in which a scale-down removes replicas. Only the simulation of Docker has another one."""
+"""The order in which a scale-down removes replicas. Only the simulation of Docker uses another order."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -19,35 +19,35 @@ class ReplicaTable(NamedTuple):
 
     slot: Ints
     is_running: Flags
-    #: The slot has one task, which has a node.
+    #: Whether the slot has exactly one task, and that task has a node.
     is_placed: Flags
     #: For a placed slot, the index of its node; otherwise -1.
     node: Ints
-    #: For each spread preference, outermost first: the domain of a placed slot; otherwise -1.
+    #: Shape (spread preferences, slots), outermost preference first: the slot's domain code; -1 if it is not placed.
     domains: Ints
-    #: How much the hard affinity of other tasks needs the replica.
+    #: Number of other tasks whose hard affinity needs the replica; -1 if none does and it violates a hard term itself.
     weight: Ints
 
     def select(self, rows: Flags) -> ReplicaTable:
-        """Return the table of these slots."""
+        """Return a table with only the slots that the mask `rows` selects."""
         columns: list[Any] = [column[..., rows] for column in self]
         return ReplicaTable(*columns)
 
     def with_weights(self, weights: Mapping[int, int]) -> ReplicaTable:
-        """Return the table with {slot: weight}. The default is 0."""
+        """Return the table with its `weight` column set from {slot: weight}. The default is 0."""
         return self._replace(weight=np.array([weights.get(number, 0) for number in self.slot.tolist()], np.int64))
 
 
 class ReplicaScores(NamedTuple):
-    """A value of each kind of rule for each replica. The highest is removed first."""
+    """Scale-down scores: one column per kind of rule, one value per replica. The highest score is removed first."""
 
-    #: Which choice of the hard terms `A else B` the replica has.
+    #: Which alternative of its hard terms `A else B` the replica's node matches. Higher is a later alternative.
     fallback: Floats
-    #: By how many tasks its domains exceed their limits.
+    #: By how many tasks the replica's domains exceed their limits.
     excess: Floats
-    #: The sum of the plugins' `swarmlab_scale_down`.
+    #: The sum of the scores from the plugins' hook `swarmlab_scale_down`.
     hook: Floats
-    #: The rank of its node by the scores and soft terms that take precedence; 0 is best.
+    #: The rank of the replica's node by the scores and soft terms that take precedence; 0 is best.
     dislike: Floats
     #: The result of `Strategy.score_removals`.
     strategy: Floats
@@ -58,12 +58,12 @@ class ReplicaScores(NamedTuple):
 
     @classmethod
     def of_ties(cls, count: int) -> ReplicaScores:
-        """Return the scores of so many replicas if no rule has a preference."""
+        """Return all-zero scores for `count` replicas, for when no rule has a preference."""
         zeros = np.zeros(count)
         return cls(zeros, zeros, zeros, zeros, zeros)
 
     def to_rows(self, is_scored: Flags) -> ReplicaScores:
-        """Return the scores with a row of zeros for each slot that has none."""
+        """Return the scores expanded to all slots, with zeros for the slots where `is_scored` is false."""
         table = np.zeros((5, len(is_scored)))
         table[:, is_scored] = self.fallback, self.excess, self.hook, self.dislike, self.strategy
         fallback, excess, hook, dislike, strategy = table
@@ -71,26 +71,27 @@ class ReplicaScores(NamedTuple):
 
 
 def sort_replicas(replicas: ReplicaTable, scores: ReplicaScores | None = None) -> Ints:
-    """Return the rows in the order of their removal. The highest key goes first, and later keys break its ties.
+    """Return the row indices of the replicas in the order of their removal.
 
-    Data comes before all of them: the orchestrator itself shrinks a service whose data pins its replicas.
+    The highest key goes first, and later keys break its ties. Local data outranks all keys, and is not handled here:
+    the orchestrator itself shrinks a service whose data pins its replicas.
     """
     scores = scores or ReplicaScores.of_ties(len(replicas.slot))
     safety = (
         ~replicas.is_running,  # 1. Replicas that are not running.
-        -replicas.weight,  # 2. Those that no hard affinity needs.
-        ~replicas.is_placed,  # 3. Those that an update is replacing.
-        scores.fallback,  # 4. Those on a later choice of `A else B`.
+        -replicas.weight,  # 2. Replicas that no hard affinity needs.
+        ~replicas.is_placed,  # 3. Replicas that an update is replacing.
+        scores.fallback,  # 4. Replicas on a later alternative of `A else B`.
     )
     policies = (
-        scores.excess,  # 6. Those in a domain above its limit.
-        scores.hook,  # 7. `swarmlab_scale_down`.
+        scores.excess,  # 6. Replicas in a domain above its limit.
+        scores.hook,  # 7. The plugins' hook `swarmlab_scale_down`.
         scores.dislike,  # 8. The scores and soft terms that take precedence.
         scores.strategy,  # 9. `Strategy.score_removals`.
     )
     # 10. Docker's rule: the node with the most replicas, and then the highest slot.
     docker = count_ahead(replicas.node, (*safety, *policies, replicas.slot)), replicas.slot
-    # 5. The fullest domain of each spread preference. It is computed last, since keys 6 to 10 choose the replica in it.
+    # 5. The fullest domain of each spread preference. It is computed last, since keys 6 to 10 rank within a domain.
     spread: tuple[Ints, ...] = ()
     for codes in replicas.domains[::-1]:
         spread = count_ahead(codes, (*safety, *spread, *policies, *docker)), *spread
@@ -99,7 +100,10 @@ def sort_replicas(replicas: ReplicaTable, scores: ReplicaScores | None = None) -
 
 
 def count_ahead(domains: Ints, keys: Sequence[Ints | Floats | Flags]) -> Ints:
-    """Return for each row how many rows of its domain have lower keys."""
+    """Return for each row its rank within its domain, sorted by `keys`: the number of rows that come before it.
+
+    For example, domains [0, 0, 1] with the key [7, 3, 5] give [1, 0, 0].
+    """
     order = np.lexsort((*keys[::-1], domains))
     ahead = np.empty(len(domains), np.int64)
     ahead[order] = np.arange(len(order)) - np.searchsorted(domains[order], domains[order])

@@ -56,23 +56,24 @@ from swarmlab.scheduling.orchestrator.update import Rollout
 
 
 class PolicyChoice(NamedTuple):
-    """The removals that a policy has chosen so far, as {slot: who has preferred it}, and the records of its faults."""
+    """The result of a scale-down policy so far: {slot to remove: the rules that chose it}, and plugin error records."""
 
     removals: Mapping[int, str]
     faults: Sequence[Record] = ()
-    #: No policy chooses further removals before this instant, so that a live manager does its other work.
+    #: The policy pauses until this time, so that a live manager can do its other work.
     rest_ends: api.Instant = api.Instant(0)
 
 
 class ScaleDownResumed(Event, frozen=True):
-    """A postponed scale-down has its turn. All components have received the commits before it."""
+    """Resumes a postponed scale-down. By the time it is handled, all components have received the earlier commits."""
 
     service: api.ServiceId
 
 
-#: Timer of the end of `PolicyChoice.rest_ends`.
+#: Name of the timer that resumes a scale-down after the policy's pause.
 REST_TIMER = "scale-down"
-#: As `Scheduler.choose_removals` and `Scheduler.weigh_replicas`.
+#: Signatures of `Scheduler.choose_removals`, which picks the replicas that a scale-down removes, and of
+#: `Scheduler.weigh_replicas`, which finds those that hard affinity needs.
 RemovalChooser = Callable[[ServiceContext, Mapping[int, Sequence[api.Task]], int, bool], PolicyChoice | None]
 ReplicaWeigher = Callable[
     [api.ServiceId, Mapping[int, api.NodeId], Collection[api.TaskId], Snapshot, api.Instant], Mapping[int, int]
@@ -82,11 +83,11 @@ ReplicaWeigher = Callable[
 class ReplicatedOrchestrator(Orchestrator):
     """Creates, restarts, updates and moves the tasks of replicated services. Lives for one leader term.
 
-    It is the mover of a cluster of swarmlab; see `swarmlab.scheduling.moves`.
+    It is the mover in swarmlab's own clusters; see `swarmlab.scheduling.moves`.
 
     Args:
         ids: Source of the ids of new tasks.
-        reports_moves: There is a rebalancer, which gets the reports.
+        reports_moves: Whether to report the progress of moves to a rebalancer.
         weigh: Finds the replicas that hard affinity terms need, which a scale-down keeps.
         choose: Chooses the replicas that a scale-down removes, if the service has a rule or a policy for that.
     """
@@ -108,11 +109,11 @@ class ReplicatedOrchestrator(Orchestrator):
 
     def _reset(self, view: Snapshot) -> None:
         super()._reset(view)
-        #: Requested moves that have not begun, and failed ones whose replicas are to return.
+        #: Requested moves that have not begun; and failed moves whose replica is to return to its source node.
         self._requested_moves: list[Move] = []
         self._returns: list[Move] = []
         self._tracker = MoveTracker(view)
-        #: Services whose policy has yet to choose removals, as an ordered set. Their updates wait for that.
+        #: Ordered set of the services whose scale-down policy has more removals to choose. Their updates wait for that.
         self._postponed: dict[api.ServiceId, None] = {}
         self._rest_ends = api.Instant(0)
 
@@ -139,7 +140,7 @@ class ReplicatedOrchestrator(Orchestrator):
         if len(kept) > wanted:
             serving = {number: _without_new_move_task(active[number]) for number in kept}
             if context.data.pins_replicas or not wanted:
-                kept = kept[:wanted]  # The first replicas have the oldest data, also while they wait for it.
+                kept = kept[:wanted]  # Keep the lowest slots, even pending ones: they have the oldest data.
             elif choice := self._choose(context, serving, wanted, not self._removing):
                 removals, kept = choice.removals, [number for number in kept if number not in choice.removals]
                 self._records += choice.faults
@@ -165,8 +166,8 @@ class ReplicatedOrchestrator(Orchestrator):
         return items
 
     def _choose_slots(self, slots: Mapping[int, Sequence[api.Task]], count: int, context: ServiceContext) -> list[int]:
-        """Return the slots that a scale-down keeps, ascending, if no policy has a preference."""
-        if not context.prepares_first:  # Only the simulation of Docker does not, and it has Docker's own order.
+        """Return the `count` slots that a scale-down keeps, ascending, by the built-in order without a policy."""
+        if not context.prepares_first:  # A simulation of Docker, which uses Docker's own order.
             return choose_slots_to_keep(slots, count, context.find_domains)
         nodes = dict.fromkeys(tasks[0].node_id for tasks in slots.values())
         indexes = {node: index for index, node in enumerate(nodes) if node}
@@ -233,7 +234,7 @@ class ReplicatedOrchestrator(Orchestrator):
     def _remove(
         self, slots: Iterable[Sequence[api.Task]], now: api.Instant, policies: Mapping[int, str]
     ) -> list[ProposalItem[SlotKey]]:
-        """Stop and delete all tasks of these slots. `policies`: as `PolicyChoice.removals`.
+        """Return changes that mark all tasks of these slots for removal. `policies`: {slot: the rules that chose it}.
 
         Each task has its own group of changes, since the history of a slot may exceed the size of a commit.
         """
@@ -281,7 +282,10 @@ class ReplicatedOrchestrator(Orchestrator):
         return self._begin_returns(now) or self._begin_moves(now)
 
     def _begin_returns(self, now: api.Instant) -> list[ProposalItem[SlotKey]]:
-        """Replace the restart of a failed move's task, which would go to the same empty node, by one on the source."""
+        """Send the replicas of failed moves back to their source nodes.
+
+        An ordinary restart would go to the same underloaded target, so its task is replaced by one on the source.
+        """
         returns, self._returns = self._returns, []
         contexts = ServiceContexts(self._view, self._own, now)
         items = []
@@ -294,9 +298,9 @@ class ReplicatedOrchestrator(Orchestrator):
                 continue
             has_returned = strays[0].annotations.labels.get(MOVE_TO) == move.source
             if not has_returned and api.node_takes_tasks(self._view.node(move.source)):
-                self._returns.append(move)  # The proposal fails if others write to the task first.
+                self._returns.append(move)  # Check again in the next pass: a concurrent write may fail this proposal.
                 labels = {MOVE_TO: move.source, MOVE_REASON: "it returns after a failed move"}
-                # It has no restart delay, but waits for a task that may have a process.
+                # The new task has no restart delay, but waits for any task of the slot that may still be running.
                 waits = any(not has_stopped(task) and task.desired_state > api.TaskState.READY for task in slot)
                 new = context.new_task(self._ids, key, api.TaskState.READY if waits else None, labels)
                 stop = api.Update(with_desired_state(strays[0], api.TaskState.REMOVE))
@@ -326,7 +330,7 @@ class ReplicatedOrchestrator(Orchestrator):
         return list(items.values())
 
     def _cancel_moves(self, slots: Iterable[Sequence[api.Task]], now: api.Instant) -> list[ProposalItem[SlotKey]]:
-        """Cancel the moves of these slots: their plan was made for more replicas."""
+        """Cancel the moves of these slots in a scale-down, since their plan was made for more replicas."""
         items = []
         for tasks in slots:
             move = move_pair(tasks)
@@ -347,7 +351,7 @@ class ReplicatedOrchestrator(Orchestrator):
             self._on_stop_first_change(task, old, now)
 
     def _on_stop_first_change(self, new: api.Task, before: api.Task, now: api.Instant) -> None:
-        """Record the result of a stop-first move if the old task is being stopped."""
+        """Log the result of a stop-first move when its new task changes after the old task was told to stop."""
         gone = self._view.task(api.TaskId(new.annotations.labels[MOVE_FROM]))
         if (gone is not None and is_live(gone)) or before.status.state >= api.TaskState.RUNNING or not is_live(before):
             return
@@ -379,14 +383,15 @@ def choose_slots_to_keep(
     count: int,
     find_domains: Callable[[api.NodeId], tuple[str, ...]] = lambda _: (),
 ) -> list[int]:
-    """Return the numbers of the `count` slots that stay in a simulation of Docker, ascending.
+    """Return the numbers of the `count` slots that a scale-down keeps in a simulation of Docker, ascending.
 
     Slots with a running task come before others, low numbers before high ones. In that order, each slot is the n-th
-    copy on its node; then all first copies come before all second ones, and so on. A slot without a node, or with more
-    than one task, comes last. Ties keep their order. Source: SwarmKit `replicated/services.go`, with a stable sort.
-    Unlike there, the same is then done for the domains of each placement preference, the outermost last.
+    copy on its node; then all first copies come before all second copies, and so on. A slot without a node, or with
+    more than one task, comes last. Ties keep their order. Source: SwarmKit `replicated/services.go`, with a stable
+    sort.
 
-    `slots`: {number: active tasks of the slot}, at least `count` of them.
+    Unlike SwarmKit, this repeats the ranking for the domains of each placement preference, the outermost last. `slots`:
+    {number: active tasks of the slot}, at least `count` of them.
     """
     order = sorted(slots, key=lambda number: (not _runs(slots[number]), number))
     nodes = {number: slots[number][0].node_id for number in order if len(slots[number]) == 1}
@@ -404,7 +409,7 @@ def choose_slots_to_keep(
 
 
 def free_slot_numbers(taken: Collection[int], with_data: Collection[int] = ()) -> Iterator[int]:
-    """Yield the free numbers from 1 on, ascending, without end. Those with data on a node come first."""
+    """Yield the unused slot numbers without end: first those in `with_data`, then all others from 1 on."""
     yield from (number for number in sorted(with_data) if number not in taken)
     number = 0
     while True:
@@ -421,14 +426,14 @@ class GlobalOrchestrator(Orchestrator):
     """Creates, restarts and updates the tasks of global services. Lives for one leader term.
 
     Each node is a slot. Every node that is neither DOWN nor DRAIN and meets the constraints has one task. On a paused
-    node, the task stays as it is. On one that a filter or a hard term excludes, it stays pending: see `is_excluded`.
+    node, the task stays as it is. On a node that a filter or a hard affinity term excludes, the task stays pending.
     """
 
     name = "global"
     modes = frozenset({api.Mode.GLOBAL})
 
     def _on_node_change(self, change: api.Change, node: api.Node) -> None:
-        """Mark the node's slot of every service if the change affects which tasks it gets."""
+        """Mark the node's slot in every global service if the change may affect which tasks the node gets."""
         old = change.old
         assert old is None or isinstance(old, api.Node)
         if (
@@ -483,9 +488,9 @@ class GlobalOrchestrator(Orchestrator):
         return changes
 
     def _update_late_slot(self, key: SlotKey, slot: Sequence[api.Task], context: ServiceContext) -> None:
-        """Update a slot that is dirty because its node was paused or down during the update.
+        """Add a slot to the rollout if its task is outdated because its node was paused or down during the update.
 
-        While the update is paused, nothing happens; the slot is found when it continues.
+        While the update is paused, nothing happens; the slot is found when the update continues.
         """
         if not _is_dirty(slot, context):
             return
@@ -500,7 +505,7 @@ class GlobalOrchestrator(Orchestrator):
 
 
 def _is_dirty(slot: Sequence[api.Task], context: ServiceContext) -> bool:
-    """Return whether all tasks that fill the slot are dirty. An empty slot is not dirty."""
+    """Return whether all tasks that fill the slot have an outdated spec. False for an empty slot."""
     live = [task for task in slot if is_live(task)]
     if live:
         return all(context.is_dirty(task) for task in live)
@@ -509,7 +514,7 @@ def _is_dirty(slot: Sequence[api.Task], context: ServiceContext) -> bool:
 
 
 def _has_used_restarts(last: api.Task, node: api.NodeId) -> bool:
-    """Return whether the last task of a slot has failed on this node, and a limit of restarts has left it at that."""
+    """Return whether the slot's last task failed on this node, and was not restarted because of `max_attempts`."""
     has_failed = last.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED) and last.node_id == node
     return (
         has_failed and last.desired_state == api.TaskState.SHUTDOWN and api.restart_policy(last.spec).max_attempts > 0

@@ -1,17 +1,17 @@
-"""Slots of services: restarts, and the one way in which moves, updates and drains replace a running task.
+"""Reconciles single slots: restarts, and the common procedure by which moves, updates and drains replace a task.
 
-The new task names the old one in a label, so the whole progress can be read from the store. Start-first, the old task
-runs until the new one does. Stop-first, the new task is prepared on its node first, which is the slow part. Then the
-old task is stopped, and the new one starts. If the new task fails before that, the old one goes on. An update tries
-again, and a drain stops the old task all the same.
+The new task names the old task in a label, so the whole progress can be read from the store. With start-first, the old
+task runs until the new task does. With stop-first, the new task is first prepared on its node, which is the slow part.
+Then the old task is stopped, and the new task starts. If the new task fails before that, the old task keeps running. An
+update then tries again, and a drain stops the old task anyway.
 
 A move has a requested node, waits until its service allows another disruption, and ends with a record:
 
-* `moved`: the new task runs, and the old one is shut down;
-* `move-failed`: the new task ended, lost its node or took too long; the old one stays;
+* `moved`: the new task runs, and the old task is shut down;
+* `move-failed`: the new task ended, lost its node or took too long; the old task stays;
 * `move-cancelled`: the service changed, the old task ended, or the target no longer fits.
 
-If the new task of a stop-first move fails after the old one has stopped, the slot is filled again on its former node.
+If the new task of a stop-first move fails after the old task has stopped, the slot is filled again on its former node.
 """
 
 import random
@@ -70,7 +70,7 @@ from swarmlab.scheduling.orchestrator.slots import (
 
 
 def may_stop_old_task(new: api.Task, service: api.Service, view: Snapshot) -> bool:
-    """Return whether the old task of a stop-first move may stop now. Lower slots come first."""
+    """Return whether `max-unavailable` lets the old task of a stop-first move stop now. Lower slots go first."""
     before = 0
     for task in view.tasks_of(service.id):
         if task.slot < new.slot and is_stop_first(task) and is_live(task) and task.status.state < api.TaskState.RUNNING:
@@ -80,7 +80,7 @@ def may_stop_old_task(new: api.Task, service: api.Service, view: Snapshot) -> bo
 
 
 def find_pair(slot: Sequence[api.Task]) -> tuple[api.Task, api.Task] | None:
-    """Return a new task and the old one that it replaces; None if the live tasks of the slot are not these two."""
+    """Return (new task, old task) if the slot has exactly two live tasks and one replaces the other; else None."""
     live = [task for task in slot if is_live(task)]
     if len(live) != 2:
         return None
@@ -91,7 +91,7 @@ def find_pair(slot: Sequence[api.Task]) -> tuple[api.Task, api.Task] | None:
 
 
 def move_pair(slot: Sequence[api.Task]) -> tuple[api.Task, api.Task] | None:
-    """Return `find_pair`, if the two tasks are those of a move."""
+    """Return (new task, old task) if a move is under way in the slot; else None."""
     pair = find_pair(slot)
     return pair if pair is not None and is_move(pair[0]) else None
 
@@ -103,7 +103,10 @@ SLOT_TAKEN = api.Reason("recent", "its slot has another task already")
 def blocking_reason(
     move: Move, slot: Sequence[api.Task], context: ServiceContext | None, view: Snapshot
 ) -> api.Reason | None:
-    """Return why the move cannot begin; None if it can. `slot` and `context` are those of its task, if it has them."""
+    """Return why the move cannot begin; None if it can.
+
+    `slot`: the tasks in the slot of the move's task. `context`: its service; None if that is not a replicated service.
+    """
     task = view.task(move.task)
     if task is None:
         return TASK_GONE
@@ -131,7 +134,7 @@ def end_record(outcome: str, new: api.Task, old: api.Task | None, now: api.Insta
 
 #: How often a stop-first move checks if its service allows the old task to stop.
 MOVE_CHECK_INTERVAL = api.SECOND
-#: How often the slots of an update that replaces all tasks at once check each other.
+#: How often a slot checks whether the other slots are ready, in an update that replaces all tasks at once.
 _HOLD_INTERVAL = 250 * api.MILLISECOND
 
 
@@ -143,7 +146,7 @@ class SlotChanges(NamedTuple):
     records: tuple[Record, ...] = ()
     #: When to check the slot again if nothing else happens.
     again: api.Instant | None = None
-    #: No task fills the slot, or will.
+    #: The slot has no live task, and these changes create none.
     vacant: bool = False
     #: More than one live task is left. When one runs, another will have to stop.
     doubled: bool = False
@@ -152,9 +155,9 @@ class SlotChanges(NamedTuple):
 def reconcile_slot(
     key: SlotKey, slot: Sequence[api.Task], context: ServiceContext, ids: random.Random, *, replaceable: bool = True
 ) -> SlotChanges:
-    """Restart ended and displaced tasks, start tasks whose delay is over, and shut down surplus ones.
+    """Restart ended and displaced tasks, start tasks whose delay is over, and shut down surplus tasks.
 
-    `slot` has all tasks, oldest first. If it is not `replaceable`, ended ones are not replaced.
+    `slot` has all tasks of the slot, oldest first. If `replaceable` is false, ended tasks are not replaced.
     """
     if updates := _store_delay_ends(slot, context):
         return SlotChanges(updates)
@@ -163,7 +166,7 @@ def reconcile_slot(
         new, old = pair
         if is_move(new):
             return _end_move(new, old, slot, context) or _hand_over(new, old, slot, context)
-        if has_finished(new):  # It ended before it was reported as running.
+        if has_finished(new):  # The new task completed before it was reported as running.
             return SlotChanges((api.Update(with_desired_state(old, api.TaskState.SHUTDOWN)),))
         is_needed = bool(new.node_id) or context.is_dirty(old) or context.must_leave(old)
         is_sound = not (has_stopped(new) or context.must_leave(new) or context.is_dirty(new))
@@ -182,7 +185,7 @@ def reconcile_slot(
 
 
 def _store_delay_ends(slot: Sequence[api.Task], context: ServiceContext) -> tuple[api.Action, ...]:
-    """Return the updates that store the end of the delay in waiting tasks that version 0.13.0 or earlier wrote."""
+    """Return updates that add `not_before` to waiting tasks that lack it, as version 0.13.0 or earlier wrote them."""
     waiting = [task for task in slot if task.desired_state == api.TaskState.READY and task.not_before is None]
     if not (waiting and context.stores_delays):
         return ()
@@ -191,7 +194,7 @@ def _store_delay_ends(slot: Sequence[api.Task], context: ServiceContext) -> tupl
 
 
 class _SlotAnalysis:
-    """Sorts the live tasks of a slot by what must happen to them."""
+    """Classifies the live tasks of a slot (keep, stop, replace or wait), and computes the slot's changes."""
 
     def __init__(self, key: SlotKey, slot: Sequence[api.Task], context: ServiceContext) -> None:
         self._key = key
@@ -214,7 +217,7 @@ class _SlotAnalysis:
                 gone.append(task)
             else:
                 remaining.append(task)
-        #: A slot of a job that has completed needs no other task.
+        #: Whether this is a job's slot with a completed task, so that it needs no other task.
         self._is_done = any(context.is_completed(task) for task in slot)
         kept = [task for task in tasks_to_keep(remaining, context) if not self._is_done or context.is_completed(task)]
         #: Surplus tasks, and tasks that another one has replaced.
@@ -243,7 +246,7 @@ class _SlotAnalysis:
         replaced = self._to_replace() if replaceable else None
         serving = next(filter(context.can_hand_over, self._kept), None)
         if replaced is not None and serving is None and not context.start_first:
-            # The old task may be left from a start-first update, whose rules no longer hold.
+            # A kept old task may be left from an earlier start-first update. The order is stop-first now.
             self._surplus, self._kept = self._surplus + self._kept, []
         stopped = sorted(self._gone + self._surplus, key=age_key)
         actions: list[api.Action] = [api.Update(with_desired_state(task, api.TaskState.SHUTDOWN)) for task in stopped]
@@ -255,7 +258,7 @@ class _SlotAnalysis:
             actions.append(api.Create(task))
             records.append(_restart_record(self._key, replaced, task, context.view))
         if not self._surplus and not any(may_be_running(context.view, task) for task in self._gone):
-            # Tasks that are shut down here must stop before another starts in their place. The next pass checks that.
+            # Start held tasks only if nothing is being shut down here. Otherwise a later pass starts them.
             actions += [
                 api.Update(with_desired_state(task, context.goal))
                 for task in self._kept
@@ -278,7 +281,10 @@ class _SlotAnalysis:
 
 
 def tasks_to_keep(remaining: Sequence[api.Task], context: ServiceContext) -> list[api.Task]:
-    """Return the tasks of a slot that stay: the best clean one and, start-first, the best old one until that runs."""
+    """Return the tasks of a slot to keep: the best up-to-date task, or else the best outdated task.
+
+    With start-first, the best outdated task is kept, too, until the up-to-date task runs.
+    """
     if len(remaining) < 2:
         return list(remaining)
     clean = [task for task in remaining if not context.is_dirty(task)]
@@ -292,16 +298,16 @@ def tasks_to_keep(remaining: Sequence[api.Task], context: ServiceContext) -> lis
 
 
 def preferred_task(tasks: Sequence[api.Task], context: ServiceContext) -> api.Task:
-    """Return the task to keep: one that may run, then the furthest state, then the oldest."""
+    """Return the best task to keep: prefer one not held at READY, then the most advanced state, then the oldest."""
     return min(tasks, key=lambda task: (task.desired_state < context.goal, -task.status.state, age_key(task)))
 
 
 def needs_no_task(slot: Sequence[api.Task], context: ServiceContext) -> bool:
     """Return whether a slot without live tasks stays empty, because its last task is not restarted.
 
-    That also holds for a completed slot of a job. It does not hold while a rollback has not replaced the last task,
-    since it must restore what ran before. Tasks with the desired state REMOVE do not count, and so neither do failed
-    moves.
+    A job's completed slot stays empty, too. During a rollback, a slot with an outdated last task does not, since the
+    rollback must restore what ran before. Tasks with the desired state REMOVE, such as those of failed moves, are
+    ignored.
     """
     last = last_serving_task(slot)
     if context.rolling_back and (last is None or context.is_dirty(last)):
@@ -312,7 +318,7 @@ def needs_no_task(slot: Sequence[api.Task], context: ServiceContext) -> bool:
 
 
 def last_serving_task(slot: Sequence[api.Task]) -> api.Task | None:
-    """Return the newest task of the slot that was not to be removed."""
+    """Return the newest task of the slot whose desired state is not REMOVE; None if there is none."""
     served = [task for task in slot if task.desired_state < api.TaskState.REMOVE]
     return served[-1] if served else None
 
@@ -320,16 +326,16 @@ def last_serving_task(slot: Sequence[api.Task]) -> api.Task | None:
 def replace_tasks(
     key: SlotKey, slot: Sequence[api.Task], context: ServiceContext, ids: random.Random
 ) -> tuple[api.Action, ...]:
-    """Return the changes that replace the dirty tasks of a slot; none if a live task is clean already.
+    """Return the changes that replace the outdated tasks of a slot; none if a live task is up to date already.
 
-    A running task goes on until the new one can take over. Otherwise the new task starts after all have stopped;
-    start-first, one of them stays until it runs.
+    A running task keeps running until the new task can take over. Otherwise the new task starts after all old tasks
+    have stopped; with start-first, one old task stays until the new task runs.
     """
     live = [task for task in slot if is_live(task)]
     if any(not context.is_dirty(task) for task in live):
         return ()
     keep = preferred_task(live, context) if live else None
-    # Start-first, a task that is still starting hands over once it runs.
+    # With start-first, an old task that is still starting is treated like a running one.
     will_serve = context.start_first and context.prepares_first and may_be_running(context.view, keep)
     if keep is not None and (will_serve or context.can_hand_over(keep)):
         new = context.new_successor(ids, key, keep)
@@ -344,7 +350,10 @@ def replace_tasks(
 
 
 def _hand_over(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges:
-    """Stop the old task if the new one can take over. Neither has ended."""
+    """Return the next step of replacing `old` by `new`: wait, start the new task, or stop the old task.
+
+    Neither task has ended.
+    """
     view, now = context.view, context.now
     stop = SlotChanges((api.Update(with_desired_state(old, api.TaskState.SHUTDOWN)),))
     if new.status.state == api.TaskState.RUNNING:
@@ -367,15 +376,19 @@ def _hand_over(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: 
 
 
 def _find_hold(new: api.Task, context: ServiceContext, phase: RecreatePhase) -> api.Instant:
-    """Return when to check again whether all slots have passed the phase; now if the task need not wait for that."""
+    """Return when to check again whether all slots of an all-at-once update have finished `phase`.
+
+    The result is the current time if the task need not wait.
+    """
     now = context.now
     if REPLACES in new.annotations.labels and phase in context.open_phases and now < created_at(new) + MOVE_TIMEOUT:
-        return api.after(now, _HOLD_INTERVAL - now % _HOLD_INTERVAL)  # All slots get the same instant.
+        # Aligned, so that all slots check at the same instant.
+        return api.after(now, _HOLD_INTERVAL - now % _HOLD_INTERVAL)
     return now
 
 
 def _end_move(new: api.Task, old: api.Task, slot: Sequence[api.Task], context: ServiceContext) -> SlotChanges | None:
-    """Return the end of a move that has failed or is cancelled; None if it goes on."""
+    """Return the changes that end a move as failed or cancelled; None if the move continues."""
     view, now = context.view, context.now
 
     def end(outcome: str, stopped: Sequence[tuple[api.Task, api.TaskState]], why: str) -> SlotChanges:

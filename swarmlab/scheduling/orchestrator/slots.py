@@ -1,6 +1,7 @@
-"""Services and their slots: which tasks fill a slot, which ones are outdated, when an ended one is replaced.
+"""Services and their slots: which tasks fill a slot, which are outdated, and when an ended task is replaced.
 
-All decisions follow from the tasks in the store, so they survive a change of leader.
+As in SwarmKit, a task with an outdated spec is *dirty*, and any other is *clean*. All decisions follow from the tasks
+in the store, so they survive a change of leader.
 """
 
 import random
@@ -48,7 +49,7 @@ from swarmlab.scheduling.orchestrator.one_shot import OneShotEvidence
 OLD_TASK_TIMEOUT = api.MINUTE
 
 
-#: Final states that no shutdown causes.
+#: Final states that a task reaches by itself, without being shut down.
 _WITHOUT_SHUTDOWN = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)
 
 
@@ -72,7 +73,7 @@ def may_suit_other_tasks(node: api.Node, old: api.Node) -> bool:
 
 
 def must_leave_node(view: Snapshot, task: api.Task) -> bool:
-    """Return whether the task has a node that may not keep it."""
+    """Return whether the task is assigned to a node that is removed, DOWN or drained."""
     return bool(task.node_id) and not node_keeps_tasks(view.node(task.node_id))
 
 
@@ -85,9 +86,10 @@ def mode_if_any(service: api.Service) -> api.Mode | None:
 
 
 def ended_without_shutdown(task: api.Task, successor: api.Task | None = None) -> bool:
-    """Return whether the task exited, failed or was rejected, without a shutdown and not because of its node.
+    """Return whether the task exited, failed or was rejected by itself: not by a shutdown or the loss of its node.
 
-    A node that returns reports its lost tasks as failed, but they have a `successor` by then.
+    A node that returns reports its lost tasks as failed. These are recognized by a `successor` that is older than their
+    end.
     """
     if successor is not None and created_at(successor) < ended_at(task):
         return False
@@ -95,7 +97,7 @@ def ended_without_shutdown(task: api.Task, successor: api.Task | None = None) ->
 
 
 def may_restart(task: api.Task, slot: Sequence[api.Task], *, job: bool = False) -> bool:
-    """Return whether the restart policy replaces the task, which ended or must leave its node.
+    """Return whether the restart policy allows replacing the task, which has ended or must leave its node.
 
     `slot` has the tasks of its slot, oldest first. Completed tasks of a `job` are never restarted.
     """
@@ -141,8 +143,9 @@ def restart_attempts(task: api.Task, slot: Sequence[api.Task], policy: api.Resta
 def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> api.Instant:
     """Return when a task with desired state READY may start.
 
-    It starts after its delay, and after the earlier tasks of the slot stopped. It waits for them at most a minute, and
-    not for tasks of a lost node. After a stop-first move, it waits as long as that may take.
+    It starts after its restart delay, and after the earlier tasks of the slot have stopped. It waits for them for at
+    most `OLD_TASK_TIMEOUT`, and not for tasks on a lost node. In a stop-first move, the limit also covers the move's
+    timeout and the stop grace period.
     """
     others = [other for other in slot if other.id != task.id]
     created = created_at(task)
@@ -154,12 +157,13 @@ def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> ap
     if any(is_move(each) and is_stop_first(each) for each in slot):
         timeout += MOVE_TIMEOUT + api.stop_grace_period(task.spec)
     elif REPLACES in task.annotations.labels:
-        since = max(created, *(other.meta.updated_at or created for other in stopping))  # They ran on at first.
+        # They kept running at first, so count from their shutdown.
+        since = max(created, *(other.meta.updated_at or created for other in stopping))
     return max(earliest, api.after(since, api.Duration(timeout)))
 
 
 def find_delay_end(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> api.Instant:
-    """Return when the restart delay of a task with desired state READY ends. Without a stored end, it is derived."""
+    """Return when the restart delay of a READY task ends: its `not_before`, or else computed from the slot."""
     if task.not_before is not None:
         return task.not_before
     before = newest_task([other for other in slot if other.id != task.id])
@@ -167,13 +171,13 @@ def find_delay_end(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> 
 
 
 def was_interrupted_while_waiting(task: api.Task) -> bool:
-    """Return whether a task with a stored delay was never allowed to start, and has not failed by itself."""
+    """Return whether the task was still held at READY with a stored restart delay, and did not fail by itself."""
     is_waiting = task.not_before is not None and task.desired_state == api.TaskState.READY
     return is_waiting and not ended_without_shutdown(task)
 
 
 def restart_delay(task: api.Task, before: api.Task | None, view: Snapshot) -> api.Duration:
-    """Return the restart delay that the present state gives the task. `before` is the newest other task of its slot.
+    """Return how long the task must wait before it starts. `before` is the newest other task of its slot.
 
     It is the delay of the restart policy if `before` had ended already or its node was lost. It is zero if `before` was
     alive, because then an update or a drained node led to the replacement. A replacement without a predecessor waits
@@ -202,7 +206,7 @@ def _is_stopping(task: api.Task, view: Snapshot) -> bool:
 
 
 def with_desired_state(task: api.Task, desired: api.TaskState) -> api.Task:
-    """Return the task with a later desired state. It never goes back."""
+    """Return the task with a new desired state, which must be later than its present one."""
     assert desired > task.desired_state, (
         f"task {task.id}: desired state {task.desired_state!r} is not before {desired!r}"
     )
@@ -256,12 +260,12 @@ class DirtyCheck:
 
 
 class _Difference(NamedTuple):
-    """Differences between the tasks of one spec version and their service."""
+    """How the tasks of one spec version differ from their service: not at all, or only in placement or pull options."""
 
     none: bool
     place_only: bool
     pull_only: bool
-    #: The same ports have another order. A process finds the first one in `PORT`.
+    #: Whether the same ports are listed in another order. That matters to a process, which gets the first in `PORT`.
     port_order: bool = False
 
 
@@ -302,27 +306,27 @@ RecreatePhase = Literal["preparing", "stopping"]
 
 
 class ServiceContext:
-    """One service in one view at one instant. Created for each pass."""
+    """One service as of one view and instant, with helpers to check and create its tasks. Created for each pass."""
 
     def __init__(self, service: api.Service, view: Snapshot, now: api.Instant) -> None:
         self.service = service
         self.view = view
         self.now = now
         self.mode = api.mode_of(service.spec)
-        #: The desired state of its tasks.
+        #: The desired state of the service's tasks: COMPLETE for jobs, otherwise RUNNING.
         self.goal = api.TaskState.COMPLETE if self.mode.is_job else api.TaskState.RUNNING
         self._check = DirtyCheck(service, view)
-        #: Whether a node meets the constraints of the service.
+        #: Function that returns whether a node meets the constraints of the service.
         self.node_is_suitable = self._check.node_is_suitable
         status = service.update_status
-        #: The service returns to its previous spec by the rules for rollbacks. A job runs again instead.
+        #: Whether a rollback is under way or paused. Never for a job, whose rollback is a new run.
         self.rolling_back = not self.mode.is_job and status is not None and status.state in _ROLLING_BACK
         self.config = (api.rollback_config if self.rolling_back else api.update_config)(service.spec)
         self.start_first = self.config.order == api.UpdateOrder.START_FIRST
 
     @cached_property
     def _pattern(self) -> api.Task:
-        """A new task, with all that the tasks of the service share."""
+        """The template for new tasks, with the fields that all tasks of the service share."""
         service, cluster = self.service, self.view.cluster()
         log_driver = service.spec.task.log_driver
         if log_driver is None and cluster is not None:
@@ -340,12 +344,12 @@ class ServiceContext:
 
     @cached_property
     def prepares_first(self) -> bool:
-        """Whether a running task goes on until its successor can take over. Docker stops it at once."""
+        """Whether a running task keeps running until its successor is prepared. False for jobs, and under Docker."""
         return not self.mode.is_job and not follows_docker(self.view)
 
     @cached_property
     def stores_delays(self) -> bool:
-        """Whether a task stores the end of its restart delay. A simulation of Docker derives it."""
+        """Whether a task stores the end of its restart delay in `not_before`. Under Docker, the end is computed."""
         return not follows_docker(self.view)
 
     @cached_property
@@ -361,7 +365,10 @@ class ServiceContext:
 
     @cached_property
     def open_phases(self) -> Container[RecreatePhase]:
-        """The phases that some slot has not passed, if the update must not run two versions together."""
+        """The phases that some slot has yet to finish, if the update stops all tasks at once; otherwise empty.
+
+        Such an update must never run two versions together.
+        """
         phases: set[RecreatePhase] = set()
         replicated, most = self.service.spec.replicated, self.config.parallelism
         if self.start_first or not (most == 0 or (replicated is not None and most >= replicated.replicas > 1)):
@@ -375,16 +382,19 @@ class ServiceContext:
         return phases
 
     def must_leave(self, task: api.Task) -> bool:
-        """Return whether the node of the task may not keep it, or the operator has sent it to its data elsewhere."""
+        """Return whether the task's node is lost or drained, or the operator has named another node for its data."""
         return must_leave_node(self.view, task) or self.data.is_misplaced(task)
 
     def can_hand_over(self, task: api.Task) -> bool:
-        """Return whether the task serves, and may do so until its successor can take over."""
+        """Return whether the task is running, and may keep running until its successor is ready to take over."""
         is_running = task.status.state is api.TaskState.RUNNING and is_live(task)
         return is_running and self.prepares_first and not node_is_lost(self.view.node(task.node_id))
 
     def find_domains(self, node_id: api.NodeId) -> tuple[str, ...]:
-        """Return the node's value for each placement preference. Docker reads none when it scales down."""
+        """Return the node's topology domain for each spread preference, for a scale-down.
+
+        Empty in an attached cluster, since Docker ignores preferences when it scales down.
+        """
         placement, node = self.service.spec.task.placement, self.view.node(node_id)
         if placement is None or not placement.preferences or is_attached(self.view):
             return ()
@@ -398,7 +408,7 @@ class ServiceContext:
         desired: api.TaskState | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> api.Task:
-        """Return a new task for the slot. Its desired state is the goal; READY if it must wait."""
+        """Return a new task for the slot. Its desired state is `goal`, unless `desired` is given, such as READY."""
         if self._one_shot is not None:
             labels = {**(labels or {}), **self._one_shot.find_labels(key)}
         task = replace(
@@ -414,7 +424,7 @@ class ServiceContext:
         return task
 
     def _choose_delay_end(self, task: api.Task, key: SlotKey) -> api.Instant:
-        """Return when the restart delay of a new task ends. It continues the delay of a task that has not started."""
+        """Return when a new task's restart delay ends. It inherits the delay of a predecessor that never started."""
         if MOVE_TO in task.annotations.labels:
             return self.now
         before = newest_task(tasks_at(self.view, key))
@@ -425,7 +435,7 @@ class ServiceContext:
         return api.after(self.now, restart_delay(created, before, self.view))
 
     def find_open_delay(self, task: api.Task) -> api.Instant | None:
-        """Return the end of the task's restart delay if its successor inherits that. An update ends the delay."""
+        """Return the end of the task's restart delay if a successor inherits it; else None, as after an update."""
         if task.not_before is None or self.is_dirty(task):
             return None
         return task.not_before if task.not_before > self.now or was_interrupted_while_waiting(task) else None
@@ -433,9 +443,10 @@ class ServiceContext:
     def new_successor(
         self, ids: random.Random, key: SlotKey, old: api.Task, *, is_restart: bool = False, needs_place: bool = False
     ) -> api.Task:
-        """Return a task that is prepared while the old one runs. A restart has to wait for its delay.
+        """Return a new task that replaces `old`, and is prepared while `old` still runs.
 
-        `needs_place`: it has no room beside the old task, and so is stop-first.
+        `is_restart`: it has to wait for the restart delay. `needs_place`: it needs the old task's ports or resources,
+        so the old task stops first.
         """
         if self.mode.is_global:
             needs_place = not set(host_ports(old.endpoint)).isdisjoint(host_ports(self._pattern.endpoint))
@@ -451,7 +462,7 @@ class ServiceContext:
         return not self.mode.is_job and self._check(task)
 
     def is_completed(self, task: api.Task) -> bool:
-        """Return whether this is a completed task of a job. It fills its slot for good."""
+        """Return whether this is a completed task of a job, whose slot needs no further task."""
         return self.mode.is_job and task.status.state == api.TaskState.COMPLETE
 
 

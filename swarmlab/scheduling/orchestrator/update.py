@@ -1,13 +1,17 @@
 """Updates and rollbacks: replace the tasks of a service a few slots at a time, and stop if too many new tasks fail.
 
-A `Rollout` tracks the slots to replace, the slots under way, and the state of the new tasks. Its input are commits. For
-a new leader, `restore` reads from the store which slots are done and which are under way, and the failed new tasks that
-are still in the history of their slots.
+A `Rollout` tracks the slots to replace, the slots under way, and the state of the new tasks. Its input is the commits.
+For a new leader, `restore` reads from the store which slots are done and which are under way, and the failed new tasks
+that are still in the history of their slots.
 
-Four rules that SwarmKit lacks. A paused rollback stays paused. A one-shot task that exits with 0 has succeeded. A new
-task counts as failed if it does not run within the monitor time plus ten minutes, or plus the service label
-`swarmlab.update.timeout`. And a pending task is replaced first; if its successor is pending too, the update goes on
-without it. So it does without the task of a global service on an excluded node.
+There are four rules that SwarmKit lacks:
+
+* A paused rollback stays paused.
+* A one-shot task that exits with 0 has succeeded.
+* A new task counts as failed if it does not run within the monitor time plus ten minutes, or plus the service label
+  `swarmlab.update.timeout`.
+* A pending task is replaced first. If its successor is pending too, the successor is *parked*: the update continues
+  without it. The task of a global service on an excluded node is parked, too.
 """
 
 import heapq
@@ -44,7 +48,7 @@ class RolloutDecision(NamedTuple):
     """The service with its next update status."""
 
     service: api.Service
-    #: Start no further slots.
+    #: Whether the rollout must start no further slots.
     stops: bool
 
 
@@ -53,7 +57,7 @@ class Rollout:
 
     def __init__(self, context: ServiceContext) -> None:
         status = context.service.update_status
-        #: As in the update status, which a new leader reads.
+        #: When the update began. It is also stored in the update status, for a new leader.
         self.started_at = status.started_at if status is not None else None
         self._begun_at = self.started_at or context.now
         self._spec = context.service.spec
@@ -61,24 +65,25 @@ class Rollout:
         self._configure(context)
         #: Slots that have not begun, in order.
         self._waiting: dict[SlotKey, None] = {}
-        #: Those of them whose tasks are all pending. They begin at once.
+        #: The waiting slots whose tasks are all pending. They are replaced at once, regardless of the parallelism.
         self._unplaced: list[SlotKey] = []
-        #: {new task that is pending, and has taken no running task away: whether its node is excluded}
+        #: Pending new tasks that the rollout does not wait for, since they stopped no running task: {task: whether its
+        #: node is excluded}.
         self._parked: dict[api.TaskId, bool] = {}
-        #: A task of the requested spec ran at the last `sync`, as one that a rollback need not replace.
+        #: Whether a task with the requested spec was running at the last `sync`, such as one that a rollback keeps.
         self._has_clean_task = False
         #: {slot under way: its new task}
         self._active: dict[SlotKey, api.TaskId] = {}
-        #: {finished slot that still counts against the parallelism: until when}
+        #: {finished slot that counts against the parallelism during the update's `delay`: end of that delay}
         self._cooling: dict[SlotKey, api.Instant] = {}
-        #: {new task: since when it runs, None before that}
+        #: {new task: since when it runs; None if it has not started}
         self._running_since: dict[api.TaskId, api.Instant | None] = {}
         #: All slots of this update. The failure ratio refers to their number.
         self._slots: set[SlotKey] = set()
         #: {failed new task: text for the status}, in the order of detection.
         self._failures: dict[api.TaskId, str] = {}
-        #: (instant, slot, task): timeouts of slots under way, and ends of delays. An entry is void if the slot has
-        #: moved on.
+        #: Heap of (deadline, slot, task): start timeouts, and ends of delays, whose task is empty. An entry is stale if
+        #: the slot has moved on.
         self._limits: list[tuple[api.Instant, SlotKey, api.TaskId]] = []
         self._deadlines: dict[SlotKey, api.Instant] = {}
         self._last_done: api.Instant | None = None
@@ -93,7 +98,7 @@ class Rollout:
         self._passes_waiting = context.prepares_first
 
     def is_same_update(self, context: ServiceContext) -> bool:
-        """Return whether this is still the requested update. Its rules may have changed."""
+        """Return whether the service still requests this rollout's spec and direction. Its update config may differ."""
         if context.service.spec is self._spec:  # Most passes need no comparison.
             return context.rolling_back == self._rollback
         return self._identity == _update_identity(context)
@@ -110,10 +115,10 @@ class Rollout:
         halfway: Mapping[SlotKey, api.Task],
         kept: Mapping[SlotKey, Sequence[api.Task]],
     ) -> None:
-        """Update the slots to replace from the store.
+        """Refresh the list of slots to replace from the store.
 
-        In `dirty` slots, all tasks are dirty; in `halfway` ones, a new task is replacing an old one. The service still
-        has the `kept` ones, with these tasks.
+        `dirty`: slots whose tasks are all outdated. `halfway`: {slot: a new task that is already replacing an old one}.
+        `kept`: {slot that the service still has: its tasks}.
         """
         self._configure(context)
         self._waiting = dict.fromkeys(sorted(dirty))
@@ -129,7 +134,7 @@ class Rollout:
                 self._begin(key, task)
 
     def add_slot(self, key: SlotKey) -> None:
-        """Add a slot that turned out to be dirty."""
+        """Add a slot that turned out to be outdated to the waiting slots."""
         if key not in self._active and key not in self._waiting:
             self._waiting = dict.fromkeys(sorted([*self._waiting, key]))
             self._slots.add(key)
@@ -151,7 +156,7 @@ class Rollout:
             if not mine or all(task.spec_version == version and not predecessor_of(task) for task in tasks):
                 continue
             self._slots.add(key)
-            # As in `_on_stopped`, the successor of an interrupted task is monitored in its place.
+            # If a task was stopped with its daemon, monitor its successor instead, as `_on_stopped` does.
             first, *later = list(dropwhile(self._was_interrupted, mine)) or mine
             self._running_since[first.id] = ended_at(first) if first.status.state == api.TaskState.RUNNING else None
             if self._failed_before(first, later[0] if later else None):
@@ -166,7 +171,7 @@ class Rollout:
                 self._end(key, ended_at(last))
 
     def _may_park(self, task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> bool:
-        """Return whether the new task is pending, and the update has stopped no running task for it."""
+        """Return whether the rollout may go on without this new task: it is pending, and stopped no running task."""
         if is_excluded(task):
             return True
         if not (self._passes_waiting and is_unschedulable(task)) or sum(map(is_live, slot)) > 1:
@@ -181,15 +186,15 @@ class Rollout:
         return task.status.state == api.TaskState.REJECTED or self._has_ended_early(task)
 
     def _was_interrupted(self, task: api.Task) -> bool:
-        """Return whether the task has stopped with its daemon within the monitor time, according to the store."""
+        """Return whether a daemon shutdown stopped the task within the monitor time, according to the store."""
         return has_stopped_with_daemon(task) and self._has_ended_early(task)
 
     def _has_ended_early(self, task: api.Task) -> bool:
-        """Return whether the task has ended within the monitor time of its creation. The store lacks its start."""
+        """Return whether the task ended within the monitor time of its creation. The store has no start time."""
         return ended_at(task) <= created_at(task) + self._monitor
 
     def on_task_change(self, key: SlotKey, change: api.Change, view: Snapshot, now: api.Instant) -> bool:
-        """Take the change of a task in the slot. Return whether it may affect this update."""
+        """Update the rollout for a change of a task in the slot `key`. Return whether the change may affect it."""
         task, old = change.object, change.old
         assert isinstance(task, api.Task)
         is_active = self._active.get(key) == task.id
@@ -206,7 +211,7 @@ class Rollout:
         state = task.status.state
         is_clean = state is api.TaskState.RUNNING and is_live(task) and task.spec_version == self._version
         if self._parked and self._last_done is None and is_clean and task.id not in self._running_since:
-            # A scaling has created it. It is the first task of the new spec, and so is monitored.
+            # A scale-up has created this task. It is the first running task of the new spec, so it is monitored.
             self._running_since[task.id] = self._last_done = now
             return True
         new = view.task(self._active[key]) if key in self._active else None
@@ -236,7 +241,10 @@ class Rollout:
         return True
 
     def _on_stopped(self, key: SlotKey, task: api.Task, now: api.Instant, *, is_own_end: bool) -> None:
-        """Judge the end of a new task. `is_own_end`: the orchestrator has not asked for it."""
+        """Handle the end of a new task, and count it as failed if it ended by itself within the monitor time.
+
+        `is_own_end`: the orchestrator has not asked the task to stop.
+        """
         since = self._running_since[task.id]
         is_early_end = is_own_end and (since is None or now - since <= self._monitor)
         if is_early_end and has_stopped_with_daemon(task):
@@ -248,9 +256,9 @@ class Rollout:
             self._end(key, now)
 
     def _replace_active(self, key: SlotKey, view: Snapshot) -> None:
-        """Continue with the successor of a task that was given up without its own fault.
+        """Track the successor of a new task that was stopped or deleted without failing.
 
-        If only old tasks are left, the slot begins again.
+        If only old tasks are left, the slot is queued again.
         """
         del self._active[key]
         live = [task for task in tasks_at(view, key) if is_live(task)]
@@ -304,7 +312,10 @@ class Rollout:
         return self._deadlines[key] == at and self._awaits(key, task) if task else self._cooling.get(key) == at
 
     def _awaits(self, key: SlotKey, task: api.TaskId) -> bool:
-        """Return whether the task must start in time. One on an excluded node must, unless another one has."""
+        """Return whether the start timeout still applies to this new task.
+
+        For a task on an excluded node, it applies only while no task of the new spec has started.
+        """
         if self._parked.get(task):
             return self._last_done is None and not self._has_clean_task
         return self._active.get(key) == task
@@ -345,7 +356,7 @@ class Rollout:
         return not self.is_active and now >= self._last_done + self._monitor
 
     def _decisive_failure(self) -> str | None:
-        """Return the latest failure if there are too many and they stop the update; otherwise None."""
+        """Return the latest failure's message if the failure ratio is exceeded and stops the update; else None."""
         if not self._failures or self._config.failure_action == api.FailureAction.CONTINUE:
             return None
         if len(self._failures) <= self._config.max_failure_ratio * max(1, len(self._slots)):
@@ -359,7 +370,7 @@ class Rollout:
             return replace(
                 service, update_status=replace(status, state=api.UpdateState.ROLLBACK_PAUSED, message=message)
             )
-        # One node that was paused or excluded during an update does not undo it on all others.
+        # If a node that was paused or excluded fails its late update, do not roll back all other nodes.
         is_late = status.state is api.UpdateState.COMPLETED
         if (
             self._config.failure_action == api.FailureAction.ROLLBACK
