@@ -1,7 +1,7 @@
-"""What a cluster stores about its plugins: which are disabled, and the partners in their hard terms.
+"""Stored plugin state of a cluster: the disabled plugins, and the services that plugins' hard affinity terms bind.
 
-It is a resource with an extension of its own. A leader of 0.12.0 rewrites the policy and the state of the rebalancer
-without the fields that it does not know, but leaves other resources as they are.
+The state is a separate resource with its own extension. A leader of version 0.12.0 drops unknown fields when it
+rewrites the policy and the rebalancer's state, but leaves other resources unchanged.
 """
 
 from collections.abc import Mapping
@@ -26,22 +26,24 @@ _EXTENSION = api.Extension(
 
 
 class PluginState(api.Value, frozen=True, kw_only=True):
-    """The whole state, as it is stored."""
+    """The plugin state that a cluster stores as JSON."""
 
     #: {plugin: who has disabled it}
     disabled: Mapping[str, str] = field(default_factory=dict)
-    #: As `HardTermHistory.to_bound_services`.
+    #: The services that each plugin's hard affinity terms bind, as `HardTermHistory.to_bound_services` returns them.
     hard_terms: Mapping[str, Mapping[str, tuple[str, ...]]] = field(default_factory=dict)
 
 
 def to_plugin_state(resource: api.Resource | None) -> PluginState:
-    """Return the state in the resource `PLUGIN_STATE`."""
+    """Decode the plugin state from its resource. A missing or invalid resource gives the empty state."""
     if resource is None or resource.payload is None:
         return PluginState()
     try:
         return msgspec.json.decode(resource.payload.value, type=PluginState)
     except msgspec.DecodeError:
-        return PluginState()  # A client has overwritten it. All rules apply again, and the leader stores its terms.
+        # A client has overwritten the resource. All plugins are enabled again, and the leader stores the hard terms
+        # anew.
+        return PluginState()
 
 
 def load_plugin_state(view: Snapshot) -> PluginState:
@@ -50,7 +52,7 @@ def load_plugin_state(view: Snapshot) -> PluginState:
 
 
 def save_plugin_state(view: Snapshot, state: PluginState) -> api.Changes:
-    """Return the changes that store the state; none if it is stored."""
+    """Return the store changes that save `state`; empty if it is already stored."""
     if state == load_plugin_state(view):
         return api.Changes()
     payload = api.AnyValue(type_url=_KIND, value=msgspec.json.encode(state, order="sorted"))
@@ -63,11 +65,11 @@ def save_plugin_state(view: Snapshot, state: PluginState) -> api.Changes:
 
 
 def follow_plugin_state(host: Host, view: Snapshot) -> list[Record]:
-    """Let the host decide by the stored state. Return a record for each plugin that it disables or enables."""
+    """Apply the stored plugin state to the host. Return a record for each plugin that this disables or enables."""
     state, before = load_plugin_state(view), host.registry.disabled
     host.hard_terms.add(state.hard_terms)
     host.registry.disable(state.disabled)
-    host.caller.reset_breakers(state.disabled)  # No call would ever close them.
+    host.caller.reset_breakers(state.disabled)  # A disabled plugin gets no call that could close its breakers.
     enabled, disabled = sorted(before.difference(state.disabled)), sorted(state.disabled.keys() - before)
     return [
         *(Record("plugin-enabled", {"plugin": name}) for name in enabled),

@@ -61,7 +61,10 @@ _EVENTS = {"open": "plugin-left-out", "half-open": "plugin-tried", "closed": "pl
 
 
 def fault_records(host: Host, faults: Iterable[PluginError] | None = None) -> list[Record]:
-    """Return `faults`, by default those of plugins since the last call, then the changes of circuit breakers."""
+    """Return log records for plugin faults and for circuit breaker changes.
+
+    Without `faults`, the faults since the last call are taken from the host.
+    """
     records = []
     for fault in host.caller.pop_faults() if faults is None else faults:
         fields = {"plugin": fault.plugin, "hook": fault.hook, "error": str(fault)}
@@ -77,7 +80,7 @@ def fault_records(host: Host, faults: Iterable[PluginError] | None = None) -> li
 
 
 def warning_records(host: Host, view: Snapshot) -> list[Record]:
-    """Return the warnings of a live cluster about its strategies and plugins, after they were loaded or changed."""
+    """Return log records with warnings about the loaded strategies and plugins. Only a live cluster gets any."""
     notes = warn_of_movers(host.registry) if host.real_time and not is_attached(view) else ()
     return [Record("plugin-warning", {"plugin": note.plugin, "warning": note.text}) for note in notes]
 
@@ -86,15 +89,15 @@ TICK = "tick"
 _PENDING, _REMOVED = api.TaskState.PENDING, api.ChangeKind.REMOVED  # Compared for every task of every commit.
 #: Timer that checks whether the plan evaluation has finished.
 EVALUATION_TICK = "judged"
-#: Timer of the queue, of `Plan.retry_at`, and of the end of a wait for data.
+#: Timer for the queue's next turn, for a strategy's `Plan.retry_at`, and for the end of a wait for local data.
 QUEUE_TICK = "queue"
 
 
 class Scheduler:
     """Component that assigns pending tasks to nodes, in scheduling rounds.
 
-    A round follows a commit that may help a pending task. Commits come in bursts, so the scheduler debounces them: it
-    waits until no such commit has come for `debounce`, but at most `latency`. One proposal is under way at a time;
+    A round follows a commit that may let a pending task fit. Commits come in bursts, so the scheduler debounces them:
+    it waits until no such commit has come for `debounce`, but at most `latency`. One proposal is under way at a time;
     changes in the meantime are handled after it. A decision counts only once it is committed. If the store refuses it,
     the task stays pending for the next round.
 
@@ -126,9 +129,9 @@ class Scheduler:
         explains: bool = True,
         places: bool = True,
     ) -> None:
-        #: Timers of the queue after this instant do not fire.
+        #: Queue timers that fire after this instant are ignored.
         self.last_turn: api.Instant | None = None
-        #: The store follows another cluster in several commits. No task is placed on the states in between.
+        #: True while the store mirrors a change of another cluster over several commits. No task is placed meanwhile.
         self.is_following = False
         self._places = places
         self._host = host
@@ -149,17 +152,17 @@ class Scheduler:
         self._decision_history = DecisionHistory() if self._explains else None
         self._backlog = None if self._explains else Backlog()
         self._view: Snapshot | None = None
-        #: Time of the last timer that the queue or a strategy has set.
+        #: When the timer `QUEUE_TICK` is due; None if it is not set.
         self.next_turn: api.Instant | None = None
-        #: A change may have helped a pending task.
+        #: Whether a change since the last round may let a pending task be placed.
         self._dirty = False
-        #: The strategy is still planning some groups; the timer starts the round that collects them.
+        #: Whether the last round postponed tasks, as for a background search. The next `TICK` then runs a round.
         self._strategy_busy = False
-        #: As `SchedulingRound.awaits_placement`, of the last round.
+        #: Whether the last round rejected a task that may become feasible once another task is placed.
         self._awaits_placement = False
         #: Latest start of the next round; None while no timer is set.
         self._deadline: api.Instant | None = None
-        #: Earliest start of the round after a paused one.
+        #: Earliest start of the next round, after a round has used up its time limit.
         self._rest_ends = api.Instant(0)
         self._removal_pace = RemovalPace()
         self._proposals.reset()
@@ -169,7 +172,7 @@ class Scheduler:
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         """Handle a commit, a timer, the end of a proposal or the start of a leader term."""
-        # The three events of each round come first. A `match` takes several times as long.
+        # Test the three most frequent events first, and without `match`, which takes several times as long.
         if type(event) is Committed:
             return self._on_commit(event.view, event.changes, now)
         if type(event) is TimerFired and event.name == TICK:
@@ -194,7 +197,7 @@ class Scheduler:
         is_observed = task is not None and OBSERVED in task.annotations.labels
         places = self._places and not is_observed
         explain = explain_task if places else explain_observed_task
-        # A record of an observed task is from a time when it was not.
+        # If another scheduler now places the task, our record of it is outdated.
         found = explain(task_id, cluster_view, None if is_observed else self.decision_record(task_id))
         if places and found.verdict == "placed" and task is not None:
             group = to_group(f"explain:{task_id}", task, view.service(task.service_id), 1)
@@ -214,7 +217,7 @@ class Scheduler:
         return replace(found, summary=found.summary + words)
 
     def _explained_view(self, view: Snapshot, now: api.Instant) -> SchedulerView:
-        """Return the current view, in which the nodes with held room take no task."""
+        """Return the view for explanations, in which nodes with capacity reserved for queued jobs are refused."""
         found = self.current_view(view, now)
         if self._queue is not None and self._queue.index.held:
             refusals = reserved_nodes(self._queue.held_plans(found), found)
@@ -222,7 +225,7 @@ class Scheduler:
         return found
 
     def _describe(self, group: Group, view: SchedulerView, strategy: str) -> str:
-        """Return the end of a summary: how the strategy of that name places the group, if it is the group's."""
+        """Return a summary suffix that says how `strategy` places the group; empty if another strategy does."""
         name, words = self._host.describe_placement(group, view)
         return f"; {name}: {words}" if words and name == strategy else ""
 
@@ -237,7 +240,11 @@ class Scheduler:
             self._queue.index.size_model = model
 
     def connect_power(self, on_attempts: Callable[[JobAttempts], None], boot_ends: Callable[[], Ints]) -> None:
-        """Set the callback for the nodes and sizes that the jobs of a queue wait for, and the source of boot times."""
+        """Connect the queue to simulated power management.
+
+        `on_attempts` receives the nodes and sizes that waiting jobs need. `boot_ends` returns when each sleeping node
+        will be ready.
+        """
         if self._queue is not None:
             self._queue.on_attempts, self._queue.index.boot_ends = on_attempts, boot_ends
 
@@ -255,18 +262,18 @@ class Scheduler:
         return self._pending_tasks.tasks.values()
 
     def count_pending(self) -> Counter[api.ReasonCode]:
-        """Return the number of tasks without a node by the reason of the last decision."""
+        """Return the number of pending tasks for each reason code."""
         return self._pending_tasks.count_codes()
 
     def has_limits(self, service: api.ServiceId, now: api.Instant) -> bool:
-        """Return whether a plugin limits the tasks of the service, as a quota does, whether or not that is used up."""
+        """Return whether a plugin's limit, such as a quota, applies to the service, whether or not it is reached."""
         if self._view is None or not self._host.hooks.limits:
             return False
         view = self.current_view(self._view, now)
         return bool(view.limits(view.group_of(service)))
 
     def pending_code(self, task_id: api.TaskId) -> api.ReasonCode:
-        """Return the kind of reason for which the last decision left the task without a node."""
+        """Return the reason code with which the last round left the task pending."""
         return self._pending_tasks.code_of(task_id)
 
     @property
@@ -295,8 +302,12 @@ class Scheduler:
         view: Snapshot,
         now: api.Instant,
     ) -> Mapping[int, int]:
-        """Return `weigh_replicas` for a scale-down. `leaving`: tasks whose removal is not committed yet."""
-        # The orchestrator receives a commit first. The view before it is cheap, and suffices for most services.
+        """Return {slot: weight} for a scale-down: how many other tasks need that replica for their hard affinity.
+
+        A weight of -1 marks an unneeded replica that violates a hard term itself. `nodes` is {slot: its node}.
+        `leaving` has the tasks whose removal is not committed yet.
+        """
+        # The orchestrator receives a commit before the scheduler. Check the previous view first, which is cheap.
         if service not in self.current_view(self._view or view, now).dependents:
             return {}
         found, tasks = self.current_view(view, now), filter(None, map(view.task, sorted(leaving)))
@@ -305,11 +316,12 @@ class Scheduler:
     def choose_removals(
         self, context: ServiceContext, slots: Mapping[int, Sequence[api.Task]], count: int, is_first: bool
     ) -> PolicyChoice | None:
-        """Return `choose_removals`; None without a policy. It removes nothing unless the view is current.
+        """Choose the slots that a scale-down to `count` replicas removes; None if Docker's default rule applies.
 
-        `is_first`: no other service has removals that are not committed yet.
+        The choice is empty until the scheduler has received the commit of `context.view`, and while `is_first` is
+        false, which means that another service has removals that are not committed yet.
         """
-        if self._view is None:  # The cluster's choice of a strategy is not applied yet.
+        if self._view is None:  # The cluster's strategy selection is not applied yet.
             return PolicyChoice({})
         if is_attached(context.view) or self._host.scaling_platform:
             return None
@@ -322,14 +334,14 @@ class Scheduler:
         return PolicyChoice(removals, fault_records(self._host), self._removal_pace.rest_ends)
 
     def _has_removal_rules(self, context: ServiceContext, view: Snapshot) -> bool:
-        """Return whether more than Docker's rule applies. The orchestrator may be a commit ahead of `view`."""
+        """Return whether a strategy or plugin affects which replicas are removed. `view` may be one commit behind."""
         host, group = self._host, group_of_service(context.service, 1)
         if (
             host.has_scale_down_policy(group)
             or ReplicaScorer(group, self.current_view(view, context.now), host).has_rules
         ):
             return True
-        # A rule that has just failed stays blocked until its fault is reported, which `choose_removals` does.
+        # A rule that has just failed stays blocked until its fault is reported, so let `choose_removals` report it.
         return host.caller.has_news
 
     def current_view(self, view: Snapshot, now: api.Instant) -> SchedulerView:
@@ -339,11 +351,11 @@ class Scheduler:
         """
         if self._columns.version != view.version:
             return self.view_for(view, now, self._host)
-        # A generator of its own: an explanation must not change the random choices of later decisions.
+        # Use a separate generator: an explanation must not change the random choices of later decisions.
         return self._columns.cluster_view(view, now, random.Random(0), self._host)
 
     def view_for(self, view: Snapshot, now: api.Instant, host: Host) -> SchedulerView:
-        """Return the cluster as the plugins of another host see it, to test them before they are used."""
+        """Return a freshly built view with the plugins of `host`, for example to test them before they are used."""
         columns = SchedulerColumns()
         columns.reset(view)
         return columns.cluster_view(view, now, random.Random(0), host)
@@ -373,7 +385,7 @@ class Scheduler:
         if self._backlog is not None and self._backlog.is_in_use:
             self._backlog.on_commit(changes)
         effects: list[Effect] = []
-        #: Tasks that were pending and are not any more. A commit may have 100,000, so their old states are not read.
+        #: Tasks that are no longer pending. A commit may have 100,000, so their old states are not read.
         assigned: list[api.Task] = []
         others: list[api.Change] = []
         removed: list[api.ServiceId] = []
@@ -412,7 +424,7 @@ class Scheduler:
         return self._awaits_placement or self._columns.has_attraction
 
     def _on_other_plugins(self, view: Snapshot, now: api.Instant) -> None:
-        """Decide again after a reload or a change of the policy, which may add or remove the queue."""
+        """Request a round after the plugins or the policy have changed, and create or drop the job queue to match."""
         self._generation, self._dirty = self._host.registry.generation, True
         if not self._host.hooks.queues:
             self._queue = None
@@ -421,9 +433,9 @@ class Scheduler:
             self._queue.index.load(view, now)
 
     def _update_pending(self, change: api.Change) -> bool:
-        """Update the pending tasks. Return whether the change may help one of them.
+        """Update the index of pending tasks for one change. Return whether the change may let a pending task fit.
 
-        The caller handles tasks that were pending and are not any more.
+        The caller handles tasks that are no longer pending.
         """
         new, old = change.object, change.old
         if isinstance(new, api.Task):
@@ -442,7 +454,7 @@ class Scheduler:
             # A task that is shutting down keeps its resources, but no longer counts for `max_replicas`.
             return not occupies_node(new) or (is_active(was) and not is_active(new))
         if isinstance(new, api.Resource):
-            # Where data lies, or which storage is shared, matters only to a task that waits for it.
+            # The location of data, and which storage is shared, matter only to tasks that wait for their data.
             is_about_data = new.kind == DATA_KIND or new.id == REBALANCER_STATE
             return is_about_data and self._pending_tasks.has_code(DATA)
         return isinstance(new, api.Node) or (isinstance(new, api.Service) and change.kind is not api.ChangeKind.CREATED)
@@ -454,7 +466,7 @@ class Scheduler:
         if not changed:
             return ()
         self._dirty = True
-        # A new leader takes over earlier choices; that is another event than a new choice.
+        # A new leader that adopts the stored selection logs a different event than a change of the selection.
         event = "strategy-changed" if old is not None else "strategy-followed"
         return [
             Record(event, {"pool": pool, "old": before, "new": text, "by": labels.get(by_label(pool), "")})
@@ -462,7 +474,7 @@ class Scheduler:
         ]
 
     def _schedule_round(self, now: api.Instant) -> Sequence[Effect]:
-        """Set the timer of the next round, after a change that may have helped."""
+        """Debounce the next round after a change that may let a pending task fit. Without a delay, run it at once."""
         if self._proposals.is_busy or not (self._pending_tasks.tasks or self._has_elastic_jobs()):
             return ()
         if self._debounce <= 0:
@@ -482,7 +494,7 @@ class Scheduler:
         if self.is_following:
             pending = self._pending_tasks.tasks.values()
             if self._on_round is not None and any(OBSERVED in task.annotations.labels for task in pending):
-                # Shadows decide about these tasks before they get their nodes, and about the others later.
+                # Shadow schedulers must decide the observed tasks before those get nodes. Defer all other tasks.
                 others = self._pending_tasks.for_round().unassigned
                 self._on_round(now, tuple(DeferredGroup(batch.id) for batch in others), None)
             return ()
@@ -490,9 +502,9 @@ class Scheduler:
         if not self._pending_tasks.tasks and not self._has_elastic_jobs():
             self.next_turn = None
             if self._queue is not None:
-                self._queue.next_turn = None  # It has no turn while no job waits.
+                self._queue.next_turn = None  # The queue gets no turn while no job is pending.
             return ()
-        # A rule that has failed since the last round, as in an explanation, gets a new call.
+        # Report earlier plugin faults, such as from an explanation. That unblocks their hooks for this round.
         effects: list[Effect] = [*fault_records(self._host)] if self._host.caller.has_news else []
         view = self._columns.cluster_view(self._view, now, self._rng, self._host)
         scheduling_round = SchedulingRound(self._columns, view, self._host, self._decision_history)
@@ -523,7 +535,7 @@ class Scheduler:
         return effects
 
     def _decide(self, scheduling_round: SchedulingRound) -> Sequence[Effect]:
-        """Decide about all pending tasks: jobs last, if there is a queue. Return the change of `QUEUE_TICK`."""
+        """Decide about all pending tasks, jobs last if there is a queue. Return the effects on `QUEUE_TICK`."""
         queue, had_timer = self._queue, self.next_turn is not None
         self._host.retry_at, self._host.awaits_rule = None, False
         if queue is None:
@@ -546,7 +558,7 @@ class Scheduler:
         return [SetTimer(QUEUE_TICK, max(self.next_turn, api.after(scheduling_round.changes.view.now, self._debounce)))]
 
     def _usage_records(self, view: SchedulerView) -> list[Effect]:
-        """Return records of the nodes whose usage is no longer known, or known again."""
+        """Return log records for the nodes whose usage samples have become stale, or fresh again."""
         was, self._stale = self._stale, view.stale_nodes()
         lost, found = sorted(self._stale - was), sorted(was - self._stale)
         records: list[Effect] = []
@@ -583,14 +595,14 @@ class Scheduler:
             effects += fault_records(self._host)
         if event.error is None and not event.refused:
             return [*effects, *self._schedule_round(now)] if self._dirty else effects
-        # The conflicting commit has not arrived yet, or nothing can be committed now. Do not spin.
+        # The conflicting commit has not arrived yet, or nothing can be committed now. Back off before the next round.
         self._dirty = True
         self._deadline = api.after(now, self._latency)
         return [*effects, SetTimer(TICK, self._deadline)]
 
 
 def _equal_but_status(old: api.Task, new: api.Task) -> bool:
-    """Return whether both versions of a task need the same."""
+    """Return whether two states of a task are equal in all fields that affect its placement."""
     return (
         old.desired_state == new.desired_state
         and old.node_id == new.node_id

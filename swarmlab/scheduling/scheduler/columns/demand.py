@@ -1,19 +1,19 @@
-"""Demand: what a task needs from a node, and which tasks need the same.
+"""Demand: what a task needs from a node, and which tasks have equal needs.
 
-**The problem.** A task states its needs in SwarmKit's nested, optional messages. Filters and strategies want flat
+**The problem.** A task states its needs in SwarmKit's nested, optional messages. Filters and strategies need flat
 values, and a round may have 100,000 tasks: too many to call plugins for each.
 
 **The idea.** Most tasks are copies of each other. Tasks with the same `group_key` form a group, `to_group` reads the
-needs of its first task, and plugins are called once for the group. `pending_tasks` sorts the tasks of a round by it.
+needs of its first task, and plugins are called once for the group. `pending_tasks` groups the tasks of a round.
 
 **Why it is correct.** A task's spec never changes, and the tasks of one spec version of a service are made from the
 same spec; so service and version are enough as a key. Source: SwarmKit `scheduler/scheduler.go`, commonSpecKey. Other
 tasks have no version, so their key contains their encoded needs and their job.
 
 **Invariants.** A task holds its reservations from ASSIGNED to RUNNING, whatever its desired state (`occupies_node`): a
-task that is stopping still uses its node. Generic resources are units of a kind, which a node reports as a number or
-by names. A task gets the first free ones (`choose_units`) and stores them, so the free units of a node always follow
-from its report and its tasks, and a new leader needs no other record.
+task that is stopping still uses its node. Generic resources are units of a kind, such as GPUs, which a node reports as
+a number or by names. A task gets the first free units (`choose_units`) and stores them. So the free units of a node
+always follow from its report and its tasks, and a new leader needs no other record.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -35,7 +35,7 @@ from swarmlab.scheduling.facts.task_states import host_ports, reservations
 
 _ANYWHERE = api.Placement()
 _PLATFORM_PAIR = attrgetter("os", "architecture")
-# Read for every task of every commit: a name of the module is faster than one of the class.
+# These are read for every task of every commit, and a module global is faster than an enum attribute.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
 
 
@@ -50,7 +50,7 @@ def is_active(task: api.Task) -> bool:
 
 
 def has_only_started(old: api.Task, new: api.Task) -> bool:
-    """Return whether an assigned task now runs, and is known to use the same as before."""
+    """Return whether a task went from ASSIGNED to RUNNING, with no change to its node or to what it reserves."""
     return (
         new.status.state is _RUNNING
         and old.status.state is _ASSIGNED
@@ -62,15 +62,15 @@ def has_only_started(old: api.Task, new: api.Task) -> bool:
     )
 
 
-#: Key of the units that are counted and have no names.
+#: Stands for the name of generic resource units that are only counted ("discrete") and have no names.
 COUNTED = ""
 
-#: {name of a unit: how often it is held}; counted units under COUNTED.
+#: Claimed units of one kind of generic resource, as {unit name: count}. Unnamed units are under `COUNTED`.
 Held = Mapping[str, int]
 
 
 class GenericSupply(api.Value, frozen=True):
-    """Units of one kind that a node reports: a number or names, never both."""
+    """The units of one kind of generic resource that a node reports: either an amount or a list of names."""
 
     amount: int = 0
     names: tuple[str, ...] = ()
@@ -81,10 +81,10 @@ class GenericSupply(api.Value, frozen=True):
         return len(self.names) if self.names else self.amount
 
     def free(self, held: Held) -> int:
-        """Return the number of free units; may be negative.
+        """Return the number of units that are free while tasks hold `held`; may be negative.
 
-        A held unit that the node no longer reports by name takes nothing from the others. If the node has changed
-        between names and a number, each held unit counts as one.
+        A held name that the node no longer reports does not reduce the result. If the node has switched between
+        reporting names and an amount, each held unit reduces the result by one.
         """
         if not self.names:
             return self.amount - sum(held.values())
@@ -101,7 +101,7 @@ class GenericSupply(api.Value, frozen=True):
 
 
 def generic_supplies(node: api.Node) -> dict[str, GenericSupply]:
-    """Return {kind: units that the node reports}, sorted by kind; names in the order of the report, each once."""
+    """Return {kind: units} of a node's generic resources, sorted by kind. Names keep their order, without repeats."""
     resources = node.description.resources if node.description is not None else None
     reported = held_units(resources.generic if resources is not None else ())
     return {
@@ -111,7 +111,7 @@ def generic_supplies(node: api.Node) -> dict[str, GenericSupply]:
 
 
 def held_units(assigned: Iterable[api.GenericResource]) -> dict[str, dict[str, int]]:
-    """Return {kind: {name: times}}, of what a task was given or a node reports."""
+    """Return {kind: {unit name: count}} for the generic resources of a task or a node."""
     by_kind: dict[str, dict[str, int]] = {}
     for item in assigned:
         if item.discrete_resource_spec is not None:
@@ -125,7 +125,7 @@ def held_units(assigned: Iterable[api.GenericResource]) -> dict[str, dict[str, i
 
 
 def merge_holdings(first: Held, second: Held) -> dict[str, int]:
-    """Return the sum of both holdings."""
+    """Return the sum of two {unit name: count} mappings."""
     total = dict(first)
     for name, count in second.items():
         total[name] = total.get(name, 0) + count
@@ -135,7 +135,7 @@ def merge_holdings(first: Held, second: Held) -> dict[str, int]:
 def choose_units(
     needs: Mapping[str, int], reported: Mapping[str, GenericSupply], held: Mapping[str, Held]
 ) -> Sequence[api.GenericResource] | None:
-    """Return units for one task that needs `needs`, {kind: units}; None if a kind has too few."""
+    """Return free generic resource units for one task that needs {kind: amount}; None if a kind has too few."""
     chosen: list[api.GenericResource] = []
     for kind in sorted(needs):
         units = reported.get(kind, GenericSupply()).claim(kind, needs[kind], held.get(kind, {}))
@@ -231,7 +231,7 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
 
 
 def list_stopping(tasks: Iterable[api.Task]) -> list[api.TaskId]:
-    """Return the tasks that are to stop, and still hold their room."""
+    """Return the ids of the tasks that are shutting down but still hold resources on their nodes."""
     return [task.id for task in tasks if occupies_node(task) and not is_active(task)]
 
 
@@ -244,24 +244,27 @@ class NodeRoom(NamedTuple):
 
 
 def room_of(task: api.Task) -> NodeRoom:
-    """Return what a stop-first successor may take over from the task."""
+    """Return the node, reservations and host ports of a task, which a stop-first successor may take over."""
     return NodeRoom(task.node_id, reservations(task.spec), host_ports(task.endpoint))
 
 
 def find_common_room(old: api.Task, new: api.Task) -> NodeRoom:
-    """Return what a task and its stop-first successor both reserve. It counts once, since only one of them runs."""
+    """Return the CPU and memory that both a task and its stop-first successor reserve: the minimum of each.
+
+    This amount is counted only once, because the two tasks never run at the same time.
+    """
     one, other = reservations(old.spec), reservations(new.spec)
     common = api.Resources(min(one.nano_cpus, other.nano_cpus), min(one.memory_bytes, other.memory_bytes))
     return NodeRoom(old.node_id, common)
 
 
 def job_of(task: api.Task) -> str:
-    """Return the name of the job of a task without a service; empty if it has none."""
+    """Return the job name of a standalone task; empty if the task has no job or belongs to a service."""
     return "" if task.service_id else task.annotations.labels.get(JOB_LABEL, "")
 
 
 def group_of_service(service: api.Service, count: int, networks: Iterable[api.NetworkAttachment] = ()) -> Group:
-    """Return the group of `count` more tasks of the service on those networks, with its present spec."""
+    """Return a group of `count` new tasks of the service, with its current spec and the given networks."""
     version = service.spec_version
     like = api.Task(
         service_id=service.id,
@@ -279,13 +282,14 @@ def group_id(service: str, spec_version: int) -> str:
 
 
 def group_prefix(service: str) -> str:
-    """Return the beginning of the ids of all groups of a service."""
+    """Return the prefix that all group ids of a service share."""
     return f"{service}@"
 
 
-#: Key of equal tasks: service and spec version. Without a version, all that the filters read, the job and the kind.
+#: Identifies equal tasks: (service, spec version, b""). Tasks without a version have `NO_VERSION`, and the bytes encode
+#: their spec, endpoint, drivers, job and service annotations.
 Key = tuple[api.ServiceId, int, bytes]
-#: The version in the key of tasks that have none.
+#: The spec version in the `Key` of a task that has no spec version.
 NO_VERSION = -1
 
 

@@ -1,4 +1,4 @@
-"""Values that follow from immutable objects of the store, and so outlive the view that first needed them."""
+"""Cache for values that are computed from immutable store objects, and so can be reused by later views."""
 
 from collections.abc import Callable
 from typing import Any
@@ -8,15 +8,15 @@ from swarmlab.framework.store import Snapshot
 
 
 class DerivedFacts:
-    """Keeps the last value under each name. It belongs to one `NodeColumns`, and so to one component."""
+    """Caches the latest value under each name. Each `NodeColumns`, and so each component, has its own cache."""
 
     def __init__(self) -> None:
         self._values: dict[str, tuple[tuple[object, ...], Any]] = {}
-        #: {kind: (the table that was read last, {id of one of its objects: the facts of that object})}
+        #: {object type: (its store table at the last read, {object id: the cache of that object})}
         self._owned: dict[type[api.StoreObject], tuple[object, dict[str, DerivedFacts]]] = {}
 
     def of(self, view: Snapshot, kind: type[api.StoreObject], key: str) -> DerivedFacts:
-        """Return the facts of one object, such as a service. They are dropped after it has left the store."""
+        """Return the separate cache of one store object, such as a service. It is dropped with the object."""
         table = view.table(kind)
         last, owned = self._owned.get(kind, (None, {}))
         if last is not table:
@@ -27,9 +27,9 @@ class DerivedFacts:
         return owned[key]
 
     def get[T](self, name: str, compute: Callable[[], T], *inputs: object) -> T:
-        """Return the result of `compute`, which is called again only if `inputs` have changed.
+        """Return the value cached under `name`, and call `compute` again only if `inputs` have changed.
 
-        They must include all that the value depends on, such as tables of the store. The value may be a cache.
+        `inputs` must include everything that the value depends on, such as store tables. The value may be mutable.
         """
         found = self._values.get(name)
         if found is None or found[0] != inputs:

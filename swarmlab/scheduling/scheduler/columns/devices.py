@@ -1,4 +1,8 @@
-"""Device table: the devices of one family on all nodes, with their free shares."""
+"""Device table: the free share of each device of one family (such as GPUs) on each node.
+
+Shares are in thousandths of a device. A device is identified by its row in the table. A task requests `depth`
+thousandths on each of `width` devices.
+"""
 
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
@@ -8,20 +12,21 @@ import numpy as np
 from swarmlab.framework.store.persistent_map import PersistentMap
 from swarmlab.plugin import WHOLE, Ints, Placement, read_only, split_device_request, tightest
 
-#: {family: the rows of the devices of each task, node by node}
+#: {device family: for each task, the rows of its devices}. The tasks are listed node by node.
 DeviceChoice = Mapping[str, Sequence[tuple[int, ...]]]
 
 
-#: Rows of `totals`: what all devices have free together, what the freest one has, and how many are idle.
+#: Row indexes of `DeviceTable.totals`: the sum of a node's free shares, the largest free share of one device, and the
+#: number of completely free devices.
 SUM, WIDEST, WHOLES = range(3)
-#: Up to so many nodes get their tasks one by one; with more it is faster to compute all at once.
+#: Placements on up to this many nodes are applied in a Python loop. With more nodes, numpy is faster.
 FEW = 8
-#: More than any device has to spare.
+#: Larger than any free share, so that devices without enough capacity sort last.
 _FAR = 1 << 62
 
 
 class DeviceTable:
-    """Devices of one family on one branch."""
+    """The free shares of the devices of one family on all nodes, on one what-if branch."""
 
     __slots__ = ("_changed", "_columns", "_rows", "_totals")
 
@@ -32,23 +37,23 @@ class DeviceTable:
         totals: Ints | None = None,
         rows: Ints | None = None,
     ) -> None:
-        #: Unclaimed thousandths before any branch: a column for each device, at least one.
+        #: For each device, its free thousandths on each node before the changes in `_changed`. Never empty.
         self._columns = columns
-        #: {place of a node: its unclaimed thousandths}, if the branch has changed them.
+        #: {node index: free thousandths of each of its devices}, for the nodes that the branch has changed.
         self._changed: PersistentMap[int, tuple[int, ...]] = PersistentMap() if changed is None else changed
         self._totals = totals
         self._rows = rows
 
     @property
     def rows(self) -> Ints:
-        """Unclaimed thousandths, a row for each device; always the same array."""
+        """Free thousandths, with a row for each device and a column for each node. The array is cached."""
         if self._rows is None:
             self._rows = read_only(self._compute_rows())
         return self._rows
 
     @property
     def totals(self) -> Ints:
-        """Totals of each node: a row for each of `SUM`, `WIDEST` and `WHOLES`."""
+        """For each node (column): the free thousandths in total, those of the freest device, and the idle devices."""
         if self._totals is None:
             free = self._compute_rows() if self._rows is None else self._rows
             totals = np.add.reduce(free), np.maximum.reduce(free), np.add.reduce(free >= WHOLE)
@@ -66,7 +71,7 @@ class DeviceTable:
         return self._changed.get(at) or tuple([column.item(at) for column in self._columns])
 
     def tightest(self, amount: int, placement: Placement) -> list[tuple[int, ...]]:
-        """Return the devices that each task of `placement` takes if the strategy chose none, node by node."""
+        """Return the devices of each task of `placement`, chosen by best fit. Used if the strategy chose none."""
         found: list[tuple[int, ...]] = []
         for at, count in zip(placement.nodes.tolist(), placement.counts.tolist(), strict=True):
             found += _claim(list(self.free_on(at)), count, *split_device_request(amount))
@@ -75,9 +80,10 @@ class DeviceTable:
     def with_claims(
         self, nodes: Ints, counts: Ints, width: int, depth: int, rows: Sequence[tuple[int, ...]] | None
     ) -> DeviceTable:
-        """Return the table after each task took `depth` thousandths of `width` devices; negative counts release them.
+        """Return a new table in which each task has claimed `depth` thousandths on each of `width` devices.
 
-        `rows`: the devices of each task, node by node. None: chosen by `tightest`.
+        `counts` has the number of tasks for each of `nodes`; a negative count releases the shares. `rows` has the
+        devices of each task, node by node. With None, they are chosen by best fit.
         """
         if rows is None and len(nodes) > FEW and counts.min() > 0:
             free = self._compute_rows()
@@ -106,7 +112,7 @@ class DeviceTable:
 
 
 def _claim_on_all(free: Ints, nodes: Ints, counts: Ints, width: int, depth: int) -> None:
-    """Subtract the shares of `counts` tasks on each of `nodes` from `free`, on the devices that `tightest` chooses."""
+    """Subtract from `free`, in place, the shares of `counts` tasks on each of `nodes`. Best fit chooses the devices."""
     for before in range(counts.max()):
         places = nodes[counts > before]
         spare = free[:, places] - depth
@@ -117,9 +123,9 @@ def _claim_on_all(free: Ints, nodes: Ints, counts: Ints, width: int, depth: int)
 def _claim(
     left: list[int], count: int, width: int, depth: int, given: Iterator[tuple[int, ...]] | None = None
 ) -> list[tuple[int, ...]]:
-    """Subtract the shares of `count` tasks from `left`, the devices of one node. Return the devices of each task.
+    """Subtract the shares of `count` tasks from `left`, the free shares of one node. Return each task's devices.
 
-    `given`: the devices to use. None: the tightest.
+    `given` yields the devices that each task must use. With None, they are chosen by best fit.
     """
     found = []
     for _ in range(abs(count)):

@@ -60,7 +60,7 @@ class CopyOnWriteCounters[K]:
         return self._counts.get(key, {}).get(row, 0)
 
     def add_each(self, key: K, rows: Iterable[int], count: int) -> None:
-        """Add `count` to each of `rows`; a row that occurs twice gets it twice."""
+        """Add `count` to the counter of each of `rows`, once for each time that the row is listed."""
         if self._shared:
             self._counts = dict(self._counts)
             self._writable.clear()
@@ -84,11 +84,11 @@ class CopyOnWriteCounters[K]:
             self._writable.discard(key)
 
 
-#: How long failures of tasks count. Source: SwarmKit `nodeinfo.go`, monitorFailures.
+#: How long a task failure counts against its node. Source: SwarmKit `nodeinfo.go`, monitorFailures.
 FAILURE_MEMORY = api.Duration(5 * api.MINUTE)
-#: Most values that one version of the store takes over from the earlier ones; see `NodeColumns.node_cache`.
+#: A node cache with more entries is cleared when the next view is created; see `NodeColumns.node_cache`.
 MAX_CACHED = 64
-#: Up to so many tasks of a commit are counted one by one.
+#: Up to this many tasks of a commit are counted in a Python loop. With more tasks, numpy is faster.
 FEW_TASKS = 8
 
 _ASSIGNED, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.COMPLETE
@@ -104,9 +104,9 @@ class CopyOnWriteArray:
     __slots__ = ("_shared", "array")
 
     def __init__(self, dtype: type[np.generic]) -> None:
-        #: The present numbers, to read them.
+        #: The current values. Only read this array; call `writable` to change it.
         self.array: npt.NDArray[Any] = np.zeros(0, dtype)
-        #: The argument and the result of `snapshot`, until the next write.
+        #: (node order, snapshot) of the last `snapshot` call, cached until the next write.
         self._shared: tuple[NodeRows, npt.NDArray[Any]] | None = None
 
     def snapshot(self, nodes: NodeRows) -> npt.NDArray[Any]:
@@ -116,13 +116,13 @@ class CopyOnWriteArray:
         return self._shared[1]
 
     def writable(self) -> npt.NDArray[Any]:
-        """Return the array for writing."""
+        """Return the array for writing. It is copied first if a snapshot shares it."""
         if self._shared is not None:
             self.array, self._shared = self.array.copy(), None
         return self.array
 
     def add(self, row: int, amount: int) -> None:
-        """Add to one number."""
+        """Add `amount` to the value in one row."""
         array = self.array if self._shared is None else self.writable()
         array[row] = array.item(row) + amount
 
@@ -161,29 +161,29 @@ class CategoricalColumn(CopyOnWriteArray):
 
 
 class NodeRows(api.Value, frozen=True, eq=False):
-    """Mapping between nodes and rows."""
+    """Maps between node ids, node indexes (positions among the sorted ids) and storage rows."""
 
-    #: Sorted.
+    #: The node ids, sorted.
     ids: tuple[api.NodeId, ...]
-    #: `ids` as an array, which is faster to read at many places.
+    #: `ids` as a numpy array, to look up many indexes at once.
     names: npt.NDArray[np.object_]
-    #: The row of each of `ids`.
+    #: The storage row of each node in `ids`.
     rows: npt.NDArray[np.int64]
-    #: {id: its place in `ids`}
+    #: {node id: its index in `ids`}
     index: Mapping[api.NodeId, int]
-    #: The place in `ids` of each row; -1 for a row without a node.
+    #: The index in `ids` for each storage row; -1 for an unused row.
     places: npt.NDArray[np.int64]
-    #: Rows equal places: columns need no reordering.
+    #: Whether each node's row equals its index, so that columns need no reordering.
     straight: bool
-    #: The fastest index that selects `rows`.
+    #: Selects `rows` from an array. It is a slice if possible, which is faster.
     selector: npt.NDArray[np.int64] | slice
-    #: Columns with 0, and with False, for each node.
+    #: Shared read-only columns: 0 for each node, and False for each node.
     zeros: npt.NDArray[np.int32]
     nowhere: npt.NDArray[np.bool_]
 
 
 class RepeatedFailure(NamedTuple):
-    """Repeated failure of a service on one node: `FAILURES` times within `FAILURE_MEMORY`."""
+    """A service whose tasks have failed `FAILURES` times on one node within `FAILURE_MEMORY`."""
 
     service: api.ServiceId
     spec_version: int
@@ -193,12 +193,15 @@ class RepeatedFailure(NamedTuple):
 class FailureHistory(NamedTuple):
     """Recent failures of tasks and losses of nodes, which the store does not hold."""
 
-    #: (time, service and spec version, node), oldest first.
+    #: (time, (service, spec version), node) of each task failure, oldest first.
     failed: tuple[tuple[api.Instant, Kind, api.NodeId], ...] = ()
     lost: LossTimes = ()
 
     def find_faulty(self, view: Snapshot, now: api.Instant) -> dict[api.ServiceId, dict[api.NodeId, api.Instant]]:
-        """Return {service: {node with `FAILURES` recent failures of its present spec: when it has fewer}}."""
+        """Return {service: {node on which its current spec keeps failing: the time when that state expires}}.
+
+        A spec keeps failing on a node while it has at least `FAILURES` failures there within `FAILURE_MEMORY`.
+        """
         found: dict[api.ServiceId, dict[api.NodeId, api.Instant]] = {}
         counts = Counter[tuple[Kind, api.NodeId]]()
         for at, kind, node in reversed(self.failed):
@@ -212,10 +215,10 @@ class FailureHistory(NamedTuple):
 class NodeColumns:
     """Resources and load of all nodes, one row for each. A node keeps its row as long as it exists.
 
-    Everything is derived from the store: `reset` reads a snapshot, `apply_commit` each change. Reservations count for
-    tasks from ASSIGNED to RUNNING, whatever their desired state; the numbers of tasks include only those that are not
-    shutting down. Of these, `replaced_tasks` returns those that a newer task of their slot replaces. Failures and
-    losses count since `reset`.
+    Everything is derived from the store: `reset` reads a snapshot, and `apply_commit` reads each change. Reservations
+    count for tasks from ASSIGNED to RUNNING, whatever their desired state. The task counts include only tasks that are
+    not shutting down. They do include the tasks that a newer task of their slot replaces; see `replaced_tasks`. Task
+    failures and node losses are counted since `reset`.
     """
 
     def __init__(self) -> None:
@@ -233,30 +236,31 @@ class NodeColumns:
         self.tasks, self.ready = CopyOnWriteArray(np.int32), CopyOnWriteArray(np.bool_)
         self.unreserved = CopyOnWriteArray(np.int32)
         self.losses = NodeLosses()
-        #: Nodes that are `NodeTable.on_hold`. The rebalancer sets them on the columns of a plan.
+        #: Flapping nodes, to which no task may move. The rebalancer sets them before it plans.
         self.on_hold: Collection[api.NodeId] = ()
-        #: {kind: reported units, and free units, by row}
+        #: {kind of generic resource: units by row}: first the reported units, then the free units.
         self.generic_total: dict[str, CopyOnWriteArray] = {}
         self.generic_free: dict[str, CopyOnWriteArray] = {}
-        #: {row: {kind: units that the node reports}}, {(row, kind): units that its tasks hold}
+        #: {row: {kind: units that the node reports}}, and {(row, kind): units that the node's tasks hold}.
         self.generic_supplies: dict[int, dict[str, GenericSupply]] = {}
         self.generic_claims: dict[tuple[int, str], dict[str, int]] = {}
         self.attributes: dict[str, CategoricalColumn] = {}
         self._node_cache: dict[object, Any] = {}
-        #: Active tasks by service.
+        #: Number of active tasks, by service and row.
         self.services: CopyOnWriteCounters[api.ServiceId] = CopyOnWriteCounters()
         #: Tasks that are shutting down and still on their nodes, by service.
         self.stopping: CopyOnWriteCounters[api.ServiceId] = CopyOnWriteCounters()
         self.pod_services = PodServiceIndex()
-        #: Services whose tasks belong to their nodes.
+        #: Services whose tasks belong to their nodes, like those of a global service.
         self.node_bound: frozenset[api.ServiceId] = frozenset()
-        #: The traits of the present nodes, once a view has read them. A new list follows a change of the nodes.
+        #: Cache of the nodes' Kubernetes labels and taints: empty, or one entry that a view has added. The list is
+        #: replaced when a node changes.
         self.traits: list[TraitColumns] = []
-        #: Tasks that use each (protocol, port); recent failures by service and spec version.
+        #: Number of tasks that use each (protocol, port), and of recent failures of each (service, spec version).
         self.ports: CopyOnWriteCounters[tuple[str, int]] = CopyOnWriteCounters()
         self.failures: CopyOnWriteCounters[Kind] = CopyOnWriteCounters()
         self._failed: deque[tuple[api.Instant, Kind, int]] = deque()
-        #: Slots that may have several live tasks: another task was there when one was created.
+        #: Slots that may have several live tasks, because a task was created while the slot had another task.
         self.shared_slots: set[SlotKey] = set()
 
     # Changes of the store
@@ -283,14 +287,14 @@ class NodeColumns:
     def apply_commit(
         self, view: Snapshot, changes: Iterable[api.Change], formerly_pending: Iterable[api.Task] = ()
     ) -> tuple[RepeatedFailure, ...]:
-        """Apply one commit. Return the repeated failures that it caused.
+        """Update the columns for one commit. Return the services that this commit made fail repeatedly on a node.
 
-        `formerly_pending`: tasks that were on no node before the commit, in their new state. `changes` does not contain
-        them.
+        `formerly_pending` has the new states of the tasks that had no node before the commit. `changes` does not
+        contain these tasks.
         """
         removed: list[api.Task] = []
         added: list[api.Task] = []
-        if formerly_pending:  # Most have just been assigned, which needs no call.
+        if formerly_pending:  # Most are ASSIGNED, and testing that first saves a function call.
             added = [task for task in formerly_pending if task.status.state is _ASSIGNED or occupies_node(task)]
         nodes: list[api.Change] = []
         created: list[api.Task] = []
@@ -313,7 +317,7 @@ class NodeColumns:
                     if stays and _has_same_load(old, new):
                         continue
                     removed.append(old)
-                    # A task that was requested to stop, or whose node was lost before, says nothing about the node.
+                    # A failure is not the node's fault if the task was told to stop, or its node was lost before.
                     if new.status.state in _FAILED and is_active(new):
                         repeated += self._record_failure(new, view)
                 if stays:
@@ -338,19 +342,19 @@ class NodeColumns:
         return tuple(repeated)
 
     def _find_shared_slots(self, created: Iterable[api.Task], view: Snapshot) -> None:
-        """Add the slots of new tasks that were not empty."""
+        """Add to `shared_slots` the slots of new tasks that already contained another task."""
         slots: dict[tuple[api.ServiceId, int], list[api.Task]] = {}
         for task in created:
             slots.setdefault((task.service_id, task.slot), []).append(task)
         for (service, slot), tasks in slots.items():
-            # Slot 0 has the tasks of all nodes, so those of a new global service are not examined one by one.
+            # Slot 0 has the tasks of all nodes. If all are new, as in a new global service, no slot is shared.
             if view.slot_size(service, slot) > (len(tasks) if slot == 0 else 1) and _has_slot(tasks[0], view):
                 self.shared_slots.update(map(_slot_key, tasks))
 
     def replaced_tasks(self, view: Snapshot) -> tuple[tuple[api.Task, api.TaskId], ...]:
-        """Return the tasks on nodes that a newer task of their slot replaces, in an update, a drain or a move.
+        """Return (old task, id of its replacement) for the tasks being replaced in an update, a drain or a move.
 
-        Each comes with the id of the newer one. It holds its resources until that one runs.
+        The old task is still on its node, and holds its resources until the replacement runs.
 
         Args:
             view: The last applied commit.
@@ -359,13 +363,13 @@ class NodeColumns:
         for slot in sorted(self.shared_slots):
             live = [task for task in tasks_at(view, slot) if _is_live(task)]
             if len(live) < 2 and not (live and _find_sharing_predecessor(live[0], view)):
-                # Only a new task can fill it twice again.
+                # The slot becomes shared again only when a task is created, which adds it back.
                 self.shared_slots.discard(slot)
             found += [(task, live[-1].id) for task in live[:-1] if occupies_node(task) and _replaces(live[-1], task)]
         return tuple(found)
 
     def common_rooms(self, view: Snapshot) -> dict[api.TaskId, NodeRoom]:
-        """Return {task whose stop-first successor is prepared on the same node: what the columns count twice}."""
+        """Return {old task: resources counted twice} for tasks whose stop-first successor waits on the same node."""
         found = {}
         for slot in self.shared_slots:
             for task in tasks_at(view, slot):
@@ -374,7 +378,7 @@ class NodeColumns:
         return found
 
     def services_with_shared_slots(self) -> frozenset[api.ServiceId]:
-        """Return the services that may have several live tasks in one slot. `replaced_tasks` finds out which do."""
+        """Return the services that may have several live tasks in one slot. Some of them may no longer have any."""
         return frozenset(slot.service for slot in self.shared_slots)
 
     def _apply_node_changes(self, changes: list[api.Change], view: Snapshot, added: list[api.Task]) -> list[api.Task]:
@@ -385,7 +389,7 @@ class NodeColumns:
             assert isinstance(node, api.Node)
             self.losses.apply_change(change)
             if change.kind is api.ChangeKind.REMOVED:
-                # Tasks that are still on the node are released with the row; those of this commit are not counted yet.
+                # Uncount the tasks still on the node, except those that this commit adds: they are not counted yet.
                 self._count_tasks([task for task in self._tasks_on(view, node.id) if task.id not in added_ids], -1)
                 self._remove_node(node.id)
             elif node.id not in self.rows:
@@ -408,7 +412,7 @@ class NodeColumns:
         )
 
     def restore_failure_history(self, history: FailureHistory) -> None:
-        """Replace failures and losses by these, as far as their nodes exist."""
+        """Replace the recorded task failures and node losses by `history`. Entries of unknown nodes are dropped."""
         self._failed, self.failures = deque(), CopyOnWriteCounters()
         for at, kind, node in history.failed:
             if node in self.rows:
@@ -439,13 +443,13 @@ class NodeColumns:
         return self._node_rows
 
     def node_cache(self) -> dict[object, Any]:
-        """Return the cache of values that depend only on the nodes, not on tasks. A new one follows their change."""
+        """Return the cache of values that depend only on the nodes, not on tasks. A node change replaces it."""
         if len(self._node_cache) > MAX_CACHED:
             self._node_cache = {}
         return self._node_cache
 
     def categorical_column(self, key: str, view: Snapshot) -> CategoricalColumn:
-        """Return the column of strings under `key`. It is created on first use, then updated."""
+        """Return the column of the node attribute `key`. It is built on first use, and then kept up to date."""
         found = self.attributes.get(key)
         if found is None:
             found = self.attributes[key] = CategoricalColumn(self._capacity)
@@ -488,7 +492,7 @@ class NodeColumns:
             attribute.set(row, attribute_text(node, key))
 
     def _write_rows(self, first: int, nodes: Sequence[api.Node]) -> None:
-        """Write the resources and the readiness of nodes, to the rows from `first` on."""
+        """Write the resources and the readiness of `nodes` to consecutive rows, beginning at row `first`."""
         here = slice(first, first + len(nodes))
         resources = [node.description.resources if node.description is not None else None for node in nodes]
         self.ready.writable()[here] = [node_takes_tasks(node) for node in nodes]
@@ -503,7 +507,7 @@ class NodeColumns:
                     self._write_units(row, kind)
 
     def _write_units(self, row: int, kind: str) -> None:
-        """Write the total and the free units of one kind."""
+        """Write a node's total and free units of one kind of generic resource."""
         if kind not in self.generic_total:
             for table in (self.generic_total, self.generic_free):
                 table[kind] = CopyOnWriteArray(np.int64)
@@ -542,9 +546,9 @@ class NodeColumns:
             return
         find = self.rows.get
         rows: list[int] = []
-        #: {service, empty for none: the rows of its active tasks}
+        #: {service ("" for standalone tasks): the node row of each active task}
         services: dict[api.ServiceId, list[int]] = {}
-        #: Where tasks with another spec begin in `rows`, and what each of them reserves.
+        #: For each run of tasks with the same spec: its start in `rows`, and the signed (CPU, memory) of one task.
         begins: list[int] = []
         wanted: list[tuple[int, int]] = []
         #: The rows of the active tasks that reserve no memory.
@@ -580,12 +584,12 @@ class NodeColumns:
             at = np.fromiter(rows, np.int64, len(rows))  # Much faster than `np.array` or a list as index.
             np.add.at(self.cpu_used.writable(), at, each[:, 0])
             np.add.at(self.memory_used.writable(), at, each[:, 1])
-            # With a number of another type than the column, this would take a hundred times as long.
+            # `sign` must have the column's dtype, or `np.add.at` takes a hundred times as long.
             active = np.fromiter(chain.from_iterable(services.values()), np.int64)
             np.add.at(self.tasks.writable(), active, np.int32(sign))
 
     def _count_task(self, task: api.Task, sign: int) -> None:
-        """As `_count_tasks`. Most commits have few tasks, and for these, plain numbers are faster than arrays."""
+        """Add (1) or subtract (-1) the resources that one task uses on its node. For few tasks, this beats numpy."""
         row = self.rows.get(task.node_id)
         if row is None:
             return
@@ -601,7 +605,7 @@ class NodeColumns:
         self._count_extras(row, task, sign)
 
     def _count_extras(self, row: int, task: api.Task, sign: int) -> None:
-        """Count what few tasks have: a shutdown, ports, and generic resources."""
+        """Update the counters that few tasks affect: stopping tasks, host ports and generic resources."""
         if task.service_id and task.desired_state > _COMPLETE:
             self.stopping.add_each(task.service_id, (row,), sign)
         if task.endpoint is not None:
@@ -618,7 +622,10 @@ class NodeColumns:
             self._write_units(row, kind)
 
     def _record_failure(self, task: api.Task, view: Snapshot) -> list[RepeatedFailure]:
-        """Record a failure, except of global services: their tasks cannot run elsewhere."""
+        """Record a task failure on its node. Return one entry if the service has just reached `FAILURES` there.
+
+        Failures of global services are ignored, since their tasks cannot run elsewhere.
+        """
         row, service = self.rows.get(task.node_id), view.service(task.service_id)
         if row is None or service is None or api.mode_of(service.spec) in (api.Mode.GLOBAL, api.Mode.GLOBAL_JOB):
             return []
@@ -631,7 +638,7 @@ class NodeColumns:
 
 
 def _has_slot(task: api.Task, view: Snapshot) -> bool:
-    """Return whether the slot of the task is valid for its service: a number for replicated services, 0 for others."""
+    """Return whether the task's slot suits its service's mode: 0 if the service is global, otherwise not 0."""
     service = view.service(task.service_id)
     return service is not None and api.mode_of(service.spec).is_global == (task.slot == 0)
 
@@ -645,18 +652,18 @@ def _is_live(task: api.Task) -> bool:
 
 
 def _find_sharing_predecessor(new: api.Task, view: Snapshot) -> api.Task | None:
-    """Return the task on the same node that has to stop before this one starts."""
+    """Return the old task on the same node that must stop before `new` starts; None if there is none."""
     old = view.task(predecessor_of(new)) if new.desired_state is api.TaskState.READY else None
     return old if old is not None and occupies_node(old) and shares_room(new, old) else None
 
 
 def _replaces(new: api.Task, old: api.Task) -> bool:
-    """Return whether a task was created to replace an older one of its slot."""
+    """Return whether `new` was created to replace `old`, an older task of the same slot."""
     return new.spec_version != old.spec_version or predecessor_of(new) == old.id
 
 
 def _has_same_load(old: api.Task, new: api.Task) -> bool:
-    """Return whether both versions of a task use the same on the same node."""
+    """Return whether two states of a task count equally in the columns: same node, resources and activity."""
     return (
         old.node_id == new.node_id
         and is_active(old) == is_active(new)

@@ -36,17 +36,18 @@ from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, held_units, t
 from swarmlab.scheduling.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
 
-#: (service whose tasks changed in the last step, the lineage of the branch before); each branch has its own object.
+#: The history of a branch as a linked list: (service whose tasks the last step changed, history of the parent branch).
+#: Each branch has its own tuple, so identity tells branches apart.
 Lineage = tuple[api.ServiceId, "Lineage | None"]
-#: Longest list of added tasks; a longer one is summed up.
+#: Most placements in one `AddedTasks`. Beyond that, they are merged into one.
 FEW = 32
 _NO_TASKS: PersistentMap[Any, AddedTasks] = PersistentMap()
-#: No nodes.
+#: An empty array of node indexes.
 _NOWHERE: Ints = read_only(np.zeros(0, np.int64))
 
 
 class BranchNodeTable(NodeTable):
-    """Node table of one branch: the base columns, and what was placed since."""
+    """Node table of one what-if branch: the stored columns, plus the tasks that the branch has added or removed."""
 
     __slots__ = (
         "_devices",
@@ -70,12 +71,12 @@ class BranchNodeTable(NodeTable):
     memory_free: Ints
     tasks: Counts
     unreserved: Counts
-    #: Every node has at least so much free; the filters then need not search for the minimum.
+    #: Lower bounds of the free CPU and memory of any node. They let the filters skip the check for small tasks.
     least_cpu: int
     least_memory: int
     lineage: Lineage
     last_change: TaskChange | None
-    #: (service, place of the node) of the tasks that newer ones replace.
+    #: (service, node index) of each task that a newer task replaces.
     replaced: tuple[tuple[api.ServiceId, int], ...]
 
     def __init__(
@@ -92,21 +93,21 @@ class BranchNodeTable(NodeTable):
         self.cpu_free = cpu_free
         self.memory_free = memory_free
         self.tasks = tasks
-        #: {kind: free units} of the kinds that the branch has changed; without devices.
+        #: {kind: free units on each node}, for the generic resources that the branch has changed, except devices.
         self._generic = generic
         self._services = services
         self._ports = ports
-        #: {family: its devices} of the families that were read. Only these tables contain the free shares. Those with
-        #: new tasks are computed at their first use.
+        #: {device family: its table} for the families that were read. The branch's free device shares are stored only
+        #: here. After a placement, the entry is a function that computes the table on first use.
         self._devices: dict[str, DeviceTable | Callable[[], DeviceTable]] = {}
-        #: {kind: its `usage`} of the kinds that were read.
+        #: Cache of `usage`: {kind of resource: utilization of each node}.
         self._usage: dict[str, Floats] = {}
-        #: The same of the branch before, and the nodes that differ from it.
+        #: The parent branch's `_usage` cache, and the indexes of the nodes that have changed since that branch.
         self._usage_before: tuple[dict[str, Floats], Ints] | None = None
 
     @classmethod
     def of(cls, base: BaseColumns) -> BranchNodeTable:
-        """Return the root of all branches."""
+        """Return the table of the stored cluster, before any what-if change."""
         table = cls(base, base.cpu_free, base.memory_free, base.tasks, {}, _NO_TASKS, _NO_TASKS)
         table.lineage, table.replaced = (api.ServiceId(""), None), base.replaced_places
         table.last_change, table.unreserved = None, base.unreserved
@@ -149,7 +150,7 @@ class BranchNodeTable(NodeTable):
         found = self.base.node_rows.index.get(node)
         if found is None and node:
             record_name("node", node)
-            # A machine that has joined again leaves a node of the same name that is down.
+            # A machine that rejoins leaves behind a down node with the same hostname, so ready nodes win.
             return self.base.cached(
                 "host names",
                 lambda: {name: at for _, at, name in sorted(zip(self.ready, itertools.count(), self.hostnames))},
@@ -195,7 +196,7 @@ class BranchNodeTable(NodeTable):
         if cached is not None and cached[0] is added:
             return cached[1]
         if cached is not None and len(added) == len(cached[0]) + 1 and (not cached[0] or cached[0][0] is added[1]):
-            # One placement more than the cached value, as when tasks are placed one by one.
+            # Fast path: the branch has one placement more than the cached one, as when tasks are placed one by one.
             found = self._add_tasks(cached[1], added[:1])
         elif cached is None and not added and (meant := self.base.find_services(service)) != (service,):
             return read_only(sum(map(self.tasks_of, meant), self.base.zeros))
@@ -210,16 +211,17 @@ class BranchNodeTable(NodeTable):
         return {service: {places[row]: count for row, count in rows.items()} for service, rows in stored}
 
     def limited_tasks(self, group: Group) -> Counts:
-        """Return the tasks on each node that count for `group.max_replicas`: those of its service, or else its job.
+        """Return the number of tasks on each node that count toward `group.max_replicas`.
 
-        A job starts as a whole, so only the branch has such tasks of a job that is being placed.
+        These are the tasks of the group's service, or else of its job. All tasks of a job start together, so a job that
+        is being placed has tasks only on the branch, and none in the store.
         """
         if group.service:
             return self.tasks_of(group.service)
         return self._add_tasks(self.base.zeros, self._services.get(_job_key(group), ()))
 
     def added_tasks(self, service: api.ServiceId) -> AddedTasks:
-        """Return the tasks that the branch has added to a service. It is another object after each change."""
+        """Return the tasks that the branch has added to a service. Each change gives a new object."""
         return self._services.get(service, ())
 
     def failures_of(self, group: Group) -> Counts:
@@ -268,7 +270,7 @@ class BranchNodeTable(NodeTable):
 
     @property
     def _device_rows(self) -> Mapping[str, tuple[str, int]]:
-        """{kind: (family, its row there)} of all devices."""
+        """For each device: {its generic resource kind: (its family, its row in the family's table)}."""
         named = self.device_families.items()
         return self.base.cached(
             "device rows",
@@ -299,7 +301,7 @@ class BranchNodeTable(NodeTable):
         return found
 
     def choose_devices(self, group: Group, placement: Placement) -> DeviceChoice:
-        """Return {family: the devices of each task, node by node} for the families that the group requests."""
+        """Return {family: the devices of each task, node by node}: the strategy's choice, or else the best fit."""
         found: dict[str, Sequence[tuple[int, ...]]] = {}
         for family, amount in group.reservation.devices.items():
             if family in placement.devices:
@@ -347,7 +349,7 @@ class BranchNodeTable(NodeTable):
             case _:
                 total, free = self.generic_total(kind), self.generic_free(kind)
         if self._usage_before is not None and kind in self._usage_before[0]:
-            # Strategies that score by usage read it on each branch, and most nodes have not changed.
+            # Recompute only the changed nodes: some strategies read the usage on every branch.
             before, nodes = self._usage_before
             share = before[kind].copy()
             share[nodes] = _share(total[nodes], free[nodes])
@@ -356,7 +358,7 @@ class BranchNodeTable(NodeTable):
 
     @property
     def mark(self) -> object:
-        return self._usage  # Each branch has its own, and it is small enough to keep.
+        return self._usage  # Each branch has its own dict, which identifies it and is small enough to keep.
 
     def changed_since(self, mark: object) -> Ints | None:
         if mark is self._usage:
@@ -369,7 +371,8 @@ class BranchNodeTable(NodeTable):
     ) -> BranchNodeTable:
         """Return the branch with `counts` more tasks of the group on each of `nodes`; negative counts remove tasks.
 
-        `devices`: as from `choose_devices`, for the families where the strategy chose; for removed tasks, all families.
+        `devices` has the devices of each task, by family. For a missing family, they are chosen by best fit. To remove
+        tasks, all their families must be given.
         """
         wanted = group.reservation
         generic, families = self._generic, self._devices
@@ -388,7 +391,7 @@ class BranchNodeTable(NodeTable):
         cpu_free, least_cpu = _take(self.cpu_free, nodes, counts, wanted.nano_cpus, self.least_cpu)
         memory_free, least_memory = _take(self.memory_free, nodes, counts, wanted.memory_bytes, self.least_memory)
         tasks, services, ports = _take(self.tasks, nodes, counts, -1)[0], self._services, self._ports
-        # The stored tasks of a job are not counted, so neither is their removal.
+        # A job's stored tasks are not in these counts, so their removal must not be subtracted.
         if owner := group.service or (_job_key(group) if group.max_replicas and counts.sum() > 0 else None):
             services = services.with_changes({owner: self._with_placement(services.get(owner, ()), nodes, counts)})
         for port in group.host_ports:
@@ -400,21 +403,22 @@ class BranchNodeTable(NodeTable):
         table._usage_before = (self._usage, nodes)
         table.unreserved = self.unreserved
         if not wanted.memory_bytes:
-            # Without any reservation, the two columns are one.
+            # While no task reserves memory, `unreserved` and `tasks` share one array.
             is_same = self.unreserved is self.tasks
             table.unreserved = tasks if is_same else _take(self.unreserved, nodes, counts, -1)[0]
         return table
 
     def has_devices(self, reservation: Reservation) -> bool:
-        """Return whether a reservation has devices, by their family or by their own names."""
+        """Return whether a reservation requests devices, either by family or by the name of one device."""
         return bool(reservation.devices or (reservation.generic and self._device_rows.keys() & reservation.generic))
 
     def with_released(
         self, released: Iterable[tuple[api.TaskId, int, Reservation]], service: api.ServiceId
     ) -> BranchNodeTable:
-        """Return the branch without these tasks of a service, each (id, node, reservation), without ports and devices.
+        """Return the branch without some tasks of a service, each given as (task id, node index, reservation).
 
-        It equals `with_tasks` for each, but copies the columns once: a reservation of a queue removes hundreds.
+        The tasks must have no host ports and no devices. This equals a `with_tasks` removal for each task, but copies
+        the columns only once: a queue's reservation for a job may remove hundreds of tasks.
         """
         cpu_free, memory_free, tasks = self.cpu_free.copy(), self.memory_free.copy(), self.tasks.copy()
         # Single numbers are written much faster through a memory view.
@@ -445,7 +449,7 @@ class BranchNodeTable(NodeTable):
         return table
 
     def with_room(self, room: NodeRoom, sign: int) -> BranchNodeTable:
-        """Return the branch in which the room is free (1), or used again (-1)."""
+        """Return the branch in which the CPU, memory and ports of `room` are freed (`sign` 1) or taken again (-1)."""
         if (node := self.index(room.node)) is None:
             return self
         nodes, counts, wanted = np.array([node], np.int64), np.array([-sign], np.int64), room.resources
@@ -472,9 +476,9 @@ class BranchNodeTable(NodeTable):
         return table
 
     def with_replaced(self, group: Group, node: int) -> BranchNodeTable:
-        """Return the branch in which a newer task replaces one of the group on the node at this place.
+        """Return the branch in which one task of the group, on the node with this index, is being replaced.
 
-        The task keeps its resources, but the numbers of tasks no longer include it.
+        The old task keeps its resources, but the task counts no longer include it.
         """
         only_counts = replace(group, reservation=Reservation(), host_ports=())
         table = self.with_tasks(only_counts, np.array([node], np.int64), np.array([-1], np.int64))
@@ -483,7 +487,7 @@ class BranchNodeTable(NodeTable):
         return table
 
     def _with_placement(self, added: AddedTasks, nodes: Ints, counts: Ints) -> AddedTasks:
-        """Return the added tasks with one more placement. A long list is summed up."""
+        """Return `added` with one more placement in front. If the list is too long, merge it into one entry."""
         if len(added) < FEW:
             return ((nodes, counts), *added)
         total = self._add_tasks(self.base.zeros, ((nodes, counts), *added))
@@ -502,14 +506,17 @@ class BranchNodeTable(NodeTable):
 
 
 def _job_key(group: Group) -> api.ServiceId:
-    """Return the key under which a branch counts tasks that have a limit per node and no service."""
+    """Return the pseudo service id under which a branch counts standalone tasks that have a per-node limit."""
     return api.ServiceId(f"job {group.job or group.id}")
 
 
 def _take[Column: (Ints, Counts)](
     free: Column, nodes: Ints, counts: Ints, need: int, least: int = 0
 ) -> tuple[Column, int]:
-    """Return the column after each task on `nodes` has subtracted `need`, and its lower bound; before: `least`."""
+    """Subtract `counts * need` from a copy of `free` at `nodes`. Return the copy and a lower bound of its values.
+
+    `least` is the lower bound before the change.
+    """
     size = len(nodes)
     if not need or not size:
         return free, least
@@ -525,7 +532,7 @@ def _take[Column: (Ints, Counts)](
 
 
 def _share(total: Ints, free: Ints) -> Floats:
-    """Return the used share of the total; 1 if the total is 0."""
+    """Return the utilization of each node, from 0 to 1. A node with a total of 0 counts as full."""
     share = np.ones(len(total))
     np.divide(total - free, total, out=share, where=total > 0)
     return np.clip(share, 0.0, 1.0)
@@ -534,7 +541,10 @@ def _share(total: Ints, free: Ints) -> Floats:
 def with_task_moved(
     table: BranchNodeTable, task: api.Task, service: api.Service | None, at: api.NodeId, to: api.NodeId | None
 ) -> BranchNodeTable:
-    """Return the table after `task` has moved from the node `at` to `to`; None: removed. Raises NotFound."""
+    """Return the table after `task` has moved from node `at` to node `to`. Raises NotFound for an unknown node.
+
+    If `to` is None, the task is removed.
+    """
     group = to_group(f"move of {task.id}", task, service, 1)
     for node, count in ((at, -1), *(((to, 1),) if to is not None else ())):
         place = table.index(node)
@@ -551,7 +561,8 @@ def with_task_moved(
 def _held_devices(task: api.Task, node: api.NodeId, group: Group, table: BranchNodeTable) -> DeviceChoice:
     """Return the devices that a task releases when it leaves `node`.
 
-    If an earlier move of the branch has brought it there, they are the fullest devices that can be its own.
+    If an earlier move on the branch put the task there, its devices are not recorded. Then the fullest devices that
+    have enough claimed shares are assumed.
     """
     if node == task.node_id:
         held = held_units(task.assigned_generic_resources)

@@ -1,4 +1,4 @@
-"""The tasks of each node on any branch, as lists. A branch itself has only counts, and the changes that led to it."""
+"""Builds the list of tasks on each node for any what-if branch. A branch itself stores only counts and changes."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Protocol
@@ -15,17 +15,17 @@ type _Tasks = tuple[TaskView, ...]
 
 
 class TaskChange(api.Value, frozen=True, eq=False, gc=True):
-    """The last change of a branch."""
+    """One addition or removal of tasks on a what-if branch. `before` links to the previous change."""
 
     before: TaskChange | None
     subject: Group | api.TaskId
     nodes: Iterable[int]
-    #: Tasks for each of `nodes`; negative numbers remove tasks.
+    #: Number of tasks added to each of `nodes`; negative numbers remove tasks.
     counts: Iterable[int]
 
 
 class ViewRoot(Protocol):
-    """What the lists read of the root of a view."""
+    """The part of a view's shared state that the task lists and task counts read."""
 
     @property
     def snapshot(self) -> Snapshot: ...
@@ -40,27 +40,28 @@ class ViewRoot(Protocol):
 
 
 class NodeTaskLists:
-    """Goes from branch to branch, and from commit to commit, at the cost of their difference.
+    """The active tasks on each node, updated incrementally when the reader switches to another branch or commit.
 
-    It lasts until a node changes. `places`: {node: its index}. `version`: that of the store at the beginning.
+    An instance is valid until a node changes. `places` is {node id: node index}, and `version` is the initial version
+    of the store. A *stamp* is a counter that increases with each `read`.
     """
 
     def __init__(self, places: Mapping[api.NodeId, int], version: int) -> None:
         self._places, self._ids = places, [*places]
         self._stamp = 1
-        #: The stamp at which the list of each node has last changed.
+        #: For each node, the stamp of the `read` in which its list last changed.
         self._changed_at = np.ones(len(places), np.int64)
-        #: The last version that is known, and the nodes whose tasks have changed since the root; None: any.
+        #: The latest store version, and the nodes whose tasks have changed since `_root`; None if any may have.
         self._version = version
         self._touched: set[api.NodeId] | None = None
         self._root: ViewRoot | None = None
-        #: The lists that were read from this root or changed on its branch.
+        #: {node index: its tasks}, filled on demand for the current view and branch.
         self._tasks: dict[int, _Tasks] = {}
-        #: The changes that the lists include, each with the lists that it has replaced.
+        #: {branch change that is applied to `_tasks`: the lists that it overwrote}, so that it can be undone.
         self._applied: dict[TaskChange, dict[int, _Tasks]] = {}
 
     def apply_commit(self, before: int, version: int, changed: Iterable[object]) -> None:
-        """Follow the store from one version to another. `changed` has the old and the new states of its objects."""
+        """Note the nodes whose tasks a commit changed. `changed` has the old and new states of the changed objects."""
         if before != self._version:
             self._touched = None
         elif self._touched is not None:
@@ -68,7 +69,10 @@ class NodeTaskLists:
         self._version = version
 
     def read(self, root: ViewRoot, last: TaskChange | None, since: int) -> tuple[int, dict[int, _Tasks]]:
-        """Return `ClusterView._list_node_tasks` for the branch with this last change."""
+        """Return a new stamp, and {node index: its active tasks} on the branch whose latest change is `last`.
+
+        Only the lists that may have changed after the stamp `since` are returned. With 0, all non-empty lists are.
+        """
         self._stamp += 1
         new = []
         while last is not None and last not in self._applied:

@@ -22,51 +22,51 @@ from swarmlab.plugin import Counts, Flags, Ints, Refusals, read_only
 
 #: Names of the filters.
 NODE_SELECTOR, TAINTS = "node-selector", "taints"
-#: Most cached values of one set of nodes. Each has about one entry for each node.
+#: Size limit of the cache of one set of nodes. Each cached value is about as large as one node column.
 MAX_VALUES = 2048
-#: Most taints that have a refusal of their own. Autoscalers give each node another value.
+#: Most taints that are reported separately; the rest share one reason. Autoscalers give each node its own taint value.
 MAX_TAINTS = 8
 _NAME = "metadata.name"
 
 
 class LabelDomains(NamedTuple):
-    """Domains of one label."""
+    """The topology domains of one label: the sets of nodes with the same value."""
 
-    #: Domain of each node; 0 for those without the label.
+    #: The domain code of each node; 0 for a node without the label.
     codes: Ints
-    #: {value: its code}
+    #: {label value: its domain code}
     values: Mapping[str, int]
     labelled: Flags
     #: Whether no two nodes share a domain.
     is_by_node: bool
 
     def sum(self, counts: Ints | Counts) -> Ints:
-        """Return the sum of each domain; 0 for the nodes without the label."""
+        """Sum a per-node array by domain. Entry 0, for the nodes without the label, is always 0."""
         sums = np.bincount(self.codes, counts, len(self.values) + 1).astype(np.int64)
         sums[0] = 0
         return sums
 
     def around(self, counts: Ints) -> Ints:
-        """Return the sum of the domain of each node; 0 for the nodes without the label."""
+        """Return for each node the sum of `counts` over its whole domain; 0 for a node without the label."""
         return counts * self.labelled if self.is_by_node else self.sum(counts)[self.codes]
 
 
 class AllowedNodes(NamedTuple):
-    """Result of the rules of a pod that depend on the nodes alone."""
+    """The nodes that a pod's node selector, node affinity and tolerations allow. Other pods have no effect on this."""
 
-    #: Nodes that meet its selector and its required affinity.
+    #: Mask of the nodes that match the pod's node selector and required node affinity.
     selected: Flags
-    #: Nodes whose taints it tolerates. A cordon is no taint here.
+    #: Mask of the nodes whose taints the pod tolerates. A cordon does not count as a taint here.
     tolerated: Flags
     refusals: tuple[Refusals, ...]
-    #: Nodes that no refusal has.
+    #: Mask of the nodes that pass all these checks, including the cordon.
     allowed: Flags
-    #: For each selector or node affinity: the nodes that do not meet it, and the reason.
+    #: For each selector expression and for the node affinity: (mask of the nodes that do not match, reason).
     unmet: tuple[tuple[Flags, str], ...]
 
 
 class TraitColumns:
-    """Traits of one set of nodes, in the order of their ids. Columns are computed at their first use."""
+    """Kubernetes labels, taints and versions of one set of nodes, sorted by id. Columns are computed on first use."""
 
     def __init__(self, nodes: Sequence[api.Node]) -> None:
         self._nodes = nodes
@@ -85,19 +85,19 @@ class TraitColumns:
 
     @cached_property
     def version(self) -> str:
-        """Newest version of a kubelet, such as "1.34", since none is newer than the control plane; else empty."""
+        """The newest kubelet version, such as "1.34"; empty if unknown. The control plane is at least this new."""
         versions = filter(None, map(_parse_version, {traits.version for traits in self._traits if traits is not None}))
         return ".".join(map(str, max(versions, default=())))
 
     def topology(self, key: str) -> LabelDomains:
-        """Return the domains of a label of Kubernetes."""
+        """Return the topology domains of a Kubernetes node label."""
         return self.cached(("label", key), lambda: _to_topology(self._values(key)))
 
     def _values(self, key: str) -> Iterable[str | None]:
         name = to_label_key(key)
         for node, traits in zip(self._nodes, self._traits, strict=True):
             if key == HOSTNAME and (traits is None or traits.name != api.node_name(node)):
-                # A made-up machine, or the copy of a node.
+                # A simulated node, or a copy of another node, has no hostname label of its own.
                 yield api.node_name(node) or node.id
             elif traits is not None:
                 yield traits.labels.get(key)
@@ -106,7 +106,7 @@ class TraitColumns:
                 yield "" if value == EMPTY else value
 
     def meeting(self, expression: Expression, *, is_field: bool = False) -> Flags:
-        """Return the nodes whose label, or field, meets a condition."""
+        """Return a mask of the nodes whose label, or field if `is_field`, matches a selector expression."""
         if not is_field:
             topology = self.topology(expression.key)
         elif expression.key == _NAME:
@@ -122,7 +122,7 @@ class TraitColumns:
         return met[topology.codes]
 
     def meeting_term(self, term: NodeSelectorTerm) -> Flags:
-        """Return the nodes that meet all conditions of a term. A term without any has none."""
+        """Return a mask of the nodes that match all expressions of a term. An empty term matches no node."""
         met = [self.meeting(each) for each in term.match_expressions]
         met += [self.meeting(each, is_field=True) for each in term.match_fields]
         found: Flags = np.logical_and.reduce(met) if met else np.zeros(self.n, np.bool_)
@@ -130,7 +130,7 @@ class TraitColumns:
 
     @cached_property
     def taints(self) -> Mapping[Taint, list[int]]:
-        """{taint: the places of its nodes}, sorted."""
+        """{taint: indexes of the nodes that have it}, sorted by the text of the taint."""
         found: dict[Taint, list[int]] = {}
         for place, traits in enumerate(self._traits):
             for taint in traits.taints if traits is not None else ():
@@ -186,7 +186,10 @@ class TraitColumns:
 
 
 def _read_traits(node: api.Node) -> NodeTraits | None:
-    """Return None for a node that is not from Kubernetes. One with an invalid label has a taint that says so."""
+    """Return a node's Kubernetes labels and taints; None if the node is not from Kubernetes.
+
+    If they cannot be parsed, the result has a NoSchedule taint whose key is the error message.
+    """
     try:
         return node_traits(node)
     except api.InvalidSpec as error:
@@ -207,10 +210,10 @@ def _parse_version(text: str) -> tuple[int, ...]:
 
 
 def format_taint(taint: Taint) -> str:
-    """Return a taint as `kubectl taint` takes it."""
+    """Return a taint in the syntax of `kubectl taint`."""
     return f"{taint.key}{'=' if taint.value else ''}{taint.value}:{taint.effect}"
 
 
 def format_node_term(term: NodeSelectorTerm) -> str:
-    """Return the conditions of a term."""
+    """Return the expressions of a node selector term as text."""
     return format_expressions((*term.match_expressions, *term.match_fields)) or "()"

@@ -1,4 +1,7 @@
-"""Index of the services that stand for pods: which of them each selector selects, and whose terms have it."""
+"""Index of the services that represent Kubernetes pods, by label selector.
+
+For each selector, it has the services that match the selector, and the services whose rules use the selector.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
@@ -17,15 +20,16 @@ from swarmlab.formats.kubernetes.store_labels import SUCCESSOR
 from swarmlab.formats.kubernetes.workloads import REQUESTS
 from swarmlab.scheduling.facts.task_states import reservations
 
-#: Property of a pod by which selectors are looked up: ("label", key, value), ("namespace", name, "") and so on.
+#: An index key under which pods and selectors are looked up, such as ("label", key, value) or ("namespace", name, "").
 _Anchor = tuple[str, str, str]
 _EVERY_POD: _Anchor = ("", "", "")
-#: Score that a running pod's required affinity gives. Source: kube-scheduler, hardPodAffinityWeight.
+#: Weight with which a running pod's required affinity attracts matching pods. Source: kube-scheduler,
+#: hardPodAffinityWeight.
 HARD_WEIGHT: Final = 1
 
 
 class ServiceSet:
-    """Services, each with a weight. `version` changes with them."""
+    """A set of services, each with a weight. `version` increases with each change."""
 
     __slots__ = ("version", "weights")
 
@@ -34,7 +38,7 @@ class ServiceSet:
         self.version = 0
 
     def add(self, service: api.ServiceId, weight: int = 1) -> None:
-        """Add a weight, which may be negative. A service with the weight 0 is not in the set."""
+        """Add `weight`, which may be negative, to a service's weight. At a total of 0, the service leaves the set."""
         total = self.weights.pop(service, 0) + weight
         if total:
             self.weights[service] = total
@@ -42,31 +46,32 @@ class ServiceSet:
 
 
 class Selection:
-    """A selector, the services that it selects, and the services whose terms have it."""
+    """A pod selector, the services that match it (`members`), and the services whose affinity terms use it."""
 
     __slots__ = ("anchors", "avoiding", "members", "preferring", "scoring", "selector", "users")
 
     def __init__(self, selector: PodSelector, anchors: tuple[_Anchor, ...], members: ServiceSet) -> None:
         self.selector, self.anchors, self.members = selector, anchors, members
-        #: Number of its uses in rules.
+        #: Reference count: how many rules use the selector.
         self.users = 0
-        #: {topology key: the services with a required anti-affinity term}
+        #: {topology key: the services whose required anti-affinity uses this selector}
         self.avoiding: dict[str, ServiceSet] = {}
-        #: {topology key: the services whose terms score, with their weights}; and the same without required terms.
+        #: {topology key: the services whose terms with this selector add to a score, with their weights}. `scoring` has
+        #: required affinity and preferred terms; `preferring` has only preferred terms.
         self.scoring: dict[str, ServiceSet] = {}
         self.preferring: dict[str, ServiceSet] = {}
 
 
 class _Indexed(NamedTuple):
-    """What the index has read of a service."""
+    """The data that the index stores for one service."""
 
     rules: PodRules
-    #: Thousandths of a core and bytes that kube-scheduler's scores add to the reservations.
+    #: (millicores, bytes) that kube-scheduler assumes for scoring, on top of what one pod reserves.
     assumed: tuple[int, int]
 
 
 class PodServiceIndex:
-    """Rules of all services that have some. A change of a service costs as much as the selectors that may select it."""
+    """Index of the services that have Kubernetes rules. An update examines only the selectors that may match."""
 
     def __init__(self) -> None:
         self._indexed: dict[api.ServiceId, _Indexed] = {}
@@ -75,9 +80,9 @@ class PodServiceIndex:
         self._anchored: dict[_Anchor, dict[Selection, None]] = {}
         #: {(protocol, port): {the port with its address: services}}
         self._ports: dict[tuple[str, int], dict[HostPort, ServiceSet]] = {}
-        #: The services, weighted by `_Indexed.assumed`: one set for CPU, one for memory.
+        #: The services, weighted by the extra requests that kube-scheduler assumes: one set for CPU, one for memory.
         self.assumed = ServiceSet(), ServiceSet()
-        #: Changes with each service that comes or goes.
+        #: Increases whenever a service is added or removed, or its rules change.
         self.version = 0
         self._attracted = 0
         #: {service whose pods a rollout replaces: the service with the new pods}
@@ -88,7 +93,7 @@ class PodServiceIndex:
 
     @property
     def has_attraction(self) -> bool:
-        """Whether a pending pod may fit after another one got its node."""
+        """Whether any pod has a required affinity or hard spread, so that placing one pod may make another feasible."""
         return self._attracted > 0
 
     def rules(self) -> Iterator[tuple[api.ServiceId, PodRules]]:
@@ -168,7 +173,7 @@ class PodServiceIndex:
                 _discard(self._anchored, anchor, selection)
 
     def selection(self, selector: PodSelector) -> Selection:
-        """Return the services that a selector selects. They stay up to date only if a service has the selector."""
+        """Return the services that match a selector. The result is kept up to date only if a rule uses the selector."""
         found = self._selections.get(selector)
         if found is None:
             anchors = min(_anchor_choices(selector), key=lambda some: sum(len(self._services.get(a, ())) for a in some))
@@ -178,12 +183,12 @@ class PodServiceIndex:
         return found
 
     def selecting(self, rules: PodRules) -> list[Selection]:
-        """Return the selections that pods with these rules belong to."""
+        """Return the indexed selectors that match a pod with these rules."""
         candidates = (selection for anchor in _anchors_of_pod(rules) for selection in self._anchored.get(anchor, ()))
         return [selection for selection in candidates if selection.selector.selects(rules)]
 
     def depended_services(self) -> list[api.ServiceId]:
-        """Return the services that the required affinity or the hard spread of another one selects, sorted."""
+        """Return the services that another service's required affinity or hard spread constraint selects, sorted."""
         owners: dict[PodSelector, list[api.ServiceId]] = {}
         for service, (rules, _) in self._indexed.items():
             for pods in {*(term.pods for term in rules.affinity), *(term.pods for term in rules.hard_spread)}:
@@ -192,12 +197,12 @@ class PodServiceIndex:
         return sorted({service for some, services in members for service in services if some != [service]})
 
     def port_users(self, port: HostPort) -> list[ServiceSet]:
-        """Return the services with a host port that excludes this one."""
+        """Return the sets of services whose host ports conflict with `port`."""
         return [services for other, services in self._ports.get(port[:2], {}).items() if port.overlaps(other)]
 
 
 def scoring_terms(rules: PodRules) -> list[tuple[PodTerm, int]]:
-    """Return the terms by which a running pod attracts or repels others, with their weights."""
+    """Return (term, weight) for each term by which a running pod attracts or repels other pods."""
     return [*((term, HARD_WEIGHT) for term in rules.affinity), *((term, term.weight) for term in rules.preferred_pods)]
 
 
@@ -212,7 +217,7 @@ def _selectors(rules: PodRules) -> tuple[PodSelector, ...]:
 
 
 def _read_service(service: api.Service) -> _Indexed | None:
-    """Return None if the label is invalid: the filter then refuses all nodes, with the reason."""
+    """Parse a service's Kubernetes rules; None if their label is invalid. The pod filter then refuses all nodes."""
     labels = service.spec.annotations.labels
     try:
         rules = pod_rules(labels)
@@ -235,7 +240,7 @@ def _anchors_of_pod(rules: PodRules) -> Iterable[_Anchor]:
 
 
 def _anchor_choices(selector: PodSelector) -> Iterator[tuple[_Anchor, ...]]:
-    """Yield sets of anchors. Each selected pod has exactly one anchor of each set."""
+    """Yield alternative sets of index keys for a selector. Each matching pod has exactly one key of each set."""
     if selector.controller:
         yield (("controller", selector.controller, ""),)
     for each in selector.labels:

@@ -1,4 +1,7 @@
-"""What the lists of `node_tasks` would count on a branch, at a fraction of their cost."""
+"""Counts the tasks on each node of a what-if branch, at a fraction of the cost of listing them.
+
+The *kind* of a standalone task is the name in its service annotations.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -11,46 +14,46 @@ from swarmlab.plugin import Group, Ints
 from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange, ViewRoot
 
-#: Most kinds whose counts are kept as columns.
+#: Most task kinds whose per-node counts are cached as arrays.
 MAX_COLUMNS = 16
-#: Most changed tasks that are kept between two reads.
+#: Most changed tasks that are tracked between two reads. With more, the next read starts from scratch.
 MAX_TOUCHED = 10_000
 
 
 class TaskCounts:
-    """Follows branches and commits as `NodeTaskLists` does. A call changes earlier results."""
+    """Task counts by node, updated incrementally across branches and commits. Later calls overwrite returned arrays."""
 
     def __init__(self, places: Mapping[api.NodeId, int]) -> None:
         self._places = places
-        #: The tasks that have changed until this version; None: any.
+        #: Standalone tasks that changed between the last read and `_version`; None if all must be read again.
         self._touched: set[api.TaskId] | None = None
         self._version = -1
-        #: {stored task without a service: its kind and its node}
+        #: {stored standalone task: (its kind, its node index)}
         self._stored: dict[api.TaskId, tuple[str, int]] = {}
-        #: The changes that the counts include, each with its kind and (node, tasks) pairs.
+        #: {branch change that is counted: (kind of its tasks, [(node index, tasks added)])}
         self._applied: dict[TaskChange, tuple[str | None, list[tuple[int, int]]]] = {}
         self._added = np.zeros(len(places), np.int64)
-        #: {kind: {node: tasks}}, and the same as columns for the kinds that were read last.
+        #: {kind: {node index: tasks}}, and the same counts as arrays for the kinds that were read recently.
         self._kinds: defaultdict[str, dict[int, int]] = defaultdict(dict)
         self._columns: dict[str, Ints] = {}
 
     def apply_commit(self, before: int, version: int, changed: Iterable[object]) -> None:
-        """As `NodeTaskLists.apply_commit`."""
+        """Note the standalone tasks that a commit changed, so that the next read counts only those again."""
         if self._touched is not None and before == self._version:
             for each in changed:
                 if type(each) is api.Task and not each.service_id:
                     self._touched.add(each.id)
             self._version = version
-            if len(self._touched) > MAX_TOUCHED:  # Nothing may read them again.
+            if len(self._touched) > MAX_TOUCHED:  # Bounds the memory: the counts may never be read again.
                 self._touched = None
 
     def count_added(self, root: ViewRoot, last: TaskChange | None) -> Ints:
-        """Return the active tasks that the branch with this last change has added to each node."""
+        """Return the net number of active tasks added to each node by the branch whose latest change is `last`."""
         self._follow_branch(root, last)
         return self._added
 
     def count_kind(self, root: ViewRoot, last: TaskChange | None, kind: str) -> Ints:
-        """Return the active tasks of a kind on each node of that branch."""
+        """Return the number of active standalone tasks of a kind on each node of the branch that ends with `last`."""
         self._follow_store(root.snapshot)
         self._follow_branch(root, last)
         if kind not in self._columns:
@@ -107,7 +110,7 @@ def _is_counted(task: api.Task) -> bool:
 
 
 def _read_change(root: ViewRoot, change: TaskChange) -> tuple[str | None, list[tuple[int, int]]]:
-    """Return the kind of its tasks, None for those of a service, and their number on each node."""
+    """Return the kind of a change's tasks (None if they belong to a service), and (node index, tasks added) pairs."""
     subject = change.subject
     counts = [*zip(np.asarray(change.nodes).tolist(), np.asarray(change.counts).tolist(), strict=True)]
     if isinstance(subject, Group):

@@ -1,7 +1,7 @@
-"""The tasks on nodes as rows of numbers, which follow commits and branches at the cost of what has changed.
+"""Stores each task on a node as a row of numbers, updated incrementally across commits and branches.
 
-A row is written once and never changes. So the tasks of a version or branch are only a list of row numbers, and
-earlier lists stay valid.
+A row is written once and never changes. So the tasks of a version or branch are only a list of row numbers, and earlier
+lists stay valid.
 """
 
 from array import array
@@ -19,12 +19,12 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_nod
 from swarmlab.scheduling.scheduler.columns.node_columns import NodeRows
 from swarmlab.scheduling.scheduler.columns.task_counts import MAX_TOUCHED
 
-#: A `RowStore` may grow to twice the number of tasks at its creation, plus so many rows. Then it is rebuilt.
+#: A `RowStore` is rebuilt once it exceeds twice the number of tasks at its creation, plus this many rows.
 MAX_SPARE_ROWS = 1000
 
 
 class RowField(IntEnum):
-    """The numbers of a row. An instant or duration that the task does not have is 0."""
+    """The fields of a task's row. A time or duration that the task does not have is stored as 0."""
 
     NODE = 0
     SERVICE = 1
@@ -38,14 +38,14 @@ class RowField(IntEnum):
 
 
 class RowStore:
-    """Append-only rows. Services and reservations are stored as integer codes."""
+    """Append-only storage of task rows. Services and reservations are stored as integer codes."""
 
     def __init__(self) -> None:
-        #: The task of each row; empty for one that a branch has placed.
+        #: The task id of each row; empty for a task that exists only on a what-if branch.
         self.ids: list[api.TaskId] = []
-        #: The same as objects.
+        #: The stored task of each row; None for a task that exists only on a what-if branch.
         self.tasks: list[api.Task | None] = []
-        #: One line for each `RowField`, and one column for each row.
+        #: `numbers[field, row]` is the value of a `RowField` in a row.
         self.numbers = np.zeros((len(RowField), 64), np.int64)
         #: {service: its code}, in the order of the codes.
         self.services: dict[api.ServiceId, int] = {}
@@ -54,14 +54,14 @@ class RowStore:
         self._reservation_codes: dict[Hashable, int] = {}
 
     def add_task(self, task: api.Task, node: int) -> int:
-        """Return a new row for a stored task on the node with this index."""
+        """Append a row for a stored task on the node with this index. Return the row number."""
         size = self._encode(task.service_id, reservation_of(task.spec))
         declared = declared_run_time(task.service_annotations.labels)
         times = task.meta.created_at or 0, running_since(task) or 0, declared or 0
         return self._add(task, (node, *size, *times, is_active(task)))
 
     def add_placed(self, group: Group, node: int) -> int:
-        """Return a new row for tasks of the group on the node with this index."""
+        """Append a row for what-if tasks of the group on the node with this index. Return the row number."""
         size = self._encode(group.service, group.reservation)
         return self._add(None, (node, *size, group.arrived, 0, declared_run_time(group.labels) or 0, True))
 
@@ -88,7 +88,10 @@ class RowStore:
 
 
 class TaskRows:
-    """The rows of one version or branch: stored tasks by id, and then placed ones. Change only a new copy."""
+    """The row numbers of the tasks of one version or branch: stored tasks sorted by id, then what-if tasks.
+
+    Instances are shared, so change only a fresh `copy`.
+    """
 
     def __init__(self, store: RowStore, stored: Iterable[int] = (), placed: Iterable[int] = ()) -> None:
         self.store = store
@@ -96,7 +99,7 @@ class TaskRows:
         self._placed = array("q", placed)
 
     def copy(self) -> TaskRows:
-        """Return equal rows that may be changed."""
+        """Return a copy that may be changed. It shares the `RowStore`."""
         return TaskRows(self.store, self._stored, self._placed)
 
     def copy_active(self) -> TaskRows:
@@ -120,11 +123,14 @@ class TaskRows:
             del self._stored[at]
 
     def add_placed(self, group: Group, node: int, count: int) -> None:
-        """Add tasks of a group on the node with this index."""
+        """Add `count` what-if tasks of a group on the node with this index."""
         self._placed.extend([self.store.add_placed(group, node)] * count)
 
     def remove_alike(self, group: Group, node: int, count: int) -> None:
-        """Remove tasks of the group's service from a node: placed ones first, then by equal size, then the newest."""
+        """Remove `count` tasks of the group's service from a node.
+
+        What-if tasks are removed first, then tasks with the group's reservation, then the newest tasks.
+        """
         store, rows = self.store, self.to_indexes()
         is_here = store.numbers[RowField.NODE, rows] == node
         is_alike = store.numbers[RowField.SERVICE, rows] == store.services.get(group.service, -1)
@@ -144,10 +150,10 @@ class TaskRows:
 
 
 class TaskRowTracker:
-    """Caches the rows of the version that a view has read last. It follows commits only after a first read."""
+    """Caches the task rows of the last version that was read. Changes are tracked only after the first read."""
 
     def __init__(self) -> None:
-        #: The tasks that have changed since the last read; None if the next read needs all tasks.
+        #: The tasks that have changed since the last read; None if the next read must rebuild all rows.
         self.touched: dict[api.TaskId, None] | None = None
         #: The version up to which `touched` is complete.
         self._version = -1
@@ -156,7 +162,7 @@ class TaskRowTracker:
         self._max_rows = 0
 
     def apply_commit(self, before: int, version: int, changed: Iterable[object]) -> None:
-        """Follow the store from one version to another. `changed` has its changed objects."""
+        """Note the tasks that a commit changed. `changed` has its objects, and `before` is the version before it."""
         assert self.touched is not None, "only a tracker that was read follows commits"
         for each in changed:
             if type(each) is api.Task:
@@ -166,7 +172,7 @@ class TaskRowTracker:
         self._version = version
 
     def read(self, snapshot: Snapshot, nodes: NodeRows) -> TaskRows:
-        """Return the tasks from ASSIGNED to RUNNING on these nodes."""
+        """Return the rows of the tasks from ASSIGNED to RUNNING on these nodes."""
         is_wasteful = len(self._rows.store.ids) > self._max_rows
         is_followed = snapshot.version == self._version and nodes is self._nodes
         tasks: Iterable[api.Task]

@@ -1,4 +1,4 @@
-"""`TaskTable` on the branches of one view."""
+"""Implements `TaskTable`, the tasks as columns, for the what-if branches of one view."""
 
 from collections.abc import Mapping, Sequence
 from functools import cached_property
@@ -19,7 +19,7 @@ MAX_BRANCHES = 16
 
 
 class BranchTaskTable(TaskTable):
-    """The columns of some rows, at the instant of a view."""
+    """Presents some task rows as columns. Ages and run times are relative to the time of the view."""
 
     def __init__(self, base: BaseColumns, rows: TaskRows) -> None:
         self._base, self._store, self._rows = base, rows.store, rows.to_indexes()
@@ -72,7 +72,7 @@ class BranchTaskTable(TaskTable):
 
     @cached_property
     def expected_end(self) -> Ints:
-        # A task has the labels that its service had at its creation. Those of a service that still exists are newer.
+        # A task has a copy of its service's labels from its creation. Prefer the current labels if the service exists.
         indexes, services = self.by_service
         current = np.array([*map(self._find_declared, services)], np.int64)[indexes]
         declared = np.where(current < 0, self._read(RowField.DECLARED_RUN_TIME), current)
@@ -94,9 +94,10 @@ class BranchTaskTable(TaskTable):
 
 
 def to_distinct[T](codes: Ints, values: Sequence[T]) -> tuple[Ints, tuple[T, ...]]:
-    """Return the index of each code's value among the distinct values, and those values, in the order of first use.
+    """Re-encode `codes`: return new codes, numbered in the order of first use, and the value of each new code.
 
-    The codes themselves depend on which earlier versions were read, so no result may follow their order.
+    For example, codes [2, 0, 2] with values "abc" give [0, 1, 0] and ("c", "a"). The old codes depend on which earlier
+    versions were read, so no result may depend on their order.
     """
     first = np.full(len(values), len(codes))
     np.minimum.at(first, codes, np.arange(len(codes)))
@@ -107,7 +108,7 @@ def to_distinct[T](codes: Ints, values: Sequence[T]) -> tuple[Ints, tuple[T, ...
 
 
 class TaskTables:
-    """Creates the tables of one view's branches. `rows`: the result of `TaskRowTracker.read`."""
+    """Creates the task table of each what-if branch of one view. `rows` has the stored tasks that are on nodes."""
 
     def __init__(self, base: BaseColumns, rows: TaskRows) -> None:
         self._base, self._root = base, rows.copy_active()
@@ -118,7 +119,7 @@ class TaskTables:
         self._branches: dict[TaskChange, TaskRows] = {}
 
     def after_moves(self, moved: Mapping[api.TaskId, api.NodeId]) -> TaskTable:
-        """Return the stored tasks, of which these are on other nodes."""
+        """Return the table of the stored tasks after some have moved. `moved` is {task: its new node}."""
         if not moved:
             return self._root_table
         rows, places = self._root.copy(), self._base.node_rows.index
@@ -128,7 +129,7 @@ class TaskTables:
         return BranchTaskTable(self._base, rows)
 
     def after_change(self, last: TaskChange | None) -> TaskTable:
-        """Return the tasks of the branch with this last change."""
+        """Return the task table of the branch whose latest change is `last`; None is the stored cluster."""
         if last is None:
             return self._root_table
         changes: list[TaskChange] = []

@@ -40,15 +40,15 @@ NODES = 50
 _SCHEDULERS = {"default-scheduler": "kube-scheduler", "swarmlab": "another process of swarmlab"}
 
 
-# The parts of explanations that are about pods whose nodes another scheduler chooses.
+# Helpers for explaining pods whose nodes another scheduler chooses.
 def other_scheduler(task: api.Task) -> str:
-    """Return the scheduler that chooses the node of a pod; empty if that is this one."""
+    """Return the name of the scheduler that chooses a pod's node; empty if this process does."""
     name = task.annotations.labels.get(OBSERVED)
     return "" if name is None else _SCHEDULERS.get(name, f"the scheduler {name}")
 
 
 def describe_observed_pod(task: api.Task, where: str) -> str:
-    """Return who has chosen the node of a pod about which no decision is recorded."""
+    """Return a summary that says which scheduler chose a pod's node, for a pod without a recorded decision."""
     scheduler, hint = other_scheduler(task), task.annotations.labels.get(HINT)
     if task.status.state is api.TaskState.ASSIGNED and scheduler:
         return f"nominated for {where}, where {scheduler} will try it first"
@@ -58,7 +58,7 @@ def describe_observed_pod(task: api.Task, where: str) -> str:
 
 
 def describe_unknown_causes(task: api.Task) -> str:
-    """Return the end of the summary about a pod that waits although the filters leave it a node."""
+    """Return a summary suffix with possible reasons why a pod is pending although a node passes all filters."""
     rules = pod_rules(task.service_annotations.labels)
     parts = [f"not modeled: {', '.join(rules.unmodelled)}"] if rules is not None and rules.unmodelled else []
     parts += [f"its scheduler reports: {task.status.err}"] if other_scheduler(task) and task.status.err else []
@@ -96,7 +96,7 @@ def explain_task(task_id: api.TaskId, view: SchedulerView, record: DecisionRecor
 
 
 def explain_observed_task(task_id: api.TaskId, view: SchedulerView, record: DecisionRecord | None) -> api.Explanation:
-    """Explain a task that others place. `record` is what the strategy would have done. Raises `NotFound`."""
+    """Explain a task that another scheduler places. `record` is what the strategy would do. Raises `NotFound`."""
     found = explain_task(task_id, view, record)
     task = view.snapshot.task(task_id)
     assert task is not None, "it was found before"
@@ -179,7 +179,7 @@ def explain_service(
 
 
 def describe_running(running: int, wanted: int) -> str:
-    """Return the beginning of the summary of a service."""
+    """Return the first part of a service's summary, such as "2 of 3 running"."""
     return f"{running} of {wanted} running"
 
 
@@ -214,7 +214,7 @@ def _waiting_tasks(
 
 
 def _summarize_waiting(explanation: api.Explanation) -> str:
-    """Return the summary of a task. If no suggestion names the cause, add the node with the fewest refusals."""
+    """Return a pending task's summary. Without a suggestion, add the reasons of the node with the fewest refusals."""
     nearest = min(explanation.nodes, key=lambda node: len(node.refusals), default=None)
     if explanation.verdict != "forbidden" or explanation.suggestions or nearest is None or not nearest.refusals:
         return explanation.summary
@@ -291,7 +291,7 @@ def _explain_pending(
     elif open_.any():
         verdict, summary = "pending", f"waits for {other_scheduler(task) or 'the next round'}; {candidates} now"
         if record is not None and record.shortages and not record.shortages[0].nodes:
-            # The round itself recorded this: nodes had room, but the strategy used none.
+            # A shortage without nodes comes from the round itself: nodes had capacity, but the strategy used none.
             verdict, summary = "throttled", f"{record.shortages[0].text}; {candidates} now"
     if is_pod(task) and open_.any():
         summary += describe_unknown_causes(task)
@@ -404,7 +404,7 @@ def _explain_decision(task: api.Task, view: SchedulerView, record: DecisionRecor
 
 
 def _describe_proof(proof: Proof) -> str:
-    """Describe the quality of the plan."""
+    """Return a text that says how close the plan is to the optimum, according to the solver."""
     if proof.outcome == "greedy" and proof.bound is None:
         return f"the greedy plan: {proof.why}"
     quality = {"optimal": "best", "greedy": "greedy"}.get(proof.outcome, "best known")

@@ -21,13 +21,16 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: {unit: name of the resource}; other units are kinds of generic resources.
 _RESERVED = {"nano-CPUs": "CPU", "bytes": "memory"}
-#: Filters that check what a task holds until it stops.
+#: Filters that check things which a task occupies until it stops.
 _HELD = {filters.HOST_PORTS, filters.RESOURCES, filters.VOLUMES}
 _BINARY = (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1))
 
 
 def suggest_changes(group: Group, view: SchedulerView, refused: Sequence[Refusals]) -> tuple[str, ...]:
-    """Return a line for each filter that alone excludes some nodes: the smallest change to one of these nodes."""
+    """Return suggestions that would make the group fit: for each filter, the smallest change that admits a node.
+
+    Only the nodes that this filter alone refuses are considered.
+    """
     masks: dict[str, Flags] = {}
     for refusal in refused:
         masks[refusal.plugin] = masks.get(refusal.plugin, False) | refusal.mask
@@ -44,20 +47,20 @@ def suggest_changes(group: Group, view: SchedulerView, refused: Sequence[Refusal
         "fits if the old task stops first: start-first keeps its ports and resources until the new one runs "
         f"('swarmlab service update --force --update-order stop-first {group.service_name}')"
     )
-    # `--wait` and events show only the first suggestion.
+    # `--wait` and events show only the first suggestion, so this one leads only if it is sufficient.
     is_enough = any(_frees_enough(old, group, view, masks) for old in holders)
     return (order, *found) if is_enough else (*found, order)
 
 
 def _find_holders(group: Group, view: SchedulerView, masks: Mapping[str, Flags]) -> list[api.Task]:
-    """Return the tasks that the group replaces, if their nodes lack something that a task can hold."""
+    """Return the old tasks that the group replaces, if their nodes are refused for resources, ports or volumes."""
     old_tasks = [view.snapshot.task(task) for task in view.table.base.replaced]
     own = [task for task in old_tasks if task and task.service_id == group.service]
     return [task for task in own if _find_refusing_filters(task, view, masks) & _HELD]
 
 
 def _frees_enough(old: api.Task, group: Group, view: SchedulerView, masks: Mapping[str, Flags]) -> bool:
-    """Return whether a new task would fit on the node of `old` once that has stopped."""
+    """Return whether a new task would fit on the node of `old` once `old` has stopped."""
     return _find_refusing_filters(old, view, masks) <= _HELD and old.spec.resources == group.spec.resources
 
 
@@ -109,7 +112,7 @@ def _suggest_for_filter(
 
 
 def _suggest_reservations(short: Sequence[Refusals], view: SchedulerView, alone: Ints) -> Iterator[str]:
-    """Yield the largest free amount of each resource that is the only scarce one on some nodes."""
+    """Yield suggestions to reduce reservations: for each resource, to the most that a node lacking only it has free."""
     lacking = np.sum([refusal.mask[alone].astype(np.int64) for refusal in short], axis=0)
     for refusal in short:
         single = alone[refusal.mask[alone] & (lacking == 1)]
@@ -118,7 +121,7 @@ def _suggest_reservations(short: Sequence[Refusals], view: SchedulerView, alone:
             yield from _suggest_smaller_need([refusal], view, place)
     if (lacking == 1).any():
         return
-    # Every node lacks several resources: take the one that lacks least, in relation to the needs of one task.
+    # Every node lacks several resources. Choose the node with the smallest shortfall, relative to one task's needs.
     lack = np.zeros(len(alone))
     for refusal in short:
         have, need = _have(refusal)[alone], _need(refusal)[alone]
@@ -128,7 +131,7 @@ def _suggest_reservations(short: Sequence[Refusals], view: SchedulerView, alone:
 
 
 def _suggest_smaller_need(short: Sequence[Refusals], view: SchedulerView, place: int) -> Iterator[str]:
-    """Yield what must shrink for the node to fit; nothing if it has none of it left."""
+    """Yield a suggestion to reduce the reservations to what one node has free; nothing if a resource is exhausted."""
     parts = []
     for refusal in short:
         free = int(_have(refusal)[place])

@@ -1,1 +1,1 @@
-"""The tasks that wait for a node: which there are, in which order, and for what. Begin with `pending_tasks`."""
+"""Pending tasks: their index, their order, and the tasks that wait for each other. Begin with `pending_tasks`."""

@@ -1,10 +1,11 @@
-"""Arrival order of pending tasks without a service: the oldest that fits goes first.
+"""Arrival order of pending standalone tasks: the oldest that fits goes first.
 
-**The problem.** Equal tasks form one batch, at the place of the oldest. Its later tasks would overtake older ones of
-other batches. But with a batch for each arrival, a round would take as long as the backlog is.
+**The problem.** Equal tasks form one batch, which is ordered by its oldest task. So its later tasks would overtake
+older tasks of other batches. But with one batch for each arrival time, a round would take time in proportion to the
+backlog.
 
-**The idea.** A batch is split by arrival only as far as the nodes have room for its tasks, and filters, limits and
-terms allow it. The others stay together: the round places them only if such a rule opens nodes meanwhile.
+**The idea.** A batch is split by arrival time only for as many tasks as can fit, by capacity, filters, limits and
+affinity terms. The remaining tasks stay in one batch: the round places them only if a rule admits more nodes meanwhile.
 """
 
 from bisect import bisect_right
@@ -16,7 +17,7 @@ from swarmlab.scheduling.scheduler.pending.pending_tasks import TaskBatch, name_
 from swarmlab.scheduling.scheduler.rules.filters import resource_capacity
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: A group for each of so many tasks costs less than asking the plugins how many they accept.
+#: Up to this many tasks, splitting them off is cheaper than calling the plugins to learn how many fit.
 _FEW_TASKS = 3
 
 
@@ -27,7 +28,7 @@ def has_several_arrivals(batch: TaskBatch) -> bool:
 
 
 def split_by_arrival(batch: TaskBatch, view: SchedulerView) -> list[TaskBatch]:
-    """Return a batch for each arrival that may get room on these nodes, and one for all later tasks."""
+    """Split a batch by arrival time, for as many tasks as may fit. All later tasks stay together in one last batch."""
     if not has_several_arrivals(batch):
         return [batch]
     tasks, names = batch.tasks, batch.names
@@ -43,17 +44,18 @@ def split_by_arrival(batch: TaskBatch, view: SchedulerView) -> list[TaskBatch]:
 
 
 def _count_room(batch: TaskBatch, view: SchedulerView) -> int:
-    # With the id of the batch, the view would check the plan for its first part against this group.
+    # Use a new id, or the view would check the plan for the batch's first part against this group.
     group = to_group(f"all:{batch.id}", batch.tasks[0], None, len(batch.tasks))
     room = int(resource_capacity(group, view.table).sum())
     if min(room, group.count) <= _FEW_TASKS:
         return room
-    # Room that a rule refuses never fills. If it counted, each round would split off as many tasks again.
+    # Capacity that a rule refuses is never used. Counting it would split off the same tasks in vain in each round.
     return view.total_room(group)
 
 
 def order_by_arrival(batches: Iterable[TaskBatch], view: SchedulerView) -> list[TaskBatch]:
-    """Return the batches as `split_by_arrival` divides them, the one with the oldest task first."""
-    oldest_first = sorted(batches, key=lambda batch: age_key(batch.tasks[0]))  # A filter may draw random numbers.
+    """Split the batches by arrival time as far as their tasks may fit, and sort the parts by their oldest task."""
+    # Filters may be random, so fix the order.
+    oldest_first = sorted(batches, key=lambda batch: age_key(batch.tasks[0]))
     parts = [part for batch in oldest_first for part in split_by_arrival(batch, view)]
     return sorted(parts, key=lambda part: age_key(part.tasks[0]))

@@ -1,4 +1,4 @@
-"""Keeps a new global task off a node while a task that it avoids may be about to start there.
+"""Postpones a new global task while a task that it has anti-affinity to may be about to start on its node.
 
 A replacement takes several commits: the old task ends, and the new one is created, allocated and assigned. The node
 looks free in between, and a global task that starts then would lock the other service out for good.
@@ -23,12 +23,12 @@ from swarmlab.scheduling.scheduler.pending.awaited_tasks import LONGEST_WAIT, fi
 from swarmlab.scheduling.scheduler.rules import affinity, filters
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: How long the domain of a node that is down stays free for the pending task that ran there.
+#: How long the domain of a down node is kept free for the pending replacement of the task that ran there.
 _LONGEST_OUTAGE = api.Duration(10 * api.MINUTE)
 
 
 def list_rivals(group: Group, view: SchedulerView) -> Iterator[tuple[api.ServiceId, Term]]:
-    """Yield each other service from which a hard term keeps the group apart, with that term."""
+    """Yield (service, term) for each other service that has hard anti-affinity with the group, in either direction."""
     for each in view.binding_terms(group):
         if each.term.hard and each.term.avoid:
             services = each.aims if each.owner == group.service else (each.owner,)
@@ -38,7 +38,10 @@ def list_rivals(group: Group, view: SchedulerView) -> Iterator[tuple[api.Service
 def find_held_back(
     group: Group, tasks: Sequence[api.Task], view: SchedulerView, placed: Container[api.TaskId]
 ) -> set[api.TaskId]:
-    """Return the global tasks that wait for a later round. `placed`: the tasks that this round has assigned."""
+    """Return the global tasks to postpone, because a task with anti-affinity to them may soon start in their domain.
+
+    `placed` has the tasks that this round has already assigned.
+    """
     is_needed = np.zeros(len(view.table), np.bool_)
     stands_by = all(task.status.err for task in tasks)
     for service, term in list_rivals(group, view):
@@ -51,7 +54,10 @@ def find_held_back(
 def _find_needed_nodes(
     service: api.ServiceId, view: SchedulerView, placed: Container[api.TaskId], *, stands_by: bool
 ) -> Flags:
-    """Return the nodes on which a task of the service may soon start. `stands_by`: no global task is new."""
+    """Return a mask of the nodes on which a task of the service may soon start.
+
+    `stands_by`: all the global tasks that might be postponed were already refused in an earlier round.
+    """
     group, needed = view.group_of(service), np.zeros(len(view.table), np.bool_)
     refusing = set[int]()
     for task in filter(is_live, view.snapshot.tasks_of(service)):
@@ -77,5 +83,5 @@ def _is_undecided(task: api.Task, view: SchedulerView, *, stands_by: bool) -> bo
         return False
     if task.status.state is api.TaskState.NEW:
         return True
-    # Two new global tasks would wait for each other.
+    # Wait for another global task only if ours are not new, or two new global tasks would wait for each other.
     return stands_by if task.node_id else is_failover(task, view.snapshot)

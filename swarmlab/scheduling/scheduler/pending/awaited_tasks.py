@@ -1,7 +1,8 @@
-"""Finds the tasks of a step that running tasks lack as their partners, such as the replacement of their database.
+"""Finds the pending tasks that running tasks need for their hard affinity, such as the replacement of their database.
 
-Each is offered first, and only the nodes that suit these followers. If that fails, it is placed like any other task.
-A scale-down keeps the replicas that would be awaited in this way.
+Such a task is *awaited*, and the running tasks that need it are its *followers*. An awaited task is placed first, and
+only on the nodes that suit its followers. If that fails, it is placed like any other task. A scale-down keeps the
+replicas that would be awaited in this way.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -31,12 +32,15 @@ from swarmlab.scheduling.scheduler.pending.pending_tasks import TaskBatch
 from swarmlab.scheduling.scheduler.rules import affinity
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: How long a task waits for its former node to have room, or to be connected again.
+#: How long a task waits for its former node to have free capacity, or to reconnect.
 LONGEST_WAIT = api.MINUTE
 
 
 class AwaitedTask(NamedTuple):
-    """A task, and the nodes that it must avoid. Without any, it waits for a later round."""
+    """A pending task that running tasks need for their affinity, with the nodes that it must avoid.
+
+    If `refusals` is empty, the task is postponed to a later round.
+    """
 
     batch: TaskBatch
     task: api.Task
@@ -44,16 +48,20 @@ class AwaitedTask(NamedTuple):
 
 
 class _UnmetTerm(NamedTuple):
-    """A hard term of another service that a new task can satisfy."""
+    """A hard affinity term that running tasks of another service violate, and that a new task can satisfy."""
 
     choice: ResolvedTerm
-    #: For each node: its domain, and the number of followers in that domain that lack a partner.
+    #: For each node: its domain, and the number of tasks in that domain that violate the term.
     domains: Ints | Counts
     followers: Ints
 
 
 def find_awaited(batches: Sequence[TaskBatch], view: SchedulerView) -> tuple[list[AwaitedTask], list[TaskBatch]]:
-    """Return one task for each domain that lacks one and has room, and the batches that may not come after these."""
+    """Return the pending tasks that running tasks need for their affinity, and the batches to plan along with them.
+
+    One task is chosen for each domain that needs one and has capacity. The batches are the members of the same gangs,
+    and batches of higher priority that would otherwise lose capacity.
+    """
     groups = {batch.id: view.register_group(batch.to_group(view.snapshot)) for batch in batches}
     batches = sorted(batches, key=lambda batch: -groups[batch.id].priority)
     awaited, after = list[AwaitedTask](), view
@@ -71,7 +79,10 @@ def find_awaited(batches: Sequence[TaskBatch], view: SchedulerView) -> tuple[lis
 
 
 def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: list[AwaitedTask]) -> SchedulerView:
-    """Give each task its former domain, or else that with most followers. Return the branch with these tasks."""
+    """Append to `awaited` the batch's tasks that running tasks need. Return the branch with those tasks placed.
+
+    Each task gets its former domain if it is needed there, and otherwise the domain where most tasks need it.
+    """
     for task in batch.tasks:
         if not (unmet := [*_find_unmet(group.service, view)]):
             break
@@ -81,7 +92,7 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
             is_reliable[abandoned] = False
         faulty = []
         if followers[~is_reliable].any() and view.capacity(group)[is_reliable].any():
-            followers = followers * is_reliable  # They gain nothing from a partner that does not run.
+            followers = followers * is_reliable  # A task that keeps failing there would not help its followers.
             faulty.append(Refusals(read_only(~is_reliable), "it has failed repeatedly", plugin=unmet[0].choice.plugin))
         reached = followers * view.capacity(group)
         place, former = int(reached.argmax()), find_former_place(task, view)
@@ -95,14 +106,14 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
             awaited.append(AwaitedTask(batch, task, [*refusals, *faulty]))
             view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
         elif faulty:
-            awaited.append(AwaitedTask(batch, task, faulty))  # The score of the followers would draw it back.
+            awaited.append(AwaitedTask(batch, task, faulty))  # Or the followers' affinity would draw it back there.
     return view
 
 
 def _find_abandoned_place(task: api.Task, view: SchedulerView) -> int | None:
-    """Return the node that the slot has left after a crash loop, unless it has failed elsewhere since.
+    """Return the index of the node that the task's slot left after a crash loop, unless it failed elsewhere since.
 
-    The recent failures of a node do not show that, because they count only for one version.
+    The node's recent failures do not show this, because they count only for one spec version.
     """
     earlier = [each for each in tasks_at(view.snapshot, SlotKey(task.service_id, task.slot)) if each.node_id]
     failed = [each.node_id for each in earlier if each.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)]
@@ -112,14 +123,15 @@ def _find_abandoned_place(task: api.Task, view: SchedulerView) -> int | None:
 
 
 def weigh_replicas(service: api.ServiceId, nodes: Mapping[int, api.NodeId], view: SchedulerView) -> dict[int, int]:
-    """Return {slot: the number of followers that need it}, or -1 if it has none and violates a hard term itself.
+    """Return {slot: number of other tasks that need this replica for their hard affinity}.
 
-    `nodes`: {slot: its node}. Of several slots that serve the same followers, only the first is needed.
+    An unneeded replica has -1 if it violates a hard term itself, and otherwise no entry. `nodes` is {slot: its node}.
+    If several slots satisfy the same tasks, only the first counts as needed.
     """
     places = {slot: place for slot, node in nodes.items() if (place := view.nodes.index(node)) is not None}
     weights: dict[int, int] = {}
     for resolved in view.hard_terms(service):
-        if service not in resolved.aims:  # Else the scale-down itself may end the violation.
+        if service not in resolved.aims:  # A violated term about the service itself may be resolved by the scale-down.
             holds = affinity.keep_mask_any(resolved, view.table)
             weights |= {slot: -1 for slot, place in places.items() if not holds[place]}
     group = replace(view.group_of(service), id=f"kept:{service}", reservation=Reservation(), host_ports=())
@@ -161,7 +173,7 @@ def _find_unmet(service: api.ServiceId, view: SchedulerView) -> Iterator[_UnmetT
 
 
 def _count_stranded(resolved: ResolvedTerm, view: SchedulerView) -> Counts:
-    """Return, for each node that keeps its tasks, how many of them violate the term."""
+    """Return the number of tasks on each node that violate the term; 0 for nodes whose tasks are evicted anyway."""
     stranded: Counts = view.table.tasks_of(resolved.owner) * ~affinity.keep_mask_any(resolved, view.table)
     for place in np.flatnonzero(stranded).tolist():
         if not api.hosts_tasks(view.snapshot.node(view.nodes.ids[place])):
@@ -170,7 +182,7 @@ def _count_stranded(resolved: ResolvedTerm, view: SchedulerView) -> Counts:
 
 
 def find_former_place(task: api.Task, view: SchedulerView) -> int | None:
-    """Return the place of its predecessor, or else of the last task of its slot that had a node."""
+    """Return the node index of the task's predecessor, or else of the last task of its slot that had a node."""
     slot = tasks_at(view.snapshot, SlotKey(task.service_id, task.slot))
     for old in (view.snapshot.task(predecessor_of(task)), *reversed(slot)):
         if old is not None and old.node_id:
@@ -189,7 +201,7 @@ def _refuse_others(unmet: _UnmetTerm, place: int, view: SchedulerView) -> Refusa
 
 
 def will_take(view: SchedulerView, group: Group, place: int) -> bool:
-    """Return whether a refusing node takes the group once its stopping tasks have ended, or it is connected again."""
+    """Return whether a refusing node will accept the group once its stopping tasks have ended, or it reconnects."""
     node = view.snapshot.node(view.nodes.ids[place])
     assert node is not None, "every place of the table is a node of the view"
     stopping = list_stopping(view.snapshot.tasks_on(node.id))
@@ -197,7 +209,7 @@ def will_take(view: SchedulerView, group: Group, place: int) -> bool:
     may_be_ready = is_away and node.spec.availability is api.Availability.ACTIVE
     if not (stopping or may_be_ready):
         return False
-    # A stopping task holds its resources and ports, but no longer counts. So its removal is only about those.
+    # A stopping task holds resources and ports but is not in the task counts, so recheck only resources and ports.
     lacks_room = any(each.mask[place] and each.kind == "room" for each in view.without_tasks(stopping).refusals(group))
     passing = {"room": not lacks_room, "unready": may_be_ready, "": bool(stopping)}
     return all(passing.get(each.kind) for each in view.refusals(group) if each.mask[place])

@@ -1,10 +1,10 @@
-"""Backlog: the tasks that wait in a simulation without a queue, kept in order and with their shapes between rounds.
+"""Backlog: a sorted index of the pending tasks of a simulation without a queue, kept between rounds.
 
-**The problem.** Thousands of tasks may wait, and each end of a task begins a round. To group, sort and plan them all
-again would take most of the run.
+**The problem.** Thousands of tasks may be pending, and each end of a task begins a round. Grouping, sorting and
+planning them all again would take most of the run.
 
-**The idea.** Only the entries whose tasks have changed are made again. A round calls `keep`, `add` and `offer`, and
-gets only the entries that are new or whose shape has room, as far as `PlanShortcuts` allows it; see `room`.
+**The idea.** Only the entries whose tasks have changed are rebuilt. A round calls `keep`, `add` and `offer`. As far as
+`PlanShortcuts` allows, it gets only the entries that are new or that may fit; see `rules/room.py`.
 """
 
 from array import array
@@ -29,15 +29,15 @@ from swarmlab.scheduling.scheduler.pending.pending_tasks import TaskBatch, group
 from swarmlab.scheduling.scheduler.rules.room import ShapeRefusals, TaskShape, find_small_enough, shape_of
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: With fewer tasks that a round has left pending, a backlog takes more time than it saves.
+#: The backlog is used only if at least this many tasks stayed pending. With fewer, it costs more time than it saves.
 MIN_BACKLOG = 10
-#: Up to so many entries, it is faster to check the shape of each than to compare all sizes at once.
+#: Up to this many entries, checking each one is faster than prefiltering all sizes with numpy.
 FEW_ENTRIES = 30
 _FIRST = attrgetter("first")
 
 
 class _ListEnd[T](Sequence[T]):
-    """A list from one place on, until that list changes. A round splits off a few tasks, and copies only these."""
+    """A view of `items[first:]` that is valid until the list changes. It saves copying a long list in each round."""
 
     def __init__(self, items: list[T], first: int = 0) -> None:
         self._items, self._places = items, range(first, len(items))
@@ -57,14 +57,14 @@ class _ListEnd[T](Sequence[T]):
 
 
 class BacklogEntry(NamedTuple):
-    """A job, or equal tasks without one."""
+    """An entry of the backlog: one job, or equal tasks that belong to no job."""
 
     batches: list[TaskBatch]
     shape: TaskShape | None
-    #: Places of its first and its last batch in a round: the negated priority, and the age.
+    #: Sort keys of the entry's first and last batch: (negated priority, creation time, task id).
     first: tuple[int, int, str]
     last: tuple[int, int, str]
-    #: It has no reason for its wait yet, which only a plan gives it.
+    #: Whether some tasks have no pending reason yet. They must be planned to get one, even if they cannot fit.
     is_new: bool
 
 
@@ -75,23 +75,25 @@ class Backlog:
         self.clear()
 
     def clear(self) -> None:
-        """Forget all tasks, for a round that does without them."""
-        #: Whether a round has added tasks since `clear`. Only then does it need the commits.
+        """Drop all tasks. Call this when a round runs without the backlog."""
+        #: Whether a round has added tasks since `clear`. Only then must `on_commit` be called.
         self.is_in_use = False
         self._tasks: dict[api.TaskId, api.Task] = {}
-        #: The tasks that have changed since the last round, and the pending ones that it does not have.
+        #: The tasks that have changed since the last round, and the pending tasks that are not in the backlog.
         self._unknown: set[api.TaskId] = set()
-        #: {task: key of its entry}, which is the name of its job or the key of its group. Then the reverse, by age.
+        #: {task: key of its entry}, where the key is the job name or the group key. `_members` is the reverse: {key:
+        #: (tasks, their ids)}, oldest first.
         self._keys: dict[api.TaskId, str | Key] = {}
         self._members: dict[str | Key, tuple[list[api.Task], list[api.TaskId]]] = {}
         self._entries: dict[str | Key, BacklogEntry] = {}
         self._order: list[BacklogEntry] = []
-        #: The least nano-CPUs and bytes of a task of each of them; -1 if it is offered whatever its size.
+        #: For each entry of `_order`: the least nano-CPUs and bytes that any of its tasks reserves; -1 if the entry is
+        #: offered whatever its size.
         self._cpus, self._memory = array("q"), array("q")
-        #: {service, or "": the keys of its entries without a job}, and the services that these were made with.
+        #: {service or "": the keys of its entries without a job}, and {service: the state that they were built from}.
         self._services: dict[api.ServiceId, set[Key]] = {}
         self._versions: dict[api.ServiceId, api.Service | None] = {}
-        #: Keys of the entries that are outdated, that have no shape, and that have several batches.
+        #: Keys of the entries that must be rebuilt, of those without a shape, and of those with several batches.
         self._outdated: set[str | Key] = set()
         self._shapeless: set[str | Key] = set()
         self._mixed: set[str | Key] = set()
@@ -102,7 +104,7 @@ class Backlog:
             self._unknown.update([change.object.id for change in changes if type(change.object) is api.Task])
 
     def keep(self, pending: Mapping[api.TaskId, api.Task]) -> set[api.TaskId] | None:
-        """Drop the tasks that have changed. Return all tasks that a round has to read; None: all pending ones."""
+        """Drop the tasks that have changed. Return the ids that the round must read again; None means all pending."""
         if not self._tasks:
             self._unknown = set(pending)
             return None
@@ -177,9 +179,10 @@ class Backlog:
             self._mixed.add(key)
 
     def offer(self, shortcuts: PlanShortcuts | None, view: Callable[[], SchedulerView]) -> Iterator[list[TaskBatch]]:
-        """Yield the batches of each plan. Together, these plans place what one plan for all batches would.
+        """Yield lists of batches, each to be planned in one call. Tasks that cannot fit are skipped where that is safe.
 
-        `view` returns the cluster after the plans so far.
+        Together, these plans place the same tasks as one plan for all batches would. `view` returns the cluster after
+        the plans so far.
         """
         if shortcuts is None or self._shapeless or (self._services and not shortcuts.spares_scorers):
             yield _batches_of(self._order, view())
@@ -191,10 +194,10 @@ class Backlog:
             yield _batches_of((entry for entry in self._order if has_room or entry.is_new), view())
 
     def _offer_each(self, view: Callable[[], SchedulerView], shortcuts: PlanShortcuts) -> Iterator[list[TaskBatch]]:
-        """Yield each entry that has room in a plan of its own, after the new entries before it."""
+        """Yield a list of batches for each entry that may fit, beginning with the new entries that precede it."""
         start, is_stateless = view(), shortcuts.is_stateless
         refusals = at_start = ShapeRefusals(start.table, is_stateless=is_stateless)
-        # A split calls filters. Those with a state must get all these calls first, as in a round without a backlog.
+        # Splitting calls the filters. Stateful filters must get all these calls first, as in a round without a backlog.
         early = self._split_all(start, at_start) if shortcuts.has_filters and not is_stateless else {}
         offered: list[TaskBatch] = []
         #: Heap of the parts of entries that were split by arrival.
@@ -206,7 +209,7 @@ class Backlog:
                 _, entry = heappop(parts)
             else:
                 entry, place = self._order[place], next(places, None)
-                # The parts follow from the room at the start, as in a round without a backlog.
+                # Split by the capacity at the start of the round, as a round without a backlog does.
                 if has_several_arrivals(entry.batches[0]) and _may_fit(entry, at_start):
                     for part in early.get(entry.first) or _split_entry(entry, start):
                         heappush(parts, (part.first, part))
@@ -224,14 +227,14 @@ class Backlog:
     def _split_all(
         self, view: SchedulerView, refusals: ShapeRefusals
     ) -> dict[tuple[int, int, str], list[BacklogEntry]]:
-        """Return {`first` of an entry with several arrivals and with room: its parts}, split from the oldest on."""
+        """Split the entries that may fit by arrival time, oldest first. Return {sort key of the entry: its parts}."""
         entries = map(self._order.__getitem__, self._find_promising(0, view.table))
         several = [entry for entry in entries if has_several_arrivals(entry.batches[0]) and _may_fit(entry, refusals)]
         several.sort(key=lambda entry: age_key(entry.batches[0].tasks[0]))
         return {entry.first: [*_split_entry(entry, view)] for entry in several}
 
     def _find_promising(self, first: int, table: BranchNodeTable) -> Iterator[int]:
-        """Return the places of the entries from `first` on, without most of those that are too large for each node."""
+        """Return the indexes of the entries from `first` on, skipping most that are too large for any node."""
         if len(self._order) <= FEW_ENTRIES:
             return iter(range(first, len(self._order)))
         fits = find_small_enough(np.array(self._cpus)[first:], np.array(self._memory)[first:], table)
@@ -241,12 +244,12 @@ class Backlog:
         """Return whether the entries can be planned one by one."""
         if not (shortcuts.places_in_order and self._mixed):
             return shortcuts.places_in_order
-        # A job of several batches may be placed in part. Then the plan is made again, for the other entries too.
+        # A job of several batches may be placed only in part. Then planning is repeated, also for the other entries.
         return shortcuts.is_stateless and all(one.last < other.first for one, other in pairwise(self._order))
 
 
 def _without_scale(service: api.Service | None) -> api.ServiceSpec | None:
-    """Return what an entry reads of its service. Each scaling adds an entry, and need not renew the others."""
+    """Return the service's spec without its replica count, so that scaling does not rebuild its other entries."""
     return replace(service.spec, replicated=None) if service else None
 
 
@@ -255,7 +258,7 @@ def _may_fit(entry: BacklogEntry, refusals: ShapeRefusals) -> bool:
 
 
 def _split_entry(entry: BacklogEntry, view: SchedulerView) -> Iterator[BacklogEntry]:
-    """Yield an entry for each batch of `split_by_arrival`."""
+    """Split an entry by the arrival times of its tasks, and yield an entry for each part."""
     for batch in split_by_arrival(entry.batches[0], view):
         place = entry.first[0], *age_key(batch.tasks[0])
         yield BacklogEntry([batch], entry.shape, place, place, is_new=not batch.tasks[-1].status.err)

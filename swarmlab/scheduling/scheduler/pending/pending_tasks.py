@@ -3,7 +3,7 @@
 The index has exactly the tasks that are PENDING and not to be removed. Batches and their tasks are ordered by age and
 then by id, never by the order of the commits, so a new leader and a replay form the same batches.
 
-Only `group_tasks` is tuned for speed; its docstring has the plain code that it equals.
+Only `group_tasks` is tuned for speed; its docstring shows the equivalent simple code.
 """
 
 from collections import Counter, defaultdict
@@ -22,23 +22,23 @@ from swarmlab.scheduling.scheduler.columns.demand import NO_VERSION, Key, group_
 
 #: Label of a task whose node another scheduler chooses, in a cluster where swarmlab places only some tasks.
 OBSERVED = "swarmlab.observed"
-#: Beginning of the id of a batch without a spec version.
+#: Prefix of the id of a batch whose tasks have no spec version.
 _ONE_OFF = "one-off:"
 
-# Read for every pending task: a name of the module is faster than one of the class.
+# These are read for every pending task, and a module global is faster than an enum attribute.
 _PENDING, _REMOVE = api.TaskState.PENDING, api.TaskState.REMOVE
 #: Desired states of tasks that are not to run.
 _STOPPED = frozenset(state for state in api.TaskState if state > api.TaskState.COMPLETE)
 
 
 class TaskBatch(api.Value, frozen=True):
-    """Equal tasks, oldest first."""
+    """Pending tasks with equal requirements, oldest first."""
 
     id: str
     tasks: Sequence[api.Task]
-    #: Their ids, read while the tasks are in the cache of the processor. Later, in a large round, it takes much longer.
+    #: The task ids. They are read early, while the tasks are in the CPU cache, which is much faster in a large round.
     names: Sequence[api.TaskId]
-    #: Each needs a node without another task of its service.
+    #: Whether each task needs a node without another task of its service.
     is_apart: bool = False
 
     @classmethod
@@ -47,14 +47,14 @@ class TaskBatch(api.Value, frozen=True):
         return cls(name, tuple(tasks), tuple([task.id for task in tasks]))
 
     def to_group(self, snapshot: Snapshot) -> Group:
-        """Return the tasks as strategies get them."""
+        """Return the batch as a `Group`, the form in which strategies receive it."""
         first = self.tasks[0]
         service = snapshot.service(first.service_id) if first.service_id else None
         group = to_group(self.id, first, service, len(self.tasks))
         return replace(group, max_replicas=1) if self.is_apart else group
 
     def to_part(self, tasks: Sequence[api.Task]) -> TaskBatch:
-        """Return these of its tasks, with an id that no other part has."""
+        """Return a batch with a subset of the tasks, and a unique id. If `tasks` has all tasks, return this batch."""
         return self if len(tasks) == len(self.tasks) else self.of(f"{self.id}/{tasks[0].id}", tasks)
 
     def split(self, count: int) -> tuple[TaskBatch, TaskBatch]:
@@ -71,16 +71,16 @@ class TaskBatch(api.Value, frozen=True):
 
 
 class PendingTasks:
-    """All pending tasks, updated with each change. So a round costs what is pending, not what runs.
+    """Index of all pending tasks, updated with each change, so that a round need not scan the running tasks.
 
-    `with_observed`: rounds also decide about the tasks that another scheduler places, as those of a shadow do.
+    `with_observed`: also include in rounds the tasks that another scheduler places, as a shadow scheduler does.
     """
 
     def __init__(self, tasks: Iterable[api.Task] = (), *, with_observed: bool = False) -> None:
         self._with_observed = with_observed
         #: {id: present version of the task}
         self.tasks = {task.id: task for task in tasks if task.status.state == _PENDING and task.desired_state < _REMOVE}
-        #: {id: why the last round left the task pending}, also of tasks that have a node since.
+        #: {task id: why the last round left it pending}. Tasks that were assigned since may still have an entry.
         self._codes: dict[api.TaskId, api.ReasonCode] = {}
 
     def __len__(self) -> int:
@@ -91,7 +91,7 @@ class PendingTasks:
         if task.desired_state < _REMOVE:
             self.tasks[task.id] = task
         else:
-            # It needs neither a node nor an end: it is deleted as it is.
+            # A task that is marked for removal is deleted directly, so it needs neither a node nor a final state.
             self.remove(task.id)
 
     def remove(self, task: api.TaskId) -> None:
@@ -115,11 +115,14 @@ class PendingTasks:
         return Counter(self.code_of(name) for name, task in self.tasks.items() if not is_excluded(task))
 
     def count_refused(self) -> int:
-        """Return the number of tasks that were pending after the last round, or a few more."""
+        """Return the number of tasks that earlier rounds left pending. It may include some assigned since."""
         return len(self._codes)
 
     def for_round(self, only: Collection[api.TaskId] | None = None, snapshot: Snapshot | None = None) -> RoundTasks:
-        """Return the tasks of a round, or `only` these. Drop those whose service `snapshot` lacks."""
+        """Return the pending tasks, or `only` those ids, sorted into categories for a round.
+
+        Unassigned and preassigned tasks whose service is missing from `snapshot` are removed from the index.
+        """
         if self._codes:
             for task_id in [*filterfalse(self.tasks.__contains__, self._codes if only is None else only)]:
                 self._codes.pop(task_id, None)
@@ -157,17 +160,17 @@ class PendingTasks:
 
 
 class RoundTasks(api.Value, frozen=True):
-    """Pending tasks by what a round does with them."""
+    """The pending tasks of a round, by how they are handled."""
 
-    #: They may go to any node.
+    #: Tasks that may go to any node.
     unassigned: list[TaskBatch]
-    #: Their node is fixed and must be checked.
+    #: Tasks whose node is fixed, and only has to be checked.
     preassigned: list[TaskBatch]
     #: New tasks of moves. Their label `MOVE_TO` names the target node.
     moving: list[api.Task]
-    #: They were stopped before they had a node.
+    #: Tasks that were stopped before they had a node.
     ending: list[api.Task]
-    #: Those of `unassigned` that replace a task in an update or a drain.
+    #: The ids of the `unassigned` tasks that replace another task in an update or a drain.
     successors: set[api.TaskId]
 
 
@@ -182,7 +185,7 @@ def name_one_off(oldest: api.Task) -> str:
 
 
 def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:
-    """Return the groups as batches, the one with the oldest task first. Their tasks are sorted by age."""
+    """Return the groups as batches, sorted by their oldest task. Each group must be sorted by age already."""
     aged_batches = []
     for key, tasks in groups.items():
         name = name_batch(key, tasks[0])
@@ -192,22 +195,22 @@ def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:
 
 
 def group_tasks(tasks: Sequence[api.Task]) -> dict[Key, list[api.Task]]:
-    """Return the tasks, which are sorted by id, in groups of equal ones, each oldest first.
+    """Group equal tasks, and sort each group by age. `tasks` must be sorted by id.
 
-    The result is that of this loop, without its two calls for each task (`swarmlab bench scheduler`):
+    The result equals that of this loop, but saves its two calls for each task (`swarmlab bench scheduler`):
 
         for task in sorted(tasks, key=age_key):
             groups[group_key(task)].append(task)
 
-    Tasks that were created together share their objects and their time. So a test of identity finds the group of most
-    tasks, and the order by id is often that by age.
+    Tasks that were created together share their objects and their time. So an identity check finds the group of most
+    tasks, and often no sorting is needed.
     """
     if not tasks:
         return {}
     groups: defaultdict[Key, list[api.Task]] = defaultdict(list)
-    #: {service: (spec version, group) of its last task}
+    #: {service: (spec version, group) of the service's previous task in the loop}
     last_of_service: dict[api.ServiceId, tuple[api.Version, list[api.Task]]] = {}
-    #: Of the last task without a service, an endpoint and networks. Its key follows from the first three.
+    #: Cache for plain standalone tasks: the previous one's spec, annotations and kind, which determine its group.
     last_spec = last_annotations = last_kind = None
     last_group: list[api.Task] = []
     first_meta, has_one_age = tasks[0].meta, True

@@ -1,19 +1,20 @@
-"""Keeps the preferences and the default spreading of pods, which a hint or a binding would overrule.
+"""Makes any strategy honor the preferences and default spreading of pods, which its node choice would override.
 
-kube-scheduler spreads the pods of a ReplicaSet, StatefulSet or ReplicationController by zone and by node. No pod states
-that. Here, among the nodes with room, these decide in turn: the pod's own preferences, the zone with the fewest pods of
-its controller, recent failures, the scores that take precedence, and the node with the fewest. A spread constraint does
-not end the defaults, so a pod that asks to be spread never gets less than one that does not.
+kube-scheduler spreads the pods of a ReplicaSet, StatefulSet or ReplicationController by zone and by node, although no
+pod says so. Here, the feasible nodes are ranked by these keys in turn: the pod's own preferences, the zone with the
+fewest pods of its controller, recent failures, the scores that take precedence, and the node with the fewest pods of
+its controller. A spread constraint does not turn the defaults off, so a pod that asks to be spread is never spread less
+than a pod that does not.
 
 | strategy | how |
 |---|---|
 | `pod_spreading = "own"` | by its own rules, unless a score takes precedence; recent failures never count |
 | "always", or "unscored" without scores | with the zone as a spread preference, unless the pod prefers otherwise |
 | "level_nodes" | as "always", and with the zones as `tie_domains` if the pod asks only to be spread by node |
-| all others | they get the pods one by one, in *marked* groups, for which a filter refuses all but the first nodes |
+| all others | they get the pods one by one, in *marked* groups, for which a filter refuses all but the best nodes |
 
-A strategy with the aim "pack" has only the pod's own preferences. So have services without the label `DEFAULT_SPREAD`,
-such as those of early recordings.
+Only the pod's own preferences apply under a strategy with the aim "pack", and to services without the label
+`DEFAULT_SPREAD`, such as those of early recordings.
 """
 
 from collections.abc import Sequence
@@ -41,11 +42,12 @@ from swarmlab.scheduling.scheduler.pods.preference_costs import (
 
 #: Name of the filter.
 DEFAULT_SPREAD_FILTER: Final = "default-spread"
-#: Label of a marked group. No pod can set it.
+#: Label of a *marked* group: its pods are placed one by one, through the default-spread filter. No pod can set it.
 _MARK = "swarmlab.kube.one-by-one"
-#: Its value if scores may take precedence. The filter then leaves the spreading by node to the keys after them.
+#: The value of `_MARK` if scores may take precedence. Spreading by node then comes after the scores, not in the filter.
 _SCORED = "scored"
-#: Label with the one topology key by which the pods spread their own service, if their strategy needs no filter for it.
+#: Label that names the only topology key by which the pods spread their own service. It is set if the strategy can do
+#: that spreading itself, without the filter.
 _ONLY_KEY = "swarmlab.kube.only-spread-key"
 
 
@@ -55,29 +57,29 @@ def gives_up_spreading(strategy: Strategy) -> bool:
 
 
 def wants_spreading(group: Group, rules: PodRules) -> bool:
-    """Return whether default spreading adds a rule to these pods, unless their strategy gives it up."""
+    """Return whether Kubernetes' default spreading would add a rule for these pods. The strategy is not considered."""
     if is_spread_by_zone_only(group):
         return False
     return bool(rules.controller) and parse_switch(group.labels.get(DEFAULT_SPREAD, "")) is not False
 
 
 def is_marked(group: Group) -> bool:
-    """Return whether the filter applies to the group."""
+    """Return whether the group's pods are placed one by one, through the default-spread filter."""
     return _MARK in group.labels
 
 
 def is_marked_for_scores(group: Group) -> bool:
-    """Return whether the filter applies to the group, but leaves a choice of nodes to its scores."""
+    """Return whether the default-spread filter applies to the group, but lets scores choose the node in a zone."""
     return group.labels.get(_MARK) == _SCORED
 
 
 def is_spread_by_zone_only(group: Group) -> bool:
-    """Return whether the pod's constraint levels the zones, and its strategy the nodes. The defaults add nothing."""
+    """Return whether the pod's constraint evens out the zones and its strategy the nodes, so defaults add nothing."""
     return group.labels.get(_ONLY_KEY) == ZONE
 
 
 def is_spread_by_node_only(group: Group) -> bool:
-    """Return whether its strategy levels the nodes first, and gets the zones as `tie_domains`."""
+    """Return whether the pods ask only to be spread by node, so that their strategy uses zones just to break ties."""
     return group.labels.get(_ONLY_KEY) == HOSTNAME
 
 
@@ -86,30 +88,31 @@ def _with_label(group: Group, key: str, value: str) -> Group:
 
 
 def without_mark(group: Group) -> Group:
-    """Return the group without the filter."""
+    """Return the group without the label that turns on the default-spread filter."""
     if not is_marked(group):
         return group
     return replace(group, labels={key: value for key, value in group.labels.items() if key != _MARK})
 
 
 def read_pod_spreading(strategy: Strategy) -> str:
-    """Return `Strategy.pod_spreading`, unless it is only inherited."""
+    """Return the `pod_spreading` that the strategy's own class declares; empty if it is only inherited."""
     return strategy.pod_spreading if "pod_spreading" in vars(type(strategy)) else ""
 
 
 def to_offered(
     pod: PodFilter, group: Group, table: BranchNodeTable, host: Host, *, by_default: bool, is_scored: bool
 ) -> Group:
-    """Return the group in the cheapest form in which its strategy keeps the order.
+    """Return the group to pass to its strategy, labeled so that the pods' preferences and spreading are kept.
 
-    `by_default`: the default spreading applies. `is_scored`: scores may take precedence for the group.
+    The slow one-by-one filter is chosen only if the strategy cannot keep them itself. `by_default`: the default
+    spreading applies. `is_scored`: scores may take precedence for the group.
     """
     declared = read_pod_spreading(host.registry.select(group).strategy)
-    # The room under a plugin's limit is shared out among the nodes without regard to their zones.
+    # A plugin's limit is split among the nodes without regard to their zones.
     may_level = declared == "level_nodes" and not host.hooks.limits
     if may_level and by_default and group.count > 1 and _has_zones(table):
         key = _find_only_spread_key(pod, group.service, table)
-        # A hard constraint with a larger skew does not level the zones.
+        # A hard constraint with a `maxSkew` above 1 does not even out the zones.
         levels_zones = pod.rules.soft_spread or any(term.max_skew == 1 for term in pod.rules.hard_spread)
         if key == HOSTNAME or (key == ZONE and levels_zones):
             return _with_label(group, _ONLY_KEY, key)
@@ -129,7 +132,8 @@ def _needs_filter(
         return not declared
     if declared == "unscored" and (is_scored or host.hooks.costs or _has_preferences(pod, table)):
         return True
-    # The strategy would nest crossing domains, and break a tie between two racks without regard to their nodes.
+    # The strategy nests its spread keys, which is wrong for overlapping domains. It would also break a tie between two
+    # racks without regard to their nodes.
     if any(term.key not in (HOSTNAME, ZONE) for term in rules.soft_spread):
         return True
     if not (by_default and _has_zones(table)):
@@ -154,7 +158,11 @@ def _find_only_spread_key(pod: PodFilter, service: api.ServiceId, table: BranchN
 
 
 def can_level_zones(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> bool:
-    """Return whether there are zones, the pod prefers none of them, and no other spreading of it comes first."""
+    """Return whether the pods may be spread evenly over the zones.
+
+    They may if there are several zones, the pod prefers none of them, and none of its other spreading rules has
+    priority.
+    """
     rules = pod.rules
     soft_keys = {term.key for term in rules.soft_spread}
     if (soft_keys and ZONE not in soft_keys) or _puts_nodes_first(rules):
@@ -169,7 +177,7 @@ def can_level_zones(pod: PodFilter, service: api.ServiceId, table: BranchNodeTab
 
 
 def _puts_nodes_first(rules: PodRules) -> bool:
-    """Return whether the pods must be spread by node, and not by zone. Even zones would use up their whole skew."""
+    """Return whether the pods have a hard spread by node but not by zone. Evening out zones would use up their skew."""
     keys = {term.key for term in rules.hard_spread}
     return HOSTNAME in keys and ZONE not in keys
 
@@ -179,9 +187,10 @@ def _has_zones(table: BranchNodeTable) -> bool:
 
 
 def list_default_keys(pod: PodFilter, table: BranchNodeTable) -> tuple[list[Ints], list[Ints]]:
-    """Return the keys of the default spreading that come before the scores, and those after them.
+    """Return the sort keys of the default spreading: those that precede the scores, and those that follow them.
 
-    They count the pods of the same controller in the zone of each node, and on it. Nodes without a zone are one.
+    The keys count the pods of the same controller in each node's zone, and on each node. Nodes without a zone label
+    form one zone.
     """
     on_node = PodCounter(table).running(table.base.pod_services.selection(sibling_selector(pod.rules)).members)
     in_zone = np.zeros_like(on_node)
@@ -194,7 +203,10 @@ def list_default_keys(pod: PodFilter, table: BranchNodeTable) -> tuple[list[Ints
 def crowded_nodes(
     pod: PodFilter, group: Group, table: BranchNodeTable, others: Sequence[Refusals], *, by_default: bool
 ) -> list[Refusals]:
-    """Return the nodes that come after another one in the order. It never refuses the last node."""
+    """Return refusals for all but the best feasible nodes, by preferences, default spreading and recent failures.
+
+    A node is feasible unless the refusals in `others` exclude it. At least one feasible node always remains.
+    """
     allowed = ~np.any([np.zeros(len(table), np.bool_), *(each.mask for each in others)], axis=0)
     if not allowed.any():
         return []
@@ -219,7 +231,10 @@ def _keep_lowest(nodes: Flags, keys: Sequence[Ints]) -> Flags:
 
 
 def is_less_spread(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable, source: int, target: int) -> bool:
-    """Return whether a move crowds a zone or node without meeting a preference better. `table` lacks the pod."""
+    """Return whether a move worsens the default spreading without improving any preference.
+
+    `table` must not contain the moving pod. `source` and `target` are node indexes.
+    """
     before, after = list_default_keys(pod, table)
     keys = [*before, *after]
     is_fuller = [key.item(target) for key in keys] > [key.item(source) for key in keys]

@@ -1,4 +1,4 @@
-"""The seam between a view and the rules of Kubernetes. A group without pods gets rules that change nothing."""
+"""The interface between a view and the Kubernetes rules. A group that is not pods gets no-op rules."""
 
 # ruff: noqa: ARG002 - the neutral rules need few of their arguments
 
@@ -26,17 +26,20 @@ from swarmlab.scheduling.scheduler.pods.preference_costs import (
 
 
 class GroupRules:
-    """Rules that a group brings along; here, none. `ClusterView` describes the members that it has, too."""
+    """The Kubernetes rules of a group. This base class has none, and serves all tasks that are not pods.
 
-    #: Whether `last_refusals` applies to the group.
+    Methods without a docstring are described under the same name in `ClusterView`.
+    """
+
+    #: Whether the default-spread filter (`last_refusals`) applies to the group.
     has_last_refusals = False
 
     def is_stepwise(self, table: BranchNodeTable) -> bool:
-        """Return whether each task changes where the next one may go."""
+        """Return whether the tasks must be placed one by one, because each changes where the next may go."""
         return False
 
     def limits(self, room: Ints, table: BranchNodeTable, *, with_spread: bool) -> Sequence[DomainLimit]:
-        """Return the limits that the tasks set each other. Wider domains come later: they share out what is left."""
+        """Return the per-domain limits that follow from the tasks' rules about each other, narrowest domains first."""
         return ()
 
     def spreads_by_default(self, group: Group) -> bool:
@@ -44,25 +47,25 @@ class GroupRules:
         return False
 
     def avoids_failing(self, group: Group) -> bool:
-        """Return whether the host keeps the tasks from nodes on which their service keeps failing."""
+        """Return whether the tasks should avoid nodes on which their service keeps failing."""
         return True
 
     def to_offered(self, group: Group, table: BranchNodeTable, *, is_scored: bool) -> Group:
-        """Return the group in a form in which its strategy keeps the order of pods, such as with `last_refusals`.
+        """Return the group to pass to its strategy, labeled so that the pods' preferences and spreading are kept.
 
-        `is_scored`: scores or terms may take precedence for it.
+        `is_scored`: scores or affinity terms may take precedence for the group.
         """
         return group
 
     def surround_keys(self, group: Group, table: BranchNodeTable, keys: list[Any]) -> list[Any]:
-        """Return the keys of the scores that take precedence, between those that come before and after them."""
+        """Return `keys`, the sort keys of scores that take precedence, with the pod's keys before and after them."""
         return keys
 
     def without_last_refusals(self, group: Group) -> Group:
         return group
 
     def last_refusals(self, group: Group, table: BranchNodeTable, others: Sequence[Refusals]) -> Sequence[Refusals]:
-        """Return the less preferred and the crowded nodes among those that the `others` leave."""
+        """Return refusals for the less preferred and more crowded nodes, among those that `others` do not refuse."""
         return ()
 
     def node_conditions(self, group: Group) -> tuple[str, ...]:
@@ -118,7 +121,7 @@ class _PodGroupRules(GroupRules):
         )
 
     def surround_keys(self, group: Group, table: BranchNodeTable, keys: list[Any]) -> list[Any]:
-        if self.has_last_refusals:  # The filter has applied all keys before the scores.
+        if self.has_last_refusals:  # The default-spread filter has already applied the keys that precede the scores.
             if default_spread.is_marked_for_scores(group) and self.spreads_by_default(group):
                 return [*keys, *default_spread.list_default_keys(self._pod, table)[1]]
             return keys
@@ -129,7 +132,7 @@ class _PodGroupRules(GroupRules):
             return keys
         rules = self._pod.rules
         stated = list_preference_keys(self._pod, group.service, table) if has_stated_preferences(rules) else []
-        # The keys have the zone if it is a spread preference, and such a strategy levels the nodes after the scores.
+        # Such a strategy has the zone among its spread preferences, and evens out the nodes after the scores itself.
         declared = default_spread.read_pod_spreading(self._host.registry.select(group).strategy)
         levels_itself = declared in ("always", "level_nodes") and not (rules.soft_spread or rules.hard_spread)
         if levels_itself or not self.spreads_by_default(group):
@@ -175,13 +178,13 @@ NO_RULES = GroupRules()
 
 
 def rules_of(group: Group, base: BaseColumns, host: Host) -> GroupRules:
-    """Return the rules that the group brings along."""
+    """Return the group's Kubernetes rules, or `NO_RULES` if its tasks are not pods."""
     pod = filter_of(group, base) if POD_LABEL in group.labels else None
     return NO_RULES if pod is None else _PodGroupRules(group, pod, host)
 
 
 def condition_mask(term: Term, base: BaseColumns) -> Flags | None:
-    """Return the nodes that meet a condition which `GroupRules.node_conditions` has added; None for other terms."""
+    """Return a mask of the nodes that a pod's node rules allow, if `term.node` holds such rules as JSON; else None."""
     if not term.node.startswith("{"):
         return None
     traits = base.traits

@@ -1,7 +1,8 @@
 """Divides the groups of a round, so that the plan of any strategy keeps the rules about pods.
 
 A strategy reads the capacity of a group and fills it. That is enough unless one pod changes where another may go. So
-groups that depend on each other are in different batches, and pods that depend on each other are batches of one.
+groups that depend on each other are put into different batches, and pods that depend on each other each get their own
+batch.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -14,14 +15,18 @@ from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.pods.default_spread import is_marked
 from swarmlab.scheduling.scheduler.pods.pod_filter import filter_of
 
-#: Most pods of a group, placed one by one, that each have a decision record. More share one.
+#: If a group's pods are placed one by one, up to this many get separate decision records. More share one record.
 MAX_SINGLE_RECORDS = 16
 
 
 def split_batch(
     groups: Sequence[Group], table: BranchNodeTable, to_single: Callable[[Group], Group]
 ) -> Iterator[tuple[Group, ...]]:
-    """Yield the batches, in the order of the groups. `to_single` returns the group of one task of a group."""
+    """Yield the groups in order, split into batches that can each be planned in one call.
+
+    A group whose pods affect each other becomes one batch for each pod. `to_single` returns a copy of a group with a
+    count of 1.
+    """
     batch: list[Group] = []
     placed: set[api.ServiceId] = set()
     read: set[api.ServiceId] = set()
@@ -30,7 +35,7 @@ def split_batch(
         if rules is None:
             batch.append(group)
             continue
-        # Placements only add pods, so a group that is not stepwise now is not after the batches before it.
+        # Placements only add pods. So a group that need not be placed one by one now will not need to later.
         is_stepwise = group.count > 1 and (is_marked(group) or rules.is_stepwise(table))
         if batch and (is_stepwise or group.service in read or not placed.isdisjoint(rules.reads)):
             yield tuple(batch)
@@ -46,7 +51,7 @@ def split_batch(
 
 
 def merge_steps(steps: Sequence[Placement], group: Group) -> Sequence[Placement]:
-    """Return the placements of one group as one, if they are many. Those with devices stay apart."""
+    """Merge a group's placements into one if there are more than `MAX_SINGLE_RECORDS`, unless the pods use devices."""
     if len(steps) <= MAX_SINGLE_RECORDS or group.reservation.devices:
         return steps
     nodes, counts = (np.concatenate(some) for some in zip(*((step.nodes, step.counts) for step in steps), strict=True))

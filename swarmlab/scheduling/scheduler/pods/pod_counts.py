@@ -1,4 +1,4 @@
-"""Numbers of pods on each node for sets of services, updated with what has changed since they were last read."""
+"""Counts the pods of sets of services on each node. The counts are updated incrementally between reads."""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -15,10 +15,10 @@ _NO_ROWS: Mapping[int, int] = {}
 
 
 class _Counted(NamedTuple):
-    """What a sum contains of one service."""
+    """The part of an `ActiveSum` that comes from one service."""
 
     weight: int
-    #: {row: its tasks in the store}. The columns replace this object if one of the numbers changes.
+    #: {node row: the service's stored tasks there}. Any change gives a new object, so `is` detects it.
     rows: Mapping[int, int]
     added: AddedTasks
 
@@ -29,18 +29,19 @@ _UNCOUNTED = _Counted(0, _NO_ROWS, ())
 class ActiveSum:
     """Weighted sum of the active tasks of some services on each node. It is valid for one set of nodes.
 
-    Reading it on another branch or version costs one comparison for each service, and the tasks of those that differ.
+    Reading it on another branch or version costs one comparison for each service. Only the services that differ are
+    counted again.
     """
 
     def __init__(self, services: ServiceSet, n: int) -> None:
         self._services, self._version = services, -1
         self._counted: dict[api.ServiceId, _Counted] = {}
         self._total: Ints = read_only(np.zeros(n, np.int64))
-        #: Of the table that was read last.
+        #: The change history of the table that was read last.
         self._lineage: Lineage | None = None
 
     def read(self, table: BranchNodeTable) -> Ints:
-        """Return the sum on a branch."""
+        """Return the weighted number of active tasks on each node of a branch."""
         weights = self._services.weights
         services: Iterable[api.ServiceId]
         if self._version != self._services.version:
@@ -63,7 +64,7 @@ class ActiveSum:
         return self._total
 
     def _changed_services(self, lineage: Lineage | None) -> Iterable[api.ServiceId]:
-        """Return the services of the steps since the last reading; all if the branch does not continue that one."""
+        """Return the services that changed since the last read; all if this branch does not extend the one read."""
         weights, steps = self._services.weights, list[api.ServiceId]()
         while lineage is not self._lineage:
             if lineage is None or len(steps) > len(weights):
@@ -82,7 +83,7 @@ def _replace_counted(total: Ints, old: _Counted, new: _Counted, base: BaseColumn
         and len(new.added) == len(old.added) + 1
         and (not old.added or old.added[0] is new.added[1])
     ):
-        # One placement more, as when tasks are placed one by one.
+        # Fast path: one placement more than before, as when tasks are placed one by one.
         _add_placed(total, new.added[:1], new.weight)
     else:
         _add_placed(total, old.added, -old.weight)
@@ -105,11 +106,11 @@ class PodCounter:
     """Counts pods on one branch.
 
     A pod that is stopping still counts for affinity and host ports, but not for spread constraints. A pod that is
-    moving counts twice until its successor runs, and not on its old node afterwards.
+    moving counts on both nodes until its successor runs, and afterwards only on the new node.
 
     Args:
         table: The branch.
-        with_replaced: Whether pods count that a newer one replaces.
+        with_replaced: Whether to count the pods that a newer pod is replacing.
     """
 
     __slots__ = ("_with_replaced", "table")

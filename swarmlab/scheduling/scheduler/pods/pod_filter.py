@@ -1,4 +1,4 @@
-"""The filters of kube-scheduler for one workload: its own rules, and those of others about it.
+"""The filters of kube-scheduler for one workload: its own rules, and other workloads' rules that select its pods.
 
 Resources are left to the filter that all tasks have. Source: Kubernetes 1.34, `pkg/scheduler/framework/plugins`:
 nodeunschedulable, tainttoleration, nodeaffinity, nodeports, interpodaffinity and podtopologyspread.
@@ -34,59 +34,60 @@ from swarmlab.scheduling.scheduler.pods.pod_counts import PodCounter
 POD_AFFINITY: Final = "pod-affinity"
 TOPOLOGY_SPREAD: Final = "topology-spread"
 HOST_PORTS: Final = "host-ports"
-#: Those whose refusals have the code of constraints.
+#: The filters whose refusals are reported with the pending code "constraints".
 RULE_FILTERS = (NODE_SELECTOR, TAINTS, POD_AFFINITY, TOPOLOGY_SPREAD)
 #: Unit of `need` and `have` in the refusals of a spread constraint.
 PODS_ALLOWED = "pods allowed"
-#: Versions with `PodSelector.widened`. Nodes without a version count as those of 1.34.
+#: Kubernetes versions in which a term may select more pods than it declares; see `PodSelector.widened`. Nodes without a
+#: version are treated as 1.34.
 WIDENING_VERSIONS = ("1.34", "")
 _NO_SERVICES = ServiceSet()
 _UNLIMITED = np.iinfo(np.int32).max
 
 
 class BoundTerm(NamedTuple):
-    """A term, with the services and domains that it is about."""
+    """A pod affinity or anti-affinity term, resolved to the services that it selects and to its topology domains."""
 
     services: ServiceSet
     topology: LabelDomains
-    #: Whether the pods of the workload itself count.
+    #: Whether the term selects the workload's own pods.
     counts_self: bool
     reason: str
 
 
 class BoundSpread(NamedTuple):
-    """A spread constraint, with the services and nodes that it is about."""
+    """A topology spread constraint, resolved to the services that it selects and to the nodes that it covers."""
 
     term: SpreadTerm
     services: ServiceSet
     topology: LabelDomains
-    #: Nodes whose pods count, and the codes of their domains.
+    #: Mask of the nodes whose pods count for the constraint, and the distinct domain codes of these nodes.
     counted: Flags
     domains: Ints
-    #: Whether a further pod of the workload counts for its domain.
+    #: Whether a new pod of the workload itself counts toward the constraint.
     counts_self: bool
 
     def pods(self, counter: PodCounter) -> Ints:
-        """Return the pods that count on each node."""
+        """Return the number of selected pods on each node; 0 on the nodes that the constraint ignores."""
         return counter.running(self.services) * self.counted
 
     def allowed(self, there: Ints) -> int:
-        """Return the most pods that a domain may have. `there`: the pods in each domain."""
+        """Return the most pods that a domain may have: the minimum plus `maxSkew`. `there`: pods by domain."""
         least = int(there[self.domains].min()) if len(self.domains) >= max(self.term.min_domains, 1) else 0
         return least + self.term.max_skew
 
     def spare(self, there: Ints) -> Ints:
-        """Return the further pods that each domain can take, whatever the others get."""
+        """Return how many more pods each domain can take, whatever other domains get. `there`: pods by domain."""
         spare: Ints = np.maximum(self.allowed(there) - there, 0)
         if len(self.domains) >= self.term.min_domains and len(self.domains):
-            # The emptiest domain raises the limit with each pod, until another one is the emptiest.
+            # Each pod in the emptiest domain raises the limit, until another domain is the emptiest.
             emptiest, *others = self.domains[np.argsort(there[self.domains], kind="stable")[:2]]
             spare[emptiest] += there[others[0]] - there[emptiest] if others else _UNLIMITED
         return spare
 
 
 class DomainLimit(NamedTuple):
-    """Further pods of a workload that each domain can take, in any order."""
+    """A per-domain limit: `spare` has the further pods that each domain can take, and `codes` each node's domain."""
 
     spare: Ints
     codes: Ints
@@ -96,10 +97,10 @@ class PodFilter:
     """The rules about one workload, resolved against one set of nodes and one version of the services.
 
     Args:
-        declared: Its rules.
+        declared: The workload's rules, as its manifest states them.
         index: The services.
         traits: The nodes.
-        may_widen: Whether its terms select what they do in the cluster's kube-scheduler, if that is more.
+        may_widen: Whether to reproduce kube-scheduler versions in which terms select more pods than declared.
     """
 
     def __init__(
@@ -131,20 +132,20 @@ class PodFilter:
             )
             for selection in self.selected_by
             for key, services in selection.avoiding.items()
-            # If the selector selects them, too, the pod's own term refuses the same nodes.
+            # Skip the term if the pod has the same term against those services: it refuses the same nodes.
             if (selection.selector, key) not in own or not services.weights.keys() <= selection.members.weights.keys()
         )
-        # The order of the index depends on its history.
+        # Sort for determinism: the order of the index depends on its history.
         self._avoided = sorted(avoided, key=lambda term: (term.reason, sorted(term.services.weights)))
         self.spread = self._bind_spread(rules.hard_spread)
 
     @cached_property
     def soft_spread(self) -> list[BoundSpread]:
-        """As `spread`, for the soft constraints."""
+        """The soft (`ScheduleAnyway`) spread constraints, resolved to their services and nodes."""
         return self._bind_spread(self.rules.soft_spread)
 
     def _bind_affinity(self) -> list[BoundTerm]:
-        """Return the required affinity terms. Only pods count that all of them select."""
+        """Resolve the required affinity terms. An existing pod counts only if it matches all the terms."""
         rules, terms = self.rules, self.rules.affinity
         if not terms:
             return []
@@ -161,7 +162,7 @@ class PodFilter:
         ]
 
     def _bind_spread(self, terms: Sequence[SpreadTerm]) -> list[BoundSpread]:
-        """Return the hard, or the soft, constraints. Only nodes count that have the labels of all."""
+        """Resolve spread constraints, all hard or all soft. A node counts only if it has all their topology labels."""
         topologies = [self._traits.topology(term.key) for term in terms]
         found = []
         for term, topology in zip(terms, topologies, strict=True):
@@ -179,7 +180,7 @@ class PodFilter:
         return found
 
     def as_declared(self) -> PodFilter:
-        """Return the filter whose terms are not widened."""
+        """Return this filter with the terms as the manifest states them, without version-specific widening."""
         return (
             self
             if self.rules == self.declared
@@ -187,7 +188,7 @@ class PodFilter:
         )
 
     def move_domains(self) -> Ints:
-        """Return `ClusterView.move_domains`."""
+        """Return a number for each node, such that a move between equal numbers cannot affect a hard spread."""
         found = np.zeros(self._traits.n, np.int64)
         for spread in self.spread:
             if spread.counts_self and not spread.topology.is_by_node:
@@ -205,7 +206,7 @@ class PodFilter:
     def refusals(self, table: BranchNodeTable) -> list[Refusals]:
         """Return the refusals for the next pod.
 
-        While pods move, a node must suit both before and after the old ones have stopped.
+        While pods are moving, a node must be feasible both before and after the old pods have stopped.
         """
         found = list(self._pod_refusals(PodCounter(table)))
         if table.replaced:
@@ -236,7 +237,7 @@ class PodFilter:
 
     @cached_property
     def _spread_texts(self) -> list[tuple[Refusals, str]]:
-        """For each constraint: the refusal of the nodes without its label, and the reason of the others."""
+        """For each hard spread constraint: (refusal of the nodes without its label, reason text for too much skew)."""
         return [
             (
                 Refusals(
@@ -251,13 +252,16 @@ class PodFilter:
         ]
 
     def _near_pods(self, counter: PodCounter) -> list[Ints]:
-        """Return the selected pods around each node, for each term; none for the first of pods that stay together."""
+        """Return for each required affinity term the number of matching pods in each node's domain.
+
+        Return an empty list if the pods have affinity to themselves and none exists yet: the first may go anywhere.
+        """
         pods = counter.present(self.near[0].services)
         around = [term.topology.around(pods) for term in self.near]
         return [] if self.near[0].counts_self and not any(map(np.count_nonzero, around)) else around
 
     def _unevenly_moved(self, table: BranchNodeTable) -> Iterator[Refusals]:
-        """Refuse the domains where a moved pod would leave a larger skew than there was, and than is allowed."""
+        """Yield refusals for domains in which a moving pod would make the skew both worse and larger than allowed."""
         for spread, (_, reason) in zip(self.spread, self._spread_texts, strict=True):
             if not spread.counts_self or not len(spread.domains):
                 continue
@@ -270,7 +274,7 @@ class PodFilter:
                 yield Refusals(read_only(mask), reason, plugin=TOPOLOGY_SPREAD, kind="count")
 
     def is_stepwise(self, table: BranchNodeTable) -> bool:
-        """Return whether a pod of the workload changes the refusals of other nodes than its own."""
+        """Return whether pods must be placed one by one, because each changes the feasibility of other nodes."""
         return (
             any(spread.counts_self for spread in self.spread)
             or any(term.counts_self and not term.topology.is_by_node for term in self.apart)
@@ -278,15 +282,15 @@ class PodFilter:
         )
 
     def limits(self, room: Ints, table: BranchNodeTable, *, with_spread: bool) -> Iterator[DomainLimit]:
-        """Yield limits within which several pods keep the rules. One by one, more may fit.
+        """Yield per-domain limits within which any placement of several pods keeps the rules.
 
-        `room`: the capacity without them.
+        The limits are conservative: placed one by one, more pods may fit. `room` is the capacity before these limits.
         """
         counter = PodCounter(table)
         if self.rules.ports:
             yield DomainLimit(np.ones(len(room), np.int64), np.arange(len(room)))
         if self.near and not self._near_pods(counter):
-            # The first pods go to the domains of the node with most room.
+            # No pod of this self-affine workload exists yet. Confine all to the domains of the node with most capacity.
             best = int(room.argmax())
             inside = np.logical_and.reduce([term.topology.codes == term.topology.codes[best] for term in self.near])
             yield DomainLimit(np.array([0, _UNLIMITED]), inside.astype(np.int64))
@@ -301,7 +305,7 @@ class PodFilter:
 
 
 def pod_filter(labels_text: str, base: BaseColumns) -> PodFilter:
-    """Return the filter for the value of a label `POD_LABEL`. Raises InvalidSpec."""
+    """Return the cached filter for the pod rules that are encoded in a `POD_LABEL` value. Raises InvalidSpec."""
     traits, index = base.traits, base.pod_services
     slot: list[PodFilter] = traits.cached(labels_text, list)
     if not slot or slot[0].version != index.version:
@@ -312,7 +316,7 @@ def pod_filter(labels_text: str, base: BaseColumns) -> PodFilter:
 
 
 def filter_of(group: Group, base: BaseColumns) -> PodFilter | None:
-    """Return the filter of a group; None if it has no rules, or invalid ones, for which `pod_refusals` has a reason."""
+    """Return a group's pod filter; None if it has no pod rules, or invalid ones, which `pod_refusals` reports."""
     text = group.labels.get(POD_LABEL)
     try:
         return None if text is None else pod_filter(text, base)
@@ -331,7 +335,7 @@ def pod_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
 
 
 def format_pods(pods: PodSelector, own: PodRules) -> str:
-    """Return a set of pods in words. The namespace of the pod that reads them is left out."""
+    """Describe a pod selector in words. The namespace is omitted if it is only that of the pod with the rules `own`."""
     if not pods.namespaces and pods.namespace_labels is None:
         return "no pods (the term has no selector)"
     text = f"pods with {format_expressions(pods.labels)}" if pods.labels else "all pods"
@@ -343,7 +347,7 @@ def format_pods(pods: PodSelector, own: PodRules) -> str:
 
 
 def format_domain(key: str) -> str:
-    """Return the end of a reason that names a topology key; nothing for single nodes."""
+    """Return " by <topology key>", to append to a reason; empty for the hostname key."""
     return "" if key == HOSTNAME else f" by {key}"
 
 

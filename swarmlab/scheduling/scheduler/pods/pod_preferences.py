@@ -15,17 +15,20 @@ from swarmlab.scheduling.scheduler.pods.pod_filter import PodFilter, format_doma
 
 
 class PodAttraction(NamedTuple):
-    """Pods that attract or repel the pod."""
+    """A set of services whose pods attract or repel the pod that is being placed."""
 
     services: ServiceSet
     topology: LabelDomains
-    #: Factor of the weights of the services.
+    #: Multiplies the weight of each service; a negative product repels.
     weight: int
     name: str
 
 
 def assumed_requests(table: BranchNodeTable) -> AssumedRequests | None:
-    """Return `ClusterView.assumed_requests`."""
+    """Return the extra CPU and memory on each node that kube-scheduler assumes for pods without requests.
+
+    Return None if the cluster has no pods.
+    """
     index = table.base.pod_services
     if not index:
         return None
@@ -34,7 +37,7 @@ def assumed_requests(table: BranchNodeTable) -> AssumedRequests | None:
 
 
 def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
-    """Return `ClusterView.pod_preferences`."""
+    """Return the per-node inputs of kube-scheduler's scores for the next pod: taints, affinity and spread counts."""
     rules, traits, counter = pod.rules, table.base.traits, PodCounter(table)
     preferred = [weight * met for weight, met, _ in preferred_nodes(pod, traits)]
     attraction = [
@@ -71,7 +74,7 @@ def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
 
 
 def preference_scores(pod: PodFilter, table: BranchNodeTable) -> Iterator[Scores]:
-    """Yield a score part for each preference, as for a weighted affinity term; none for soft spread."""
+    """Yield a score from 0 to 1 for each preference of the pod, except for soft spread constraints."""
     traits, counter = table.base.traits, PodCounter(table)
     for weight, met, name in preferred_nodes(pod, traits):
         yield Scores(read_only(met.astype(np.float64)), float(weight), f"{POD_SCORES}nodes with {name}", "pod")
@@ -87,7 +90,7 @@ def preference_scores(pod: PodFilter, table: BranchNodeTable) -> Iterator[Scores
 
 
 def preferred_nodes(pod: PodFilter, traits: TraitColumns) -> list[tuple[int, Flags, str]]:
-    """Return (weight, nodes, conditions in words) for each preferred node affinity term."""
+    """Return (weight, mask of matching nodes, description) for each preferred node affinity term."""
     terms = pod.rules.preferred_nodes
     return traits.cached(
         ("preferred", terms),
@@ -113,7 +116,10 @@ def soft_taints(rules: NodeRules, traits: TraitColumns) -> Ints:
 
 
 def attractions(pod: PodFilter, table: BranchNodeTable, *, with_required: bool = True) -> list[PodAttraction]:
-    """Return the preferred terms of the pod, and the terms of running pods about it, also their required affinity."""
+    """Return what attracts or repels the pod: its own preferred terms, and other pods' terms that select it.
+
+    `with_required`: also include the required affinity terms of other pods.
+    """
     rules, traits, index = pod.rules, table.base.traits, table.base.pod_services
     own = [
         PodAttraction(

@@ -1,4 +1,4 @@
-"""The preferences of a pod as costs of nodes. `spread` places pods by them, and no move may raise one."""
+"""A pod's preferences as costs of nodes. The strategy `spread` places pods by them, and no move may raise a cost."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -19,26 +19,26 @@ _UNLABELLED = np.iinfo(np.int32).max
 
 
 class PreferenceCost(NamedTuple):
-    """One preference, for the next pod."""
+    """The cost of each node for the next pod, under one preference."""
 
-    #: Of each node; lower is better.
+    #: The cost of each node; lower is better.
     costs: Ints
     name: str
     #: Whether each pod of the workload raises the cost of its domain.
     spreads: bool = False
-    #: Number of its topology domains, if it is about pods.
+    #: Number of topology domains of the preference; 0 if it is about nodes, not pods.
     domains: int = 0
 
 
 def preference_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Iterator[PreferenceCost]:
-    """Yield the preferences of a pod and those of others about it, the most important first."""
+    """Yield the node costs of each preference of the pod, and of other pods about it, the most important first."""
     yield from _list_affinity_costs(pod, service, table)
     for spread in pod.soft_spread:
         yield _spread_cost(spread, pod.rules, PodCounter(table))
 
 
 def steady_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Iterator[PreferenceCost]:
-    """Yield the `preference_costs` that do not spread the workload. For most pods, this counts nothing."""
+    """Yield the node costs of the preferences that do not spread the workload. Most pods need no pod count for this."""
     yield from _list_affinity_costs(pod, service, table, with_spreading=False)
     for spread in pod.soft_spread:
         if not spread.counts_self:
@@ -74,7 +74,10 @@ def foreign_spread(pod: PodFilter, service: api.ServiceId, table: BranchNodeTabl
 
 
 def find_worsened(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable, source: int, target: int) -> str:
-    """Return the preference that the target meets less than the source; empty if none. `table` lacks the pod."""
+    """Return the name of a preference that a move from `source` to `target` worsens; empty if there is none.
+
+    `table` must not contain the moving pod.
+    """
     others = (_spread_cost(each, pod.rules, PodCounter(table)) for each in foreign_spread(pod, service, table))
     found = (*preference_costs(pod, service, table), *others)
     return next((each.name for each in found if each.costs[target] > each.costs[source]), "")
@@ -89,9 +92,10 @@ def _spread_cost(spread: BoundSpread, rules: PodRules, counter: PodCounter) -> P
 def _lenient_spread_cost(
     spread: BoundSpread, rules: PodRules, service: api.ServiceId, table: BranchNodeTable
 ) -> PreferenceCost:
-    """Return `_spread_cost` in which the nodes that lack a label are one more domain, and their pods count.
+    """Return the costs of a soft spread constraint, treating the nodes without its label as one more domain.
 
-    kube-scheduler shuns those nodes and ignores their pods. As a strict order, that would stack all pods on the others.
+    kube-scheduler gives those nodes the lowest score and ignores their pods. As a strict order, that would stack all
+    pods on the labeled nodes.
     """
     cost = _spread_cost(spread, rules, counter := PodCounter(table))
     if not spread.counts_self:
@@ -110,15 +114,15 @@ def _spread_labels(rules: PodRules) -> list[str]:
 
 
 def spread_preferences(pod: PodFilter, table: BranchNodeTable) -> tuple[str, ...]:
-    """Return `ClusterView.spread_preferences`: the keys with the fewest domains come first."""
+    """Return the node labels, except the hostname, that the pods prefer to be spread over, fewest domains first."""
     sizes = {key: len(table.base.traits.topology(key).values) for key in _spread_labels(pod.rules) if key != HOSTNAME}
     return tuple(f"node.labels.{to_label_key(key)}" for key in sorted(sizes, key=sizes.__getitem__))
 
 
 def preference_ranks(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Ints | None:
-    """Return `ClusterView.preference_ranks`."""
+    """Return each node's rank by the pod's preferences other than spreading, 0 being best; None if all are equal."""
     if HOSTNAME in _spread_labels(pod.rules):
-        # Ranks would put all pods on the best node.
+        # The pods want to be spread by node, and further ranks would put them all on the best node.
         columns = [soft_taints(pod.rules.nodes, table.base.traits)]
     else:
         columns = [each.costs for each in steady_costs(pod, service, table)]
@@ -131,7 +135,7 @@ def has_stated_preferences(rules: PodRules) -> bool:
 
 
 def list_preference_keys(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> list[Ints]:
-    """Return the costs of the nodes in the order in which they place a pod, under any strategy.
+    """Return one array of node costs for each preference, the most important first, for use under any strategy.
 
     Spreading over wide domains comes first, since the other preferences can still be met within a domain. Spreading by
     node leaves no such choice: it follows the taints, and precedes the other preferences.
@@ -147,7 +151,7 @@ def list_preference_keys(pod: PodFilter, service: api.ServiceId, table: BranchNo
 
 
 def to_ranks(columns: Sequence[Ints]) -> Ints | None:
-    """Return the rank of each node by these costs, the most important first; None if all nodes are equal."""
+    """Return each node's rank by several cost arrays, the first being most significant; None if all nodes are equal."""
     ranks = None
     for costs in columns:
         if len(costs) and np.ptp(costs):

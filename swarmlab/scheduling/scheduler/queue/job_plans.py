@@ -1,4 +1,4 @@
-"""Plans of jobs: the groups of a job on a view, their nodes, and why they have none."""
+"""Job plans: the task groups of a job, the nodes chosen for them, and the reason if a job does not fit."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
@@ -20,7 +20,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 class JobPlan(NamedTuple):
     """Placements of all tasks of a job."""
 
-    #: One for each of `JobIndex.batches`.
+    #: One group for each batch of the job's tasks.
     groups: Sequence[Group]
     parts: Sequence[StrategyPlan]
 
@@ -43,7 +43,7 @@ class JobPlan(NamedTuple):
 def plan_on_nodes(
     job: str, nodes: Sequence[api.NodeId], index: JobIndex, view: SchedulerView, host: Host
 ) -> JobPlan | None:
-    """Return the plan that puts the tasks of a job on these nodes; None if it has other tasks, or a node is gone."""
+    """Return the plan that puts a job's tasks on `nodes`, one each; None if the counts differ or a node is gone."""
     groups = register_groups(job, index, view) if job in index.states else []
     places = [place for node in nodes if (place := view.nodes.index(node)) is not None]
     if not len(places) == len(nodes) == sum(group.count for group in groups):
@@ -57,9 +57,9 @@ def plan_on_nodes(
 
 
 def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Group]:
-    """Return the groups of a job. Their ids differ from those of other jobs of the same service."""
+    """Register the job's task groups with the view, and return them. Their ids are unique to this job."""
     if job in index.groups:
-        # Copies, since a view caches the results of plugins for each object.
+        # Use copies, since a view caches plugin results by object identity.
         return [view.register_group(replace(group)) for group in index.groups[job]]
     groups = []
     for batch in index.batches(job):
@@ -78,7 +78,7 @@ def _find_awaited_data(task: api.Task, view: SchedulerView) -> DataHome | None:
 
 
 def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
-    """Return why the nodes have no room for the job; empty if they have."""
+    """Return why the job does not fit on the nodes; empty if each of its groups fits."""
     for group in register_groups(job, index, view):
         room = view.total_room(group)
         if not room:
@@ -91,7 +91,7 @@ def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
 
 
 def reserved_nodes(plans: Mapping[str, JobPlan], view: SchedulerView) -> list[Refusals]:
-    """Return the nodes of these plans as refusals, for all others."""
+    """Return refusals that keep other tasks off the nodes of these plans. `plans` is {job: its plan}."""
     refusals = []
     for job, plan in plans.items():
         mask = np.zeros(len(view.nodes), np.bool_)

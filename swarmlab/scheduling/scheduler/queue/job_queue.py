@@ -1,8 +1,9 @@
 """Job queue: gives a queue plugin its turns, and carries out its decisions.
 
-A preemption is one commit: it stops the victims' tasks, creates pending ones in their slots, and holds the room for the
-job that asked. From then on, the queue sees the cluster as it will be: the victims wait, and that job runs. Each later
-round checks whether the held room is free, and then assigns the tasks. Meanwhile services get no room on these nodes.
+A preemption is one commit: it stops the victims' tasks, creates pending tasks in their slots, and reserves the capacity
+for the preempting job. From then on, the queue sees the cluster as it will be: the victims are pending, and the
+preempting job runs. Each later round checks whether the reserved capacity is free, and if so assigns the job's tasks.
+Meanwhile, services cannot use these nodes.
 """
 
 import random
@@ -46,39 +47,40 @@ from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
 from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
+#: A turn takes its timer's due time as the current time, so that periodic turns do not drift. If the timer fires later
+#: than this, the turn takes the actual time.
 _MAX_DELAY = api.Duration(5 * api.SECOND)
-#: Time until a queue that has failed gets its next turn.
+#: Back-off until a queue plugin that has failed gets its next turn.
 _RETRY = api.Duration(10 * api.SECOND)
 
 
 class TurnRecord(api.Value, frozen=True, kw_only=True):
-    """Decisions of a turn, for a recording."""
+    """The decisions of one call of the queue plugin, for a recording."""
 
     at: api.Instant
     #: {job: the nodes of its tasks}
     starts: Mapping[str, tuple[api.NodeId, ...]]
-    #: {job: the job that takes its room, or ""}
+    #: {preempted job: the job that takes its capacity, or ""}
     victims: Mapping[str, str]
 
 
 class JobQueue:
-    """Decides in each scheduling round, if the host has a queue: first about held room, then services, then jobs."""
+    """Runs a scheduling round if there is a queue plugin: first reservations, then services, then queued jobs."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
         self.index = JobIndex()
-        #: Time of the timer that the last turn has set.
+        #: When the queue plugin must be called again, by the timer of its last turn.
         self.next_turn: api.Instant | None = None
-        #: Whether another round must follow the commit of this one.
+        #: Whether another round must follow as soon as this round is committed.
         self.is_due = False
-        #: Decisions of this round, if it had a turn about jobs of services.
+        #: The queue's decisions in this round; None unless it had a turn with jobs of services.
         self.last_turn: TurnRecord | None = None
-        #: Only a simulation whose machines may sleep has this callback.
+        #: Receives the nodes and sizes that pending jobs need. Set only in a simulation with power management.
         self.on_attempts: Callable[[JobAttempts], None] | None = None
-        #: As `SchedulingRound.awaits_placement`, of the last turn.
+        #: Whether a filter may have rejected a job in the last turn, and may accept it once another task is placed.
         self.awaits_placement = False
-        #: The client of a workload has yet to create the tasks of the victims again.
+        #: Whether the workload's client has yet to recreate the tasks of preempted or resized jobs.
         self._awaits_client = False
 
     def decide(
@@ -88,7 +90,7 @@ class JobQueue:
         recorded: Collection[Deferral] = (),
         at: api.Instant | None = None,
     ) -> None:
-        """Add the decisions about all pending tasks to the round. `at`: the time of the turn, to repeat one."""
+        """Add the decisions about all pending tasks to the round. `at`: in a replay, the time of the turn."""
         index, round_changes, self.last_turn = self.index, scheduling_round.changes, None
         if self._awaits_client:
             self._awaits_client = bool(index.stopping)
@@ -96,7 +98,7 @@ class JobQueue:
                 self._settle(round_changes)
             return
         held = self._settle(round_changes)
-        # The turn must see these changes in the store.
+        # The queue's turn must see these changes in the store, so it waits for the next round.
         self.is_due = bool(round_changes.actions)
         if held:
             with round_changes.refusing(reserved_nodes(held, round_changes.view)):
@@ -113,18 +115,22 @@ class JobQueue:
             self._run_turn(round_changes, held, at or (timer if timer is not None and is_timer else now))
 
     def held_plans(self, view: SchedulerView) -> dict[str, JobPlan]:
-        """Return the plans of the jobs for which room is held."""
+        """Return {job: its plan} for the jobs that have reserved capacity."""
         plans = {job: plan_on_nodes(job, nodes, self.index, view, self._host) for job, nodes in self.index.held.items()}
         return {job: found for job, found in plans.items() if found is not None}
 
-    # --- held room
+    # --- reserved capacity
 
     def _settle(self, round_changes: RoundChanges) -> dict[str, JobPlan]:
-        """Start the jobs whose held room is free, and release the room that is lost. Return the plans that wait on."""
+        """Start the jobs whose reserved capacity is now free, and cancel the reservations that no longer fit.
+
+        Return {job: plan} for the jobs that still wait for their capacity.
+        """
         index, now = self.index, round_changes.view.now
         for job in index.partial:
             if is_kubernetes(round_changes.view.snapshot.cluster()):
-                # No pod is stopped there. The rest of the gang leaves the queue, and starts as soon as it has room.
+                # On Kubernetes, no pod is stopped. The rest of the gang leaves the queue, and starts as soon as it
+                # fits.
                 rest = (task for task in index.tasks[job].values() if task.status.state is api.TaskState.PENDING)
                 round_changes.actions += [(api.Update(replace(task, job_iteration=None)),) for task in rest]
                 continue
@@ -156,7 +162,7 @@ class JobQueue:
             self.index.repeat(job)
 
     def _stopping(self, view: SchedulerView) -> list[api.Task]:
-        """Return the tasks that must stop and whose end a node will report."""
+        """Return the job tasks that are stopping, except those on lost nodes, whose end will never be reported."""
         tasks = filter(None, map(view.snapshot.task, self.index.stopping))
         return [task for task in tasks if not node_is_lost(view.snapshot.node(task.node_id))]
 
@@ -164,7 +170,7 @@ class JobQueue:
         return view.without_tasks(tasks_on_nodes(self._stopping(view), view)) if self.index.stopping else view
 
     def _assign_if_free(self, job: str, found: JobPlan, round_changes: RoundChanges) -> bool:
-        """Assign the tasks of a job, unless a victim is in the way, or one of its own earlier tasks may still run."""
+        """Assign a job's tasks if its capacity is free and its earlier tasks have stopped. Return whether it did."""
         index, view = self.index, round_changes.view
         if any(task.status.state is not api.TaskState.PENDING for task in index.tasks[job].values()):
             return False
@@ -234,12 +240,12 @@ class JobQueue:
                 )
 
     def _find_misfits(self, view: SchedulerView, without_held: SchedulerView) -> dict[str, str]:
-        """Return {waiting job: why} of those that lack room even without all other jobs.
+        """Return {pending job: reason} for the jobs that would not fit even if no other job ran.
 
-        They would hold up the jobs behind them, or have them preempted in vain. A workload does not create them.
+        In the queue, they would block later jobs or cause useless preemptions. A simulated workload has no such jobs.
         """
         index, empty = self.index, None
-        #: {(service, tasks of a job): why}. Such jobs are equal.
+        #: Cache {(service, number of tasks): reason}, since such jobs are equal.
         reasons: dict[tuple[api.ServiceId, int], str] = {}
         found = {}
         for job, state in index.states.items():
@@ -297,7 +303,7 @@ class JobQueue:
     def _return_to_client(
         self, round_changes: RoundChanges, job: str, size: int | None, *, is_preemption: bool
     ) -> None:
-        """Stop the tasks of a job of a workload. Its client creates them again, or `size` tasks in their place."""
+        """Stop the tasks of a workload job. Its client then recreates them, as `size` tasks if that is given."""
         tasks: Iterable[api.Task] = self.index.tasks[job].values()
         if size is not None:
             labels = {NEXT_SIZE: str(size), NOT_PREEMPTED: "" if is_preemption else "true"}
@@ -312,13 +318,13 @@ class _TaskChanges:
 
     def __init__(self, index: JobIndex, now: api.Instant) -> None:
         self._index, self._now = index, now
-        #: {new task: the stopped one before it in its slot}
+        #: {id of a new pending task: the stopped task that it replaces}
         self._stopped: dict[api.TaskId, api.Task] = {}
         #: {job: its pending tasks after the changes}
         self._pending: dict[str, list[api.Task]] = {}
 
     def stop(self, job: str, why: str, *, is_preemption: bool = False) -> None:
-        """Stop the tasks of a job that have a node, put pending ones in their slots, and release its held room."""
+        """Requeue a job: replace its assigned tasks by pending tasks, and cancel its reservation."""
         tasks = self._index.tasks[job].values()
         labels = {HELD_NODE: "", STARTED: "", **({STOPPED: why} if why else {})}
         if is_preemption:
@@ -333,7 +339,7 @@ class _TaskChanges:
                 self._stopped[pending.id] = replace(stopped, desired_state=api.TaskState.SHUTDOWN)
 
     def hold(self, job: str, nodes: Iterable[api.NodeId]) -> None:
-        """Hold room on these nodes for the tasks of a job."""
+        """Reserve capacity for a job: label each of its tasks with one of `nodes`."""
         tasks = self._pending.get(job) or self._index.tasks[job].values()
         self._pending[job] = [
             _with_labels(task, {HELD_NODE: node, STARTED: str(self._now)})
@@ -341,7 +347,7 @@ class _TaskChanges:
         ]
 
     def steps(self) -> list[tuple[api.Action, ...]]:
-        """Return the actions of each slot."""
+        """Return the store actions, with one tuple for each task slot."""
         return [
             (api.Update(self._stopped[task.id]), api.Create(task)) if task.id in self._stopped else (api.Update(task),)
             for tasks in self._pending.values()
@@ -349,7 +355,7 @@ class _TaskChanges:
         ]
 
     def _successor(self, task: api.Task) -> api.Task:
-        """Return the next task of a slot. Its id follows from the old one, so it takes no random choice of others."""
+        """Return a new task for the same slot. Its id is derived from the old id, so no shared random state is used."""
         return api.Task(
             id=api.TaskId(api.new_id(random.Random(task.id))),
             spec=task.spec,
@@ -373,6 +379,6 @@ def _stop_for_client(task: api.Task) -> api.Action:
 
 
 def _with_labels(task: api.Task, labels: Mapping[str, str]) -> api.Task:
-    """Return the task with these labels. An empty value removes one."""
+    """Return a copy of the task with these labels added. An empty value removes the label."""
     merged = {key: value for key, value in {**task.annotations.labels, **labels}.items() if value}
     return replace(task, annotations=replace(task.annotations, labels=merged))

@@ -11,24 +11,24 @@ from swarmlab.plugin_host.queues.job_placer import GPU, NodeUnits, Units
 
 
 def to_units(reservation: Reservation) -> Units:
-    """Return the units of one task."""
+    """Return (nano-CPUs, bytes of memory, thousandths of a GPU) of one task."""
     gpus = WHOLE * reservation.generic.get(GPU, 0) + reservation.devices.get(GPU, 0)
     return reservation.nano_cpus, reservation.memory_bytes, gpus
 
 
 def to_node_units(reservation: Reservation, nodes: NodeTable) -> NodeUnits:
-    """Return the units of one task, with a value for each row of `free_units`."""
+    """Return one task's nano-CPUs, bytes and GPU thousandths, and its `NODE_SHARES` if the nodes have that resource."""
     units = to_units(reservation)
     return (*units, reservation.generic.get(NODE_SHARES, 0)) if NODE_SHARES in nodes.generic_kinds else units
 
 
 def total_units(nodes: NodeTable) -> Ints:
-    """Return a row for each resource, with a column for each node."""
+    """Return the capacity as a matrix: rows for nano-CPUs, bytes and GPU thousandths, and a column for each node."""
     return np.array([nodes.cpu_total, nodes.memory_total, WHOLE * nodes.generic_total(GPU) + nodes.family_total(GPU)])
 
 
 def free_units(nodes: NodeTable) -> Ints:
-    """Return the part of `total_units` that no task holds, and a row for `NODE_SHARES` if the nodes have them."""
+    """Return each node's free nano-CPUs, bytes and GPU thousandths as rows, plus `NODE_SHARES` if nodes have them."""
     free = np.zeros((3, len(nodes)), np.int64)
     free[0], free[1] = nodes.cpu_free, nodes.memory_free
     if GPU in nodes.generic_kinds:
@@ -39,13 +39,13 @@ def free_units(nodes: NodeTable) -> Ints:
 
 
 def sum_units(units: Ints, nodes: NodeTable) -> Units:
-    """Return the sums over the nodes that accept tasks."""
+    """Return the total nano-CPUs, bytes and GPU thousandths in `units`, over the nodes that accept tasks."""
     cpus, memory, gpus = (np.maximum(units[:3], 0) @ nodes.ready).tolist()
     return cpus, memory, gpus
 
 
 def to_held_units(tasks: Iterable[tuple[int, Reservation]], nodes: NodeTable) -> Ints:
-    """Return `JobPlacer.held_units` of a job with these tasks, each with the index of its node."""
+    """Sum a job's (node index, reservation) pairs by node. Return rows of (node index, *units), sorted by node."""
     held: dict[int, NodeUnits] = {}
     for node, reservation in tasks:
         units = to_node_units(reservation, nodes)

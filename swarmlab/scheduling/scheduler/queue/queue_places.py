@@ -1,4 +1,4 @@
-"""Places in the queue, as the reasons of pending tasks. So `service ps`, `explain`, `top` and the page show them."""
+"""Writes each job's queue position into its pending reason, for `service ps`, `explain`, `top` and the web UI."""
 
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
@@ -28,10 +28,10 @@ def describe_places(
     *,
     has_failed: bool,
 ) -> Iterator[tuple[api.Action, ...]]:
-    """Yield the changes of the reasons after a turn that has neither started nor stopped a job.
+    """Yield the updates of the jobs' pending reasons, after a turn that neither started nor stopped a job.
 
-    `misfits`: {job that is not in the queue: why}. `limit`: why preemptions were refused, or what follows from the
-    failure of the queue.
+    `misfits` is {job that can never fit, and so is not in the queue: reason}. `limit` says why preemptions were
+    refused, or what happens because the queue has failed.
     """
     view, report = draft.view, draft.last_report or TurnReport()
     texts = {job: _describe_held(job, found, index, view) for job, found in held.items()}

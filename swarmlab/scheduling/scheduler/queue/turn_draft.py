@@ -1,15 +1,15 @@
 """Draft of a turn: has the strategies place the jobs that a queue starts, on a what-if branch.
 
-**The problem.** A queue needs the result of each start at once, but it may stop the same job again, or fail. It is the
-code of a user, so each request may be wrong.
+**The problem.** A queue plugin needs the result of each start at once, but it may then stop the same job again, or
+fail. The plugin is user code, so any request may be invalid.
 
 **The idea.** A start or a preemption changes only `view`, a branch, and two dictionaries. `JobQueue` turns these into
-changes of the store after the turn. Plans that must fail are left out; see `rules/room.py`.
+changes of the store after the turn. Plans that are sure to fail are skipped; see `rules/room.py`.
 
 | in `starts` | in `victims` | the job |
 |---|---|---|
 | no | no | waits or runs, as before the turn |
-| yes | no | starts, or has held its room since an earlier turn |
+| yes | no | starts, or has a reservation from an earlier turn |
 | no | yes | stops, and waits again |
 | yes | yes | stops and starts again, as for a resize |
 """
@@ -49,22 +49,22 @@ from swarmlab.scheduling.scheduler.rules.filters import allowed_nodes, suitable_
 from swarmlab.scheduling.scheduler.rules.room import ShapeRefusals, must_displace
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
+#: The sliding window of the preemption budgets, and how often one job may be preempted within it.
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)
 JOB_BUDGET = 5
-#: Size of the cache of branches without some running jobs.
+#: Size limit of the cache of what-if branches in which some running jobs have stopped.
 _MAX_BRANCHES = 64
 
 
 class TurnDraft(ClusterPlacer):
-    """Decisions of one turn. No request can overbook a node, start a part of a job or exceed a budget.
+    """The tentative decisions of one queue turn. No request can overbook a node, split a job or exceed a budget.
 
     Args:
         view: The cluster after the victims of earlier turns have stopped.
         host: Strategies and plugins.
         index: The jobs.
-        held: Plans of the jobs that wait for these victims. For the queue, they run.
-        budget: Number of jobs that may be preempted in `BUDGET_WINDOW`; None: any.
+        held: Plans of the jobs that wait for those victims to stop. The queue sees these jobs as running.
+        budget: Number of jobs that may be preempted in `BUDGET_WINDOW`; None: no limit.
     """
 
     def __init__(
@@ -72,34 +72,35 @@ class TurnDraft(ClusterPlacer):
     ) -> None:
         self._before = self.view = view
         self._host, self._index, self._held, self._budget = host, index, held, budget
-        #: {job: its plan}, also of the held ones.
+        #: {started job: its plan}, including the jobs with a reservation from an earlier turn.
         self.starts = dict(held)
         for job_plan in held.values():
             self.view = self.view.after(job_plan.plan)
-        #: {job that ran before the turn and must stop: the job that takes its room, or ""}
+        #: {job that ran before the turn and must stop: the job that takes its capacity, or ""}
         self.victims: dict[str, str] = {}
-        #: Jobs that did not get victims because of the budgets; "" for a preemption without a job.
+        #: Jobs that could not preempt others because of the budgets; "" stands for a preemption on behalf of no job.
         self.over_budget: set[str] = set()
-        #: {elastic job: the size that this turn has given it}, and the victims that have stopped for that.
+        #: {elastic job: the size that this turn has given it}, and the running jobs that were stopped to be resized.
         self.sizes: dict[str, int] = {}
         self.resized: set[str] = set()
-        #: The job of the last `begin_resize`, and its size, the starts, the victims and the view before that.
+        #: For `cancel_resize`: the job of the last `begin_resize`, and the earlier size, starts, victims and view.
         self._before_resize: tuple[str, int, dict[str, JobPlan], dict[str, str], SchedulerView] | None = None
         self.last_report: TurnReport | None = None
         self.attempts: JobAttempts | None = None
-        #: {(service, reserved job): result} of the starts without victims that have failed since the last change. The
-        #: other jobs of a service are equal, and there may be thousands.
+        #: {(service, reserved job): result} for the starts without victims that have failed since the last change. All
+        #: jobs of a service are equal and there may be thousands, so the others are not tried.
         self._refused: dict[tuple[api.ServiceId, str], bool | None] = {}
         self._shortcuts = host.shortcuts
         self._has_refused_shape = False
-        #: Whether the strategies have left out a job that may have room.
+        #: Whether planning has failed for a job that may have enough free resources.
         self.has_failed_plan = False
         #: {job: whether affinity terms apply to it}
         self._has_terms: dict[str, bool] = {}
-        #: Caches until the next start or stop: {running jobs: the branch without them}, {branch: its refusals}.
+        #: Caches until the next start or stop: {set of jobs: the branch on which they have stopped}, and {branch
+        #: number: the shapes that do not fit on it}.
         self._branches: dict[frozenset[str], SchedulerView] = {}
         self._refusals: dict[int, ShapeRefusals] = {}
-        #: {job: the nodes that the queue has not chosen for it}
+        #: {job: a refusal of the nodes that the queue did not select for it}
         self._closed: dict[str, Refusals] = {}
 
     def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
@@ -142,7 +143,7 @@ class TurnDraft(ClusterPlacer):
         if job_plan is None:
             return False
         if reserved and not self._fits(reserved, later.after(job_plan.plan)) and (room := self._plan(reserved, later)):
-            # The strategy may have chosen these nodes although others have room.
+            # The strategy may have taken the reserved job's nodes although others are free, so retry without them.
             with view.refusing(reserved_nodes({reserved: room}, view)) as elsewhere:
                 job_plan = self._plan(job, elsewhere)
             if job_plan is None or not self._fits(reserved, later.after(job_plan.plan)):
@@ -270,7 +271,7 @@ class TurnDraft(ClusterPlacer):
         return job in self.starts or (job in self._index.running and job not in self.victims)
 
     def _is_stored(self, job: str) -> bool:
-        """Return whether a job that runs began before this turn."""
+        """Return whether a running job was started in an earlier turn, not in this draft."""
         return self.starts.get(job) is self._held.get(job)
 
     def _is_in_budget(self, jobs: Sequence[str]) -> bool:
@@ -285,7 +286,10 @@ class TurnDraft(ClusterPlacer):
         return sum(at > self._before.now - BUDGET_WINDOW for at in times)
 
     def _count_needed(self, job: str, running: Sequence[str], least: int) -> int | None:
-        """Return the number of jobs at the beginning of `running` without which the job has room, at least `least`."""
+        """Return how many jobs from the front of `running` must end before `job` fits, at least `least`.
+
+        Return None if the job does not fit even after all have ended.
+        """
         with_room = self._count_for_room(job, running, least)
         if with_room > len(running):
             return None
@@ -301,7 +305,10 @@ class TurnDraft(ClusterPlacer):
         return count if count <= len(running) else None
 
     def _count_for_room(self, job: str, running: Sequence[str], least: int) -> int:
-        """Return a lower bound of `_count_needed`, without a plan; more than there are if all are not enough."""
+        """Return a lower bound of how many jobs from the front of `running` must end before `job` fits.
+
+        It checks only capacity, and calls no strategy. If all jobs are not enough, the result is `len(running) + 1`.
+        """
 
         def has_room(count: int) -> bool:
             return not self._lacks_room(job, self._without(running[:count]))
@@ -336,7 +343,7 @@ class TurnDraft(ClusterPlacer):
         if self.starts.keys().isdisjoint(others):
             view = self._branches.get(nearest, self.view).without_tasks(self._tasks_of(others))
         else:
-            # The tasks of a start are not on their nodes in the store, so the branch is built again without that start.
+            # A job started in this turn is not on its nodes in the store, so rebuild the branch without its start.
             view = self._before.without_tasks(self._tasks_of(dict.fromkeys((*self.victims, *jobs))))
             for job, job_plan in self.starts.items():
                 view = view if job in wanted else view.after(job_plan.plan)
@@ -350,7 +357,7 @@ class TurnDraft(ClusterPlacer):
         return tasks_on_nodes([task for job in jobs for task in self._index.tasks[job].values()], self._before)
 
     def _lacks_room(self, job: str, view: SchedulerView) -> bool:
-        """Return whether a plan for the job must fail, and may be left out."""
+        """Return whether the job is known not to fit, so that the call of the strategy can be skipped."""
         shape = self._index.shapes.get(job)
         if shape is None or self._shortcuts is None:
             return False
@@ -362,7 +369,7 @@ class TurnDraft(ClusterPlacer):
         return self._refusals[view.branch]
 
     def _must_displace(self, job: str, view: SchedulerView, reserved: str, later: SchedulerView) -> bool:
-        """Return whether each plan for the job takes the room that `reserved` has on `later`, and may be left out."""
+        """Return whether every placement of the job is known to take capacity that `reserved` needs on `later`."""
         shape, other = self._index.shapes.get(job), self._index.shapes.get(reserved)
         if shape is None or other is None or self._shortcuts is None or not self._shortcuts.is_stateless:
             return False
@@ -370,7 +377,7 @@ class TurnDraft(ClusterPlacer):
         return must_displace(shape, now, other, then) and self._fits(reserved, later)
 
     def _needs_only_room(self, job: str) -> bool:
-        """Return whether a plan for the job must succeed unless it lacks room, and may be left out."""
+        """Return whether free capacity alone guarantees that the job is placed, so no strategy call is needed."""
         shape, shortcuts = self._index.shapes.get(job), self._shortcuts
         if shape is None or shortcuts is None or shortcuts.has_filters or len(shape.groups) > 1:
             return False
@@ -385,7 +392,7 @@ class TurnDraft(ClusterPlacer):
         return not self._lacks_room(job, view) and (self._needs_only_room(job) or self._plan(job, view) is not None)
 
     def _plan(self, job: str, view: SchedulerView) -> JobPlan | None:
-        """Return the strategies' plan for a job; None unless it has all tasks."""
+        """Return the strategies' plan for a job; None unless all its tasks can be placed."""
         if self._lacks_room(job, view) or not can_start(self._index.tasks[job].values()):
             return None
         groups = register_groups(job, self._index, view)

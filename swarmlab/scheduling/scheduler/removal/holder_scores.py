@@ -1,8 +1,9 @@
-"""The scores of a shrinking service's nodes, each on the branch that lacks one replica of that node alone.
+"""Scores the replicas of a shrinking service, each on a what-if branch that lacks only that replica.
 
-Only that branch shows what a score that reads other nodes thinks of a replica, such as the last one of a zone. A plain
-score is called there for the one node. A vectorized one computes all nodes each time, so results are kept: a node is
-scored again if its score for the next task has changed, and before it loses a replica.
+A *holder* is a node that has a replica. If a score reads other nodes, only such a branch shows the value of a replica,
+such as the last one of a zone. A score in the object API is called there for the one node. A vectorized score computes
+all nodes each time, so results are cached: a node is scored again if its score for a new task has changed, and before
+it loses a replica.
 """
 
 from collections import defaultdict
@@ -21,27 +22,31 @@ from swarmlab.plugin_host.host import Host
 from swarmlab.plugin_host.placement.ladders import score_node
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: Up to so many nodes are each scored by themselves. Of more nodes that seem alike, so many stand for the rest.
+#: Up to this many nodes are scored individually. Among more nodes that look alike, this many are sampled.
 MAX_SCORED = 16
-#: A smooth score rises at most so many times as much for a replica as for the next task; `1 / (1 + replicas)`: 3.
+#: After a removal, a smooth score rises at most this many times as much for a remaining replica as for a new task. For
+#: `1 / (1 + replicas)`, the factor is at most 3.
 _STEEPEST = 4
-#: For each score, its entries for one node; none if it has no say there.
+#: For each score function, its result for one node as a tuple; empty if the function gave no result there.
 _Results = tuple[tuple[float, ...], ...]
 
 
 class HolderScores:
-    """The results for one scale-down. `group`: a task of the service."""
+    """Caches the plugins' scores of each node's replica during one scale-down. `group` is one task of the service."""
 
     def __init__(self, group: Group, host: Host) -> None:
         self._group, self._host = group, host
         self._results: dict[int, _Results] = {}
-        #: {node: its total for the next task, and its replicas} at the last `read`.
+        #: {node index: (its total score for a new task, its number of replicas)} at the last `read`.
         self._states: dict[int, tuple[float, int]] = {}
-        #: {node: the branch of its last call}
+        #: {node index: number of the branch on which it was last scored}
         self._branches: dict[int, int] = {}
 
     def read(self, samples: Mapping[int, api.TaskId], present: Floats, view: SchedulerView) -> list[Scores]:
-        """Return the scores for `samples`, {node: one of its replicas}. `present`: the totals for the next task."""
+        """Return each plugin's scores, in which each node is scored as if its sample replica were gone.
+
+        `samples` is {node index: one of its replicas}. `present` has each node's total score for a new task.
+        """
         replicas = view.nodes.tasks_of(self._group.service)
         states = {node: (present.item(node), replicas.item(node)) for node in samples}
         for nodes, calls in self._list_outdated(states):
@@ -49,7 +54,7 @@ class HolderScores:
             found = {node: self._call_scores(node, samples[node], view) for node in scored}
             if self._has_hidden_rise(nodes[0], found[nodes[0]], states[nodes[0]][0]):
                 found |= {node: self._call_scores(node, samples[node], view) for node in nodes[1:MAX_SCORED]}
-            # A result that is too low is corrected when its node is chosen; one that is too high would stay.
+            # Give unsampled nodes the lowest result. If too low, `confirm` corrects it; if too high, nothing would.
             self._results |= dict.fromkeys(nodes, min(found.values())) | found
         self._states = states
         columns = zip(*map(self._results.__getitem__, samples), strict=True)
@@ -59,16 +64,16 @@ class HolderScores:
         ]
 
     def confirm(self, node: int, task: api.TaskId, view: SchedulerView) -> bool:
-        """Return whether the node has the scores that `read` has returned. If not, the next `read` is right."""
+        """Score the node again unless it is up to date. Return whether the scores from the last `read` were right."""
         if self._branches.get(node) == view.branch:
             return True
         before, self._results[node] = self._results[node], self._call_scores(node, task, view)
         return self._results[node] == before
 
     def _has_hidden_rise(self, node: int, results: _Results, total: float) -> bool:
-        """Return whether a node's results have risen far more than its `total` for the next task.
+        """Return whether a replica's score has risen far more than `total`, its node's score for a new task.
 
-        It may then have the last replica of a domain, and cannot stand for other nodes.
+        The node may then have the last replica of a domain, so its result must not be copied to other nodes.
         """
         if node not in self._states:
             return False
@@ -76,12 +81,12 @@ class HolderScores:
         return rise > _STEEPEST * max(total - self._states[node][0], 0)
 
     def _list_outdated(self, states: Mapping[int, tuple[float, int]]) -> Iterator[tuple[list[int], int]]:
-        """Yield sets of nodes that seem alike and need new scores, each with its number of calls."""
+        """Yield (nodes that look alike and need new scores, how many of them to actually score)."""
         is_small, is_plain = len(states) <= MAX_SCORED, all(each.is_plain for each in self._host.hooks.scorers)
         has_emptied = len(states) < len(self._states)
         kinds = defaultdict[tuple[float, _Results | None], list[int]](list)
         for node, (total, replicas) in states.items():
-            # A single replica may have become the last one of a domain, which the score for the next task hides.
+            # A node's only replica may now be the last of its domain, which the score for a new task does not show.
             if is_small and (is_plain or (has_emptied and replicas == 1)):
                 yield [node], 1
             elif self._states.get(node) != (total, replicas):
@@ -108,7 +113,10 @@ def _sum_firsts(results: _Results) -> float:
 
 
 def _to_values(results: Sequence[tuple[float, ...]], nodes: Sequence[int], size: int) -> Floats:
-    """Return one score's results for these nodes as a column. As in a placement, a tuple's first entry is its value."""
+    """Convert one score's results for `nodes` to an array of `size` nodes.
+
+    As in a placement, a tuple's first entry is its value, and later entries break ties.
+    """
     distinct = [*{*results} - {()}]
     padded = dict(zip(distinct, zip(*zip_longest(*distinct, fillvalue=0.0), strict=True), strict=True))
     rows = sorted({*padded.values()})

@@ -1,11 +1,12 @@
-"""What limits, scores, terms, plugins and the strategy say about the running replicas of a shrinking service.
+"""Scores the running replicas of a shrinking service by limits, scores, affinity terms, plugins and the strategy.
 
-**The problem.** A placement rule scores a node for the *next* task. A running replica must be judged by what its node
-would score without it, and that is another branch of the cluster for each node.
+**The problem.** A placement rule scores a node for the *next* task. A running replica must be scored by what its node
+would get without it, and that is another what-if branch for each node.
 
 **The idea.** Most rules read only one node or one domain. One branch then serves all replicas: it has one replica less
-in each domain. A pure score of one node needs no further call either, since its ladder has all numbers of replicas.
-Only a score that reads other nodes needs a branch for each node; see `holder_scores`.
+in each domain. A pure score of one node needs no further call either, since its *ladder* has its result for each number
+of replicas. Only a score that reads other nodes needs a branch for each node; see `holder_scores`. A *holder* is a node
+that has a replica.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -34,14 +35,14 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class _ScoreLadders(NamedTuple):
-    """The plugins' scores for each number of replicas that the rest of a scale-down can leave on a node."""
+    """The plugins' scores, precomputed for each number of replicas that the scale-down can leave on a node."""
 
-    #: The replicas of each node in the lowest row.
+    #: For each node, the number of replicas that row 0 of the precomputed scores stands for.
     base: Ints
     by_plugin: Sequence[tuple[str, ResultLadder]]
 
     def read(self, replicas: Ints, holders: Ints) -> list[Scores] | None:
-        """Return the scores with one of these replicas less on each of the `holders`; None if one is unknown."""
+        """Return the scores of the nodes `holders`, each with one replica less; None if any score is unknown."""
         parts = []
         for plugin, ladder in self.by_plugin:
             if ladder.rows is not None and ladder.decides:
@@ -57,17 +58,17 @@ def _list_ranking_terms(group: Group, view: SchedulerView) -> list[ResolvedTerm]
 
 
 class ReplicaScorer:
-    """Scores the replicas of one scale-down, which begins with `view`. `group`: a task of the service."""
+    """Scores the replicas for one scale-down. `group` is one task of the service, and `view` the initial cluster."""
 
     def __init__(self, group: Group, view: SchedulerView, host: Host) -> None:
         self._group, self._host = group, host
-        #: Whether the last call of each score has read only its node, and whether ladders were requested.
+        #: Whether each score read only its own node in its last call, and whether `look_ahead` has already run.
         self._are_local = self._has_looked_ahead = False
         self._ladders: _ScoreLadders | None = None
-        #: Set once a score has read other nodes.
+        #: Scores replicas on separate branches. Set once a score has read other nodes than its own.
         self._holders: HolderScores | None = None
         self._call_deciders = lru_cache(maxsize=1)(self._call_scores)
-        has_plain_score = any(each.is_plain for each in host.hooks.scorers)  # It always takes precedence.
+        has_plain_score = any(each.is_plain for each in host.hooks.scorers)  # Such scores always take precedence.
         #: Whether a limit, a score or a term ranks the group's nodes before its strategy does.
         self.has_rules = bool(
             has_plain_score or _list_ranking_terms(group, view) or view.limits(group) or self._call_deciders(view)
@@ -77,7 +78,7 @@ class ReplicaScorer:
         return [part for part in self._host.score_by_plugins(self._group, view) if part.decides]
 
     def score(self, tasks: Sequence[api.TaskId], nodes: Ints, view: SchedulerView) -> ReplicaScores:
-        """Return the scores of these running replicas. `nodes`: the index of each one's node."""
+        """Return the removal scores of these running replicas. `nodes` has the node index of each replica."""
         if not tasks:
             return ReplicaScores.of_ties(0)
         zeros = np.zeros(len(tasks))
@@ -105,10 +106,10 @@ class ReplicaScorer:
         )
 
     def confirm(self, batch: Ints, nodes: Ints, tasks: Sequence[api.TaskId | None], view: SchedulerView) -> Ints:
-        """Return the batch up to the first replica whose score is no longer the one by which it was chosen.
+        """Return the batch of removals, cut off before the first replica whose cached score turns out to be outdated.
 
-        `nodes` and `tasks`: those of the batch; None for a slot without a score. After the first replica, only the
-        last one of a node is checked, since no other empties a domain.
+        `nodes` and `tasks` have the node and task of each entry; the task is None for a slot without a score. After the
+        first replica, only a node's last replica is checked, since no other removal can empty a domain.
         """
         if self._holders is None:
             return batch
@@ -117,7 +118,7 @@ class ReplicaScorer:
         for at, (node, task) in enumerate(zip(nodes.tolist(), tasks, strict=True)):
             if task is None:
                 continue
-            if at > len(gone):  # Slots without a score go first, and have still counted for its domain.
+            if at > len(gone):  # Unscored slots came first, and this replica's score still counted them in its domain.
                 return batch[:at]
             if not gone or held[node] == 1:
                 branch = view.without_tasks(gone, service) if gone else view
@@ -127,12 +128,12 @@ class ReplicaScorer:
         return batch
 
     def look_ahead(self, tasks: Sequence[api.TaskId], nodes: Ints, surplus: int, view: SchedulerView) -> None:
-        """Compute the ladders for up to `surplus` more removals of these replicas, once. That changes no decision."""
+        """Precompute the scores for up to `surplus` more removals, once. This saves calls, and changes no decision."""
         group, replicas = self._group, view.nodes.tasks_of(self._group.service).astype(np.int64)
         if self._has_looked_ahead or not self._are_local or surplus < MIN_AHEAD or replicas.sum() != len(tasks):
             return
         self._has_looked_ahead, depths = True, np.minimum(replicas, surplus)
-        # A ladder adds tasks of the present spec.
+        # Precomputing adds tasks of the current spec, so all replicas must have that reservation.
         are_alike = all(task and task.reservation == group.reservation for task in map(view.task, tasks))
         if not are_alike or depths.max(initial=0) * len(depths) > MAX_ENTRIES:
             return
@@ -165,9 +166,10 @@ class ReplicaScorer:
                 yield view.nodes.domain(choice.term.domain)[0].astype(np.int64)
 
     def _rank_holders(self, samples: Mapping[int, api.TaskId], view: SchedulerView) -> tuple[Ints, list[str]]:
-        """Return `ReplicaScores.dislike` for the nodes of `samples`, and the rules that tell any of them apart.
+        """Return the rank of each node in `samples` (0 is the best to keep), and the rules that distinguish the nodes.
 
-        `samples`: {index of a node: one of its replicas}, ascending.
+        The rank follows the scores and soft terms that take precedence. `samples` is {node index: one of its replicas},
+        ascending.
         """
         group, holders = self._group, np.array([*samples])
         soft = [each for each in _list_ranking_terms(group, view) if not each.term.hard]
@@ -175,7 +177,7 @@ class ReplicaScorer:
         totals, plugins = self._score_without_each(samples, terms, view)
         names = [*_name_uneven(terms, holders), *plugins]
 
-        # One partner is enough for a soft term, so it has the same score beside the last one and beside several.
+        # A soft term scores the same beside one partner as beside several, so count who would lose their last partner.
         followers = count_followers(view, group, partners=1)[holders]
         if np.ptp(followers):
             names += [part.plugin for each, part in zip(soft, terms, strict=True) if each.owner != group.service]
@@ -197,7 +199,7 @@ class ReplicaScorer:
         return self._host.call_for_group(function, "swarmlab_score", self._group, work)
 
     def _find_nonlocal(self, view: SchedulerView) -> set[str]:
-        """Return the plugins whose last scores, those on this branch, may have read other nodes."""
+        """Return the plugins whose last score call, made on `view`, may have read other nodes than the scored one."""
         hooks, found = self._host.hooks, set()
         for function in find_changing(hooks.scorers, hooks):
             ladder = self._compute_ladder(function, view, np.zeros(len(view.nodes), np.int64))
@@ -208,7 +210,7 @@ class ReplicaScorer:
     def _score_without_each(
         self, samples: Mapping[int, api.TaskId], terms: Sequence[Scores], view: SchedulerView
     ) -> tuple[Floats, list[str]]:
-        """Return a total for each node of `samples` without its replica, and the plugins with a preference."""
+        """Return each sample node's total score without its replica, and the plugins whose scores differ by node."""
         service, holders = self._group.service, np.array([*samples])
         parts = self._ladders.read(view.nodes.tasks_of(service).astype(np.int64), holders) if self._ladders else None
         if parts is None and self._holders is None and self._host.hooks.scorers:
@@ -224,7 +226,10 @@ class ReplicaScorer:
     def _score_on_own_branches(
         self, scores: HolderScores, samples: Mapping[int, api.TaskId], terms: Sequence[Scores], view: SchedulerView
     ) -> tuple[Floats, list[str]]:
-        """As `_score_without_each`, for scores that read other nodes. Only the order of the totals counts."""
+        """Score each sample node on a separate branch without its replica, for scores that read other nodes.
+
+        Return the totals, of which only the order is meaningful, and the plugins whose scores differ by node.
+        """
         holders, size = np.array([*samples]), len(view.nodes)
         present = merge_scores(self._call_deciders(view), size)
         parts = scores.read(samples, present, view)
@@ -233,8 +238,8 @@ class ReplicaScorer:
         _, firsts, kinds = np.unique(present[holders[tied]], return_index=True, return_inverse=True)
         if len(firsts) == 1:
             return totals, names
-        # A score that only says which kind of node is next gives each replica its highest value. So the kinds meet on
-        # the branch that lacks a replica of each, and the one that the score would fill last loses.
+        # A score that only picks the kind of node to fill next gives every replica its highest value. To break that
+        # tie, remove one replica of each kind on one branch. The kind that the score would refill last loses a replica.
         finalists = holders[tied[firsts]]
         final = self._call_scores(view.without_tasks(map(samples.__getitem__, finalists.tolist()), self._group.service))
         second = np.zeros(len(holders))

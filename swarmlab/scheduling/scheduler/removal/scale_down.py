@@ -26,15 +26,18 @@ from swarmlab.scheduling.scheduler.removal.replica_scores import ReplicaScorer
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: The replicas are scored again after each removal while `replicas * remaining removals` is below this. Above it, one
-#: order serves several removals, or the time would grow with the square of the replicas. To remove 500 of 1,000
-#: replicas, the first order serves 1 + 500 * 1,000 // 100,000 = 6 removals.
+#: ranking serves several removals, or the time would grow with the square of the replicas. To remove 500 of 1,000
+#: replicas, the first ranking serves 1 + 500 * 1,000 // 100,000 = 6 removals.
 MAX_EXACT = 100_000
 
 
 def choose_removals(
     context: ServiceContext, slots: Slots, count: int, view: SchedulerView, host: Host
 ) -> dict[int, str]:
-    """Return {removed slot: the rules that have preferred it}. A live manager pauses before only `count` remain."""
+    """Choose the slots to remove so that `count` remain. Return {slot: names of the rules that favored its removal}.
+
+    A live manager has a time limit, and may return fewer removals; a later call chooses the rest.
+    """
     service, limit = context.service.id, _TimeLimit(host)
     stopping = (task for task in view.snapshot.tasks_of(service) if view.is_on_node(task) and not is_active(task))
     view, group = view.with_rooms([*map(room_of, stopping)], 1), view.group_of(service)
@@ -73,9 +76,12 @@ def choose_removals(
 def _weigh(
     service: api.ServiceId, slots: Slots, count: int, replicas: ReplicaTable, scores: ReplicaScores, view: SchedulerView
 ) -> Mapping[int, int]:
-    """Return `weigh_replicas`. Of the replicas that serve the same followers, the last one to be removed is needed."""
+    """Return {slot: number of other tasks that need this replica for their hard affinity}.
+
+    If several replicas satisfy the same tasks, the one that would be removed last counts as needed.
+    """
     weights = weigh_replicas(service, sort_slot_nodes(slots, replicas, scores), view)
-    if sum(weight > 0 for weight in weights.values()) > count:  # The order without scores may need fewer.
+    if sum(weight > 0 for weight in weights.values()) > count:  # Too many are needed; another order may need fewer.
         weights = weigh_replicas(service, sort_slot_nodes(slots, replicas), view)
     return weights
 
@@ -84,27 +90,28 @@ def _weigh(
 
 
 def _removes_in_order(group: Group, host: Host) -> bool:
-    """Return whether only the strategy has a preference, and declares that no removal changes it."""
+    """Return whether the strategy alone ranks removals, and declares that a removal never changes its ranking."""
     strategy = host.registry.select(group).strategy
     return not host.hooks.scale_downs and bool(vars(type(strategy)).get("removes_in_order"))
 
 
 def _count_ordered_batch(surplus: int, is_scored: Flags) -> int:
-    """Return how many removals one order serves if it is declared to hold. It does once all slots have a score."""
+    """Return how many removals one ranking serves if it is declared stable: the unscored slots first, then all."""
     unscored = int(np.count_nonzero(~is_scored))
     return min(surplus, unscored or surplus)
 
 
 def _count_batch(surplus: int, replicas: int) -> int:
-    """Return how many removals one order serves otherwise: at most half of them."""
+    """Return how many removals to take from one ranking before scoring again: at most half of `surplus`, rounded up."""
     return min(1 + surplus * replicas // MAX_EXACT, (surplus + 1) // 2)
 
 
 def _thin_batch(batch: Ints, surplus: int, domains: Sequence[Ints]) -> Ints:
-    """Return the rows of the batch, without those that would take more than its share from a domain.
+    """Return the batch of removals without the rows that would take too many replicas from one domain.
 
-    A rule that counts replicas has the same score for all of a domain, so one batch could empty it. The share is half
-    of what the whole service loses. That takes no domain below the level at which an even spread ends.
+    A rule that counts replicas gives all replicas of a domain the same score, so one batch could empty the domain. So a
+    domain loses at most half the fraction that the whole service loses, but at least one replica: if 40 of 100 replicas
+    go, a domain of 20 loses at most 4 in one batch. That takes no domain below the level of an even spread.
 
     `domains`: for each rule, the domain of each row.
     """
@@ -128,7 +135,7 @@ class _TimeLimit:
 
 
 class RemovalPace:
-    """Gives a live manager a rest after each `LONGEST_ROUND` that scale-downs have taken, of whichever services."""
+    """Makes a live manager pause scale-downs once they have used `LONGEST_ROUND` of time, summed over all services."""
 
     def __init__(self) -> None:
         self.rest_ends = api.Instant(0)
@@ -136,7 +143,7 @@ class RemovalPace:
 
     @contextmanager
     def measure(self, clock: DeadlineRunner | None, now: api.Instant) -> Iterator[None]:
-        """Count the time of the context, which begins at `now`. Without a clock, it takes none."""
+        """Add the duration of the context, which begins at `now`, to the time used. Without a clock, it counts as 0."""
         began = 0 if clock is None else clock.now()
         yield
         taken = 0 if clock is None else clock.now() - began
@@ -149,7 +156,7 @@ class RemovalPace:
 
 
 def _name_rules(batch: Ints, is_scored: Flags, scores: ReplicaScores) -> list[list[str]]:
-    """Return for each row of the batch the rules that prefer its removal to that of another replica."""
+    """Return for each row of the batch the names of the rules that favor removing it over some other replica."""
     preferred: dict[str, Flags] = {}
     for name, values in scores.by_rule:
         is_preferred = np.zeros(len(is_scored), np.bool_)

@@ -1,4 +1,4 @@
-"""The ledger of a round's reserved capacity: the only code that counts a task where it does not run."""
+"""Claims: capacity that a round reserves for pending tasks. Only this code counts a task where it does not run."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -17,28 +17,30 @@ from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.rounds.steps import RoundStep, Stage
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: "slot", "move": the place of a predecessor in limits and affinity rules. "held": the CPUs and the memory of a replica
-#: that waits for the node with its data. "joint": the same, until it is planned with its gang or its partners.
+#: What a claim reserves. "slot" (in an update or drain) and "move": the old task's share of replica limits and affinity
+#: rules. "held": CPU and memory for a replica that waits for the node with its data. "joint": like "held", but only
+#: until the replica is planned together with its gang or its affinity partners.
 ClaimKind = Literal["slot", "move", "held", "joint"]
-#: The stages in which a kind does not count. No room is held against a task whose data is on that node, too.
+#: {kind of claim: the stages in which it is ignored}. "held" capacity is available to any replica that returns to its
+#: data.
 _OPEN_IN = {"slot": (), "move": (Stage.MOVES,), "held": (Stage.DATA, Stage.JOINT), "joint": (Stage.JOINT,)}
-#: The stages in which successors may take the places of their predecessors.
+#: The stages in which a new task may use the capacity of the task that it replaces.
 REPLACING = (Stage.DATA, Stage.GLOBAL, Stage.SHARING, Stage.VACATED, Stage.EVICTED, Stage.IN_PLACE, Stage.LARGER_GLOBAL)
 
 
 class Claim(NamedTuple):
-    """One task of `group` counts at `place`, until `owner` has a node."""
+    """A reservation for the pending task `owner`: one task of `group` is counted on the node with index `place`."""
 
     owner: api.Task
     group: Group
     place: int
     kind: ClaimKind
-    #: The owner will not start soon, so a global task may borrow the room.
+    #: Whether a global task may use the reserved capacity, because the owner will not start soon.
     is_borrowable: bool = False
 
 
 class Claims:
-    """Lets the claims count on the branch of a round."""
+    """Applies the reservations of pending tasks to the round's what-if view, and lifts them for their owners."""
 
     def __init__(self, changes: RoundChanges, host: Host) -> None:
         self._changes, self._stage, view = changes, Stage.DATA, changes.view
@@ -58,13 +60,13 @@ class Claims:
                 self.add(Claim(new, group, place, "move"))
 
     def add(self, claim: Claim) -> None:
-        """Let the claim count in its stages."""
+        """Register a reservation, and count it on its node unless the current stage ignores its kind."""
         self._claims[claim.kind][claim.owner.id] = claim
         if self._stage not in _OPEN_IN[claim.kind]:
             self._count_on_nodes([claim], 1)
 
     def _enter(self, stage: Stage) -> None:
-        """Let the claims count as in this stage."""
+        """Switch to `stage`: lift the reservations that it ignores, and restore those that it counts."""
         for kind, stages in _OPEN_IN.items():
             if (stage in stages) != (self._stage in stages):
                 self._count_on_nodes(self._claims[kind].values(), -1 if stage in stages else 1)
@@ -72,7 +74,11 @@ class Claims:
 
     @contextmanager
     def open_to(self, step: RoundStep) -> Iterator[SchedulerView]:
-        """Free all that the tasks of the step may take, for the context. Yield the view without that."""
+        """Within the context, free the reserved capacity that the step's tasks may use.
+
+        Yield the view from before that capacity was freed. On exit, the reservations of tasks that got no node are
+        restored.
+        """
         changes, tasks = self._changes, []
         self._enter(step.stage)
         if step.stage in REPLACING:
@@ -92,7 +98,7 @@ class Claims:
                 self._claims["joint"].pop(name, None)
 
     def _find_open(self, tasks: Sequence[api.Task]) -> list[Claim]:
-        """Return the places of their predecessors, and the held room that the tasks may take."""
+        """Return the claims to lift for these tasks: those on their own slots, and the held capacity they may use."""
         slots = [self._claims["slot"][task.id] for task in tasks if task.id in self.predecessors]
         if not tasks or self._stage in (Stage.DATA, Stage.EVICTED):
             return slots
@@ -100,7 +106,10 @@ class Claims:
         return slots + [claim for claim in held if claim.place in places or self._may_borrow(tasks[0], claim)]
 
     def _find_stop_first(self, tasks: Sequence[api.Task]) -> Iterator[tuple[api.Task, api.Task]]:
-        """Yield (predecessor, successor) if the successor may use its room, and no other task of the step could."""
+        """Yield (old task, its stop-first successor among `tasks`) if the old task's capacity can safely be freed.
+
+        It is safe if no other task of the step could take that capacity.
+        """
         snapshot = self._changes.view.snapshot
         for new in filter(is_stop_first, tasks):
             if (old := snapshot.task(predecessor_of(new))) is None or not occupies_node(old):
@@ -109,7 +118,10 @@ class Claims:
                 yield old, new
 
     def _may_borrow(self, task: api.Task, claim: Claim) -> bool:
-        """Return whether this is a global task that does not become the reason why the owner waits."""
+        """Return whether a global task may use the capacity that is reserved for a waiting replica.
+
+        It may not if the node is large enough for the replica and its current global tasks, but not with this task.
+        """
         if not (task.node_id and claim.is_borrowable):
             return False
         view = self._changes.view
@@ -124,7 +136,11 @@ class Claims:
 
 
 def to_held_group(view: SchedulerView, group: Group) -> Group:
-    """Return the CPUs and the memory of a task. As a task of its service, they would also attract its followers."""
+    """Return a placeholder group that reserves the CPU and memory of a pending task.
+
+    It belongs to the task's service only if anti-affinity needs that: otherwise it would attract the tasks that have
+    affinity to the service.
+    """
     amounts = Reservation(nano_cpus=group.reservation.nano_cpus, memory_bytes=group.reservation.memory_bytes)
     service = group.service if _has_rivals(view, group) else api.ServiceId("")
     return view.register_group(replace(group, id=f"held:{group.id}", service=service, reservation=amounts))
@@ -138,7 +154,7 @@ def is_large_enough(view: SchedulerView, place: int, tasks: Sequence[api.Task]) 
 
 
 def _is_counted(view: SchedulerView, host: Host, group: Group) -> bool:
-    """Return whether another task could take the place of a moving one in a rule."""
+    """Return whether a limit, filter or anti-affinity could let another task use up the share of a moving task."""
     has_rules = group.max_replicas or host.hooks.limits or host.hooks.filters
     return view.pod_preferences(group) is None and bool(has_rules or _has_rivals(view, group))
 

@@ -1,4 +1,4 @@
-"""What a live round leaves to a later one, because a strategy still plans or the round's time is over."""
+"""Deferrals: tasks that a live round postpones, because a strategy is still planning or time has run out."""
 
 from collections.abc import Collection
 from typing import NamedTuple
@@ -7,14 +7,14 @@ from swarmlab.scheduling.scheduler.pending.pending_tasks import TaskBatch
 
 
 class DeferredGroup(NamedTuple):
-    """The tasks of a group, except for the first `placed` ones."""
+    """A group whose tasks are postponed to a later round, except for the first `placed` tasks."""
 
     group: str
     placed: int = 0
 
 
 class DeferredStep(NamedTuple):
-    """All groups of a step."""
+    """A step of a round that is postponed entirely. The id of its first group identifies it."""
 
     first_group: str
 
@@ -23,7 +23,7 @@ Deferral = DeferredGroup | DeferredStep
 
 
 class RecordedDeferrals:
-    """The deferrals of a round that is replayed. A replay has no clock, so it repeats them."""
+    """The tasks that a recorded round postponed. A replay has no clock to decide that, so it postpones the same."""
 
     def __init__(self, deferrals: Collection[Deferral]) -> None:
         self._steps = {each.first_group for each in deferrals if isinstance(each, DeferredStep)}
@@ -34,5 +34,5 @@ class RecordedDeferrals:
         return first_group in self._steps
 
     def select_decided(self, batch: TaskBatch) -> TaskBatch:
-        """Return the tasks of the batch that the round has decided."""
+        """Return the batch without the tasks that the recorded round postponed."""
         return batch.split(self._placed[batch.id])[0] if batch.id in self._placed else batch

@@ -1,7 +1,7 @@
-"""The nodes that a global service should not run on, although they meet its constraints.
+"""Finds the nodes that a global service should not run on, although they meet its constraints.
 
-Only the scheduler knows filters and affinity terms, and their answers can change. So the task of such a node stays
-pending, with the cause `EXCLUDED`. All other code reads that through `is_excluded`.
+Only the scheduler evaluates plugin filters and affinity terms, and their results can change. So the task of such a node
+stays pending, with the cause `EXCLUDED`. All other code reads that through `is_excluded`.
 """
 
 from collections.abc import Sequence
@@ -22,19 +22,23 @@ _ASSIGNED = api.TaskState.ASSIGNED
 def find_excluded(
     group: Group, tasks: Sequence[tuple[api.Task, int]], view: SchedulerView
 ) -> dict[api.TaskId, api.Reason]:
-    """Return {task: the filters and hard terms that refuse its node}. None is added if there is no other node."""
+    """Return {global task: reason} for the tasks whose nodes a plugin filter or a hard term excludes.
+
+    `tasks` has (task, node index) pairs. No further node is excluded if the rules leave the service no node at all.
+    """
     if not view.needs_filters(group):
-        group = replace(group, id=f"full:{group.id}", arrived=api.Instant(0))  # Filters are always called for this.
+        # Without an arrival time, filters always run.
+        group = replace(group, id=f"full:{group.id}", arrived=api.Instant(0))
     refused, earlier, further = _find_refused(group, view), set(), set()
     if view.refuse_failed(group):
         return {task.id: api.Reason("plugin", task.status.err) for task, _ in tasks if is_excluded(task)}
     for task, place in tasks:
-        if is_excluded(task) and (refused[place] or not view.nodes.ready[place]):  # Filters judge only ready nodes.
+        if is_excluded(task) and (refused[place] or not view.nodes.ready[place]):  # Filters run only for ready nodes.
             earlier.add(task.id)
         elif refused[place]:
             further.add(task.id)
     if not any(is_live(task) and task.status.state >= _ASSIGNED for task in view.snapshot.tasks_of(group.service)):
-        earlier, further = set(), earlier | further  # It runs nowhere, so nothing is settled.
+        earlier, further = set(), earlier | further  # The service runs nowhere, so check earlier exclusions again.
     excluded = earlier | further if further and _leaves_a_node(group, view) else earlier
     rules, reasons = _list_rules(group, view), dict[api.TaskId, api.Reason]()
     for task, place in tasks:
@@ -45,7 +49,10 @@ def find_excluded(
 
 
 def is_passed_over(task: api.Task, view: SchedulerView) -> bool:
-    """Return whether an update has gone on without this successor. It must not replace its predecessor unwatched."""
+    """Return whether a rolling update skipped this new task because its node was excluded.
+
+    Such a task must not replace the old task later, since the update no longer monitors it.
+    """
     return is_excluded(task) and predecessor_of(task) in view.replaced_tasks
 
 
@@ -53,7 +60,7 @@ def _leaves_a_node(group: Group, view: SchedulerView) -> bool:
     allowed = filters.allowed_nodes(group, view.table)
     if (allowed & ~_find_refused(group, view)).any():
         return True
-    # A rule such as "one in each zone" refuses all nodes once it is fulfilled.
+    # A rule such as "one in each zone" refuses all nodes once it is met, so check again without the service's tasks.
     counts = view.table.tasks_of(group.service).astype(np.int64)
     places = np.flatnonzero(counts)
     own = view.register_group(replace(group, id=f"own:{group.id}", reservation=Reservation(), host_ports=()))

@@ -20,13 +20,13 @@ GANG: Final = "gang"
 
 
 class GangPlan(NamedTuple):
-    """Plans that place no gang and no job in part."""
+    """The strategies' plans, in which each gang and each job is placed either completely or not at all."""
 
     #: The plan of each strategy.
     parts: tuple[StrategyPlan, ...]
-    #: {group: why its gang or job waits}
+    #: {group id: why its gang or job stays pending}
     waiting: Mapping[str, api.Shortage]
-    #: Lower priorities are left to the next round, which first retries a task that a filter has rejected.
+    #: Whether lower priorities were dropped, so that the next round can first retry a task that a filter rejected.
     is_cut: bool = False
 
 
@@ -35,11 +35,13 @@ def plan_with_gangs(
 ) -> GangPlan:
     """Return the strategies' plans for `requested`, without the gangs and jobs that cannot be placed as a whole.
 
-    Strategies get all of them at first, also those without room, so that they can let later ones wait. If one is placed
-    in part, they plan again without it, and without all that are larger than the free room. Others that were placed in
-    part stay, since they may fit now. A gang also waits until all tasks of its replicated services exist. Only a
-    plan without gangs, jobs and groups that must be together ends at the `pause`. So with a pause, gangs without
-    room are left out at once.
+    At first, strategies get all gangs and jobs, even those that do not fit, so that a strategy can make later ones
+    wait. If one is placed only in part, planning is repeated without it, and without all that exceed the free capacity.
+    Other partly placed ones are kept, since they may fit now. A gang also waits until all tasks of its replicated
+    services exist.
+
+    `pause` is the round's time limit. It can interrupt only a plan without gangs, jobs and groups that must be placed
+    together. So with a time limit, gangs that cannot fit are left out from the start.
     """
     #: {("job" or "gang", name): its groups}
     units: dict[tuple[str, str], list[Group]] = {}
@@ -56,7 +58,7 @@ def plan_with_gangs(
         return _plan_singles(groups, view, host, pause)
     waiting, attempts = dict[str, api.Shortage](), Counter[str]()
     dropped = {(GANG, name): why for name, why in _incomplete(gangs, view, host).items()}
-    for name, own in gangs.items() if pause else ():  # A gang without room must not lift the time limit.
+    for name, own in gangs.items() if pause else ():  # A gang that cannot fit must not disable the time limit.
         room = sum(min(group.count, int(resource_capacity(group, view.table).sum())) for group in own)
         if room < (size := sum(group.count for group in own)):
             dropped.setdefault((GANG, name), _describe_room(room, size))
@@ -88,7 +90,7 @@ def _plan_singles(groups: Sequence[Group], view: SchedulerView, host: Host, paus
 
 
 def _until_retry(parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: Container[str]) -> GangPlan:
-    """End the plans before a lower priority, if a filter accepts a rejected task by then."""
+    """Cut the plans before a lower priority, if the placements so far make a rejected higher-priority task feasible."""
     groups, placed = {group.id: group for part in parts for group in part.groups}, _count_placed(parts)
     short = [group for group in groups.values() if placed[group.id] < group.count and group.id not in paused]
     placements, start = tuple(each for part in parts for each in part.plan.placements if each.total), 0
@@ -110,13 +112,17 @@ def _describe_room(room: int, tasks: int) -> str:
 def _find_unfitting(
     units: Mapping[tuple[str, str], Sequence[Group]], parts: Sequence[StrategyPlan], view: SchedulerView
 ) -> dict[tuple[str, str], str]:
-    """Return {gang or job that the next plan leaves out: why}. A job without any placed task needs no further plan."""
+    """Return {gang or job to leave out of the next planning attempt: reason}; empty if the plans are final.
+
+    A job with no placed task does not by itself cause another attempt.
+    """
     placed = _count_placed(parts)
     sizes = {unit: sum(group.count for group in groups) for unit, groups in units.items()}
     found = {unit: sum(placed[group.id] for group in groups) for unit, groups in units.items()}
     if first := next((unit for unit in units if 0 < found[unit] < sizes[unit]), None):
         short = {unit: groups for unit, groups in units.items() if found[unit] < sizes[unit]}
-        if first[0] == GANG:  # Or each waiting gang would need a plan of its own, to fail on the last free room.
+        # Count the capacity left after the complete gangs. Otherwise each waiting gang would need its own attempt.
+        if first[0] == GANG:
             ids = {group.id for groups in short.values() for group in groups}
             placements = (each for part in parts for each in part.plan.placements)
             view = view.after(Plan(tuple(takewhile(lambda each: each.group not in ids, placements))))
@@ -128,15 +134,15 @@ def _find_unfitting(
 
 
 def _count_room(group: Group, unit: Sequence[Group], view: SchedulerView) -> int:
-    """Return the most tasks of the group that may fit. Its partners may come with the other groups of its unit."""
+    """Return an upper bound of the group's tasks that fit. Other groups of its gang or job may satisfy its affinity."""
     may_follow = len(unit) > 1 and any(each.kind == "partner" for each in view.refusals(group))
     return group.count if may_follow else min(view.total_room(group), group.count)
 
 
 def _find_dependent(gangs: Iterable[Sequence[Group]], placed: Counter[str], attempts: Counter[str]) -> set[str]:
-    """Return the groups of pods that may fit after the others of their gang, since they must be near pods.
+    """Return the ids of unplaced gang groups with required pod affinity, to retry after the rest of their gang.
 
-    `attempts` counts how often each was returned: at most once for each other group of its gang.
+    `attempts` counts the retries of each group, which are limited to the number of other groups in its gang.
     """
     found = set()
     for groups in gangs:
@@ -149,7 +155,7 @@ def _find_dependent(gangs: Iterable[Sequence[Group]], placed: Counter[str], atte
 
 
 def job_shortage(job: str, room: int, tasks: int) -> api.Shortage:
-    """Return why a job waits that has room for a part of its tasks."""
+    """Return the pending reason of a job that has capacity for only `room` of its `tasks` tasks."""
     return api.Shortage(GANG, f"job {job}: {_describe_room(room, tasks)}", 0)
 
 
@@ -169,11 +175,14 @@ def _empty_plans(groups: Iterable[Group], waiting: Mapping[str, api.Shortage], h
 
 
 def _incomplete(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host: Host) -> dict[str, str]:
-    """Return {gang: why some of its tasks are missing}. One that runs goes on without those that wait for data."""
+    """Return {gang: reason} for the gangs that must wait because some of their tasks are not ready to be placed.
+
+    A gang that already has active tasks does not wait for replicas that are blocked by their local data.
+    """
     if not gangs:
         return {}
     missing, active, bound = Counter[str](), Counter[str](), Counter[str]()
-    #: Why the gang of a service with missing tasks is not known.
+    #: The plugin error, if the gang of a service with missing tasks could not be determined.
     unknown = ""
     for service in view.services.values():
         if service.mode != "replicated":

@@ -1,7 +1,8 @@
 """Assigns the tasks of a step: checks their given nodes, or calls the strategies.
 
-`plan` is the usual way. It closes the nodes that volumes rule out, places the tasks that others wait for, and then all
-the rest. Each of these goes through `_call_strategies`, which asks the plugin host and records the chosen nodes.
+`plan` is the usual path. It excludes the nodes that volumes rule out, places the tasks that running tasks need for
+their affinity, and then places the rest. Each placement goes through `_call_strategies`, which calls the plugin host
+and records the chosen nodes.
 """
 
 from collections import Counter
@@ -37,36 +38,36 @@ class UnplacedTasks(NamedTuple):
     group: Group
     batch: TaskBatch
     strategy: Strategy | None = None
-    #: Why they were taken out of the plan, if they were: their gang, their job or a volume.
+    #: Set if the tasks were left out of the plan because of their gang, their job or a volume.
     shortage: api.Shortage | None = None
 
 
 class StepPlacer:
-    """Places the steps of one round. `check` and `plan` return the tasks that are left.
+    """Places the steps of one round. `check` and `plan` return the tasks that got no node.
 
     Args:
-        changes: Gets the chosen nodes. Its view is the branch after them.
+        changes: Collects the assignments. Its `view` always includes the assignments so far.
         host: Calls the strategies.
-        recorded: If the round is a replay, what the recorded one has deferred.
+        recorded: In a replay, the tasks that the recorded round postponed.
     """
 
     def __init__(self, changes: RoundChanges, host: Host, recorded: Collection[Deferral]) -> None:
         self._changes, self._host, self._snapshot = changes, host, changes.view.snapshot
         self._recorded = RecordedDeferrals(recorded) if recorded else None
-        #: The tasks that a later round decides.
+        #: The tasks that are postponed to a later round.
         self.deferred: list[Deferral] = []
-        #: The delays after which strategies can decide about them.
+        #: Requested delays until the next round, which retries postponed tasks.
         self.delays: list[api.Duration] = []
         deadlines = host.caller.deadlines
         #: The time limit of a live round.
         self.pause = RoundPause(deadlines.now) if deadlines is not None and host.real_time else None
         #: The strategies that plan in the background.
         self._searching: set[Strategy] = set()
-        #: Whether a step waits for a search or a retry. Later steps must not take its room.
+        #: Whether to postpone all later steps, so that they take no capacity from a step that awaits a search or retry.
         self._holds_later_steps = False
 
     def admit(self, step: RoundStep) -> bool:
-        """Return whether this round decides the step."""
+        """Return whether to run the step in this round. If not, it is postponed."""
         if not step.batches:
             return True
         first, waits = step.batches[0], self._holds_later_steps
@@ -80,7 +81,7 @@ class StepPlacer:
     # --- tasks whose nodes are given
 
     def check(self, step: RoundStep) -> list[UnplacedTasks]:
-        """Assign each task to its given node, if that takes it."""
+        """Assign each task of the step to its preselected node, if it is feasible there. Return the other tasks."""
         [batch], view = step.batches, self._changes.view
         group = view.register_group(batch.to_group(self._snapshot))
         find_room = cache(partial(self._find_room, group, step.nodes.values()))
@@ -104,9 +105,10 @@ class StepPlacer:
         return [UnplacedTasks(group, batch.without(places))] if len(places) < len(batch.tasks) else []
 
     def _find_room(self, group: Group, nodes: Iterable[api.NodeId]) -> Ints:
-        """Return the capacity of the nodes. What a rule allows in a domain is split only among these.
+        """Return the group's capacity on each node, with the allowance of each domain split only among `nodes`.
 
-        If a zone allows one task, and the task is meant for its third node, the first node must not get that place.
+        For example, if a zone allows one task and the task is meant for the zone's third node, the allowance must not
+        go to the first node.
         """
         view = self._changes.view
         if group.count == 1 or not view.has_counting_rules(group.service):
@@ -118,7 +120,10 @@ class StepPlacer:
     # --- tasks whose nodes a strategy chooses
 
     def plan(self, step: RoundStep) -> list[UnplacedTasks]:
-        """Have the strategies place the tasks. Replicas with a common volume get a node each, while there are any."""
+        """Have the strategies place the step's tasks, and return the unplaced ones.
+
+        Replicas that mount the same volume get separate nodes, as long as there are enough nodes.
+        """
         batches, closed, apart = offer_by_volumes(step, self._changes.view)
         if self._changes.view.dependents:
             batches = self._place_awaited(batches, closed)
@@ -131,7 +136,7 @@ class StepPlacer:
             return left
 
     def _place_awaited(self, batches: list[TaskBatch], closed: Mapping[str, list[Refusals]]) -> list[TaskBatch]:
-        """Place the tasks that running tasks lack as their partners. Return those that are still to be planned."""
+        """First place the tasks that running tasks need for their hard affinity. Return the batches that remain."""
         changes = self._changes
         with changes.view.refusing([], closed) as view:
             awaited, preceding = find_awaited(batches, view)
@@ -143,7 +148,7 @@ class StepPlacer:
                 single = TaskBatch(f"{batch.id}/awaited/{task.id}", (task,), (task.id,), batch.is_apart)
                 first.append(single)
                 refusals[single.id] = [*closed.get(batch.id, ()), *elsewhere]
-            else:  # It waits for room in its former domain, where the tasks that need it are.
+            else:  # The task waits for capacity in its former domain, where the tasks that need it run.
                 done.add(task.id)
                 self.delays.append(api.SECOND)
         if first:
@@ -154,7 +159,7 @@ class StepPlacer:
                 refusals[rest.id] = closed.get(batch.id, [])
             earlier = len(changes.placed)
             with changes.refusing([], refusals):
-                # Like vacated tasks, they have nothing that holds their places, so the round cannot pause for them.
+                # These tasks have no reservation, so use a stage that the round's time limit never postpones.
                 self._call_strategies(Stage.VACATED, first)
             done.update(name for names, _ in changes.placed[earlier:] for name in names)
         return [batch.without(done) for batch in batches] if done else batches
@@ -162,17 +167,17 @@ class StepPlacer:
     def _place_surplus(
         self, stage: Stage, left: list[UnplacedTasks], origins: Mapping[str, ApartBatch]
     ) -> list[UnplacedTasks]:
-        """Plan again for the replicas that have found no node of their own. They may now share a volume."""
+        """Plan again for the replicas that found no separate node, now allowing them to share a node and its volume."""
         view, displaced = self._changes.view, self._changes.displaced
         final = [each for each in left if not (each.shortage or each.batch.is_apart)]
         again: list[TaskBatch] = []
         sharing: list[TaskBatch] = []
         for group, batch, _, shortage in left:
             if not batch.is_apart:
-                if shortage:  # Its gang may succeed together with the replicas that share.
+                if shortage:  # Its gang may fit now that replicas can share nodes.
                     again.append(batch)
                 continue
-            # A gang that has failed is planned again as a whole. If 5 replicas find 3 nodes, 3 are apart and 2 share.
+            # A failed gang is planned again as a whole. If 5 replicas find 3 nodes, 3 get separate nodes and 2 share.
             apart, rest = batch.split(view.total_room(group) if shortage else 0)
             rest = replace(rest, id=origins[batch.id].usual_id, is_apart=False)
             waiting = [TaskBatch.of(rest.id, [task]) for task in rest.tasks if task.id in displaced]
@@ -219,9 +224,9 @@ class StepPlacer:
         left: dict[str, TaskBatch],
         pause: RoundPause | None,
     ) -> GangPlan:
-        """Get the plans, and remove their tasks from `left`. The reasons of each choice are kept for `explain`."""
+        """Plan the groups, assign the placed tasks and remove them from `left`. Reasons are recorded for `explain`."""
         changes, host = self._changes, self._host
-        # Only the last MAX_RECORDS groups: the history would drop earlier records.
+        # Record only the last MAX_RECORDS groups, since the history would evict earlier records.
         recorded = {group.id for group in requested[-MAX_RECORDS:]} if changes.records_reasons else set[str]()
 
         def record(view: SchedulerView, placement: Placement) -> LazyDecisionRecord | None:
@@ -242,26 +247,29 @@ class StepPlacer:
     def _place_in_rollout(
         self, groups: Sequence[Group], pause: RoundPause | None, assign: Callable[[Sequence[StrategyPlan]], None]
     ) -> GangPlan | None:
-        """Assign the groups as if the old pods of rollouts were gone. None: there are none, or that does not fit."""
+        """Plan and assign the groups as if the old pods of rollouts were already gone.
+
+        Return None, and assign nothing, if there are no such pods or the plan does not suit the real cluster.
+        """
         changes, real = self._changes, self._changes.view
         if not (outgoing := list_outgoing(groups, real, self._host)):
             return None
         with without_load(real, outgoing).refusing([], find_full_nodes(groups, real)) as later:
-            real = real.without_tasks(())  # A new branch, whose caches do not outlive these refusals.
+            real = real.without_tasks(())  # A new branch, whose caches are dropped together with these refusals.
             planned = plan_with_gangs(groups, later, self._host, pause)
             plan = join_plans(planned.parts)
             if not real.still_fits(plan):
                 return None
             after = real.after(plan)
-            # A pod with an affinity to an old one has no node in that future, although it has one now.
+            # A pod with affinity to an old pod has no node without the old pods, although it has a feasible node now.
             if any(after.capacity(group).any() for group in _list_incomplete(groups, plan.placements, pause)):
                 return None
-            changes.view = later  # The stored reasons have the loads that decided.
+            changes.view = later  # So that the recorded reasons show the loads that the strategy saw.
             assign(planned.parts)
         changes.view = after.without_tasks(())
         return planned
 
-    # --- what a live round leaves to the next one
+    # --- tasks that a live round postpones
 
     def _search(self, groups: list[Group]) -> list[Group]:
         """Begin or continue the background search. Return the groups that are placed now."""
@@ -274,8 +282,9 @@ class StepPlacer:
         return groups
 
     def _prepare_pause(self, stage: Stage, batches: Mapping[str, TaskBatch]) -> RoundPause | None:
-        """Return the time limit that holds for the batches, which then knows those that replace lost tasks."""
-        if self.pause is None or stage in (Stage.VACATED, Stage.SMALLER_RIVALS):  # Others would take their nodes.
+        """Return the time limit for planning the batches, or None. Batches of failover tasks are registered with it."""
+        # If postponed, they could lose their nodes.
+        if self.pause is None or stage in (Stage.VACATED, Stage.SMALLER_RIVALS):
             return None
         if stage is not Stage.IN_PLACE:
             for name, batch in batches.items():
@@ -284,14 +293,14 @@ class StepPlacer:
         return self.pause
 
     def _defer_stopped(self, pause: RoundPause, groups: Mapping[str, Group], left: dict[str, TaskBatch]) -> None:
-        """Defer the tasks that the time limit has stopped. They leave `left`, since no node has refused them."""
+        """Postpone the tasks that the time limit cut off. They are removed from `left`, as no node has refused them."""
         for name in sorted(pause.stopped.intersection(groups)):
             self.deferred.append(DeferredGroup(name, placed=groups[name].count - len(left[name].tasks)))
             left[name], _ = left[name].split(0)
 
 
 def _list_incomplete(groups: Sequence[Group], placements: Sequence[Placement], pause: RoundPause | None) -> list[Group]:
-    """Return the groups of which some tasks have no placement, unless the time limit has stopped them."""
+    """Return the groups that are not fully placed, except those that the time limit cut off."""
     placed, stopped = Counter[str](), pause.stopped if pause else ()
     for placement in placements:
         placed[placement.group] += placement.total

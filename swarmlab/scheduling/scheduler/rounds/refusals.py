@@ -1,4 +1,4 @@
-"""What follows for tasks that a step has left without a node. The results are values, and the round applies them."""
+"""Decides what happens to tasks that a step left without a node. It only returns outcomes; the round applies them."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -32,53 +32,62 @@ from swarmlab.scheduling.scheduler.rules.filters import (
 )
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: A move whose old task stopped first waits so long for the next move to begin, which makes room for it.
+#: How long a move whose old task has already stopped waits for another move to begin freeing its target node.
 RELEASE_TIMEOUT = api.Duration(30 * api.SECOND)
 
 
 class TriesLater(NamedTuple):
-    """Another round is needed at this time; None: soon."""
+    """Outcome: run another round at the time `at`, or after a short delay if `at` is None."""
 
     at: api.Instant | None
 
 
 class GivesUp(NamedTuple):
-    """The task no longer waits for its given node: a move is dropped, and a replica leaves its data."""
+    """Outcome: the task stops waiting for its preselected node. A move is dropped, or a replica abandons its data."""
 
     task: api.Task
     why: str
 
 
 class MissedTurn(NamedTuple):
-    """The node of a successor is no longer excluded. It ends, and the orchestrator updates its slot as a late one."""
+    """Outcome: stop a global service's new task that an update skipped, now that its node is no longer excluded.
+
+    The orchestrator then updates the slot again, as a late slot of the update.
+    """
 
     task: api.Task
 
 
 class NeedsStop(NamedTuple):
-    """No node takes a stop-first successor while `old` runs. `place`: the only one that it may get."""
+    """Outcome: a stop-first successor fits nowhere while `old`, the task that it replaces, runs.
+
+    `place` is the index of the only node that the successor may use; None if it may use any.
+    """
 
     old: api.Task
     group: Group
     place: int | None
 
 
-#: A `DataReturn` goes on to `Stage.JOINT`.
+#: What happens to an unplaced task. A `DataReturn` is retried in `Stage.JOINT`.
 RefusalOutcome = StaysPending | Claim | DataReturn | TriesLater | GivesUp | MissedTurn | NeedsStop
 
 
 class RefusalRules(NamedTuple):
-    """The state after a step. `closed` is the view before it, with all claims."""
+    """Decides what happens to the tasks that a step could not place.
+
+    `view` is the cluster after the step. `closed` is the cluster before the step, with all reservations counted.
+    """
 
     step: RoundStep
     view: SchedulerView
     closed: SchedulerView
     predecessors: Mapping[api.TaskId, api.Task]
-    #: As in `RoundChanges`.
+    #: {task that cannot return to the node with its data: (that node, the reason)}
     displaced: Mapping[api.TaskId, tuple[api.NodeId, str]]
 
     def judge(self, unplaced: UnplacedTasks) -> Iterator[RefusalOutcome]:
-        """Yield what follows for these tasks."""
+        """Yield the outcomes for unplaced tasks, such as staying pending, reserving capacity or dropping a move."""
         group, first, bound = unplaced.group, unplaced.batch.tasks[0], self.step.returns.get(unplaced.batch.names[0])
         if bound and self.step.stage is Stage.DATA:
             yield from self._judge_return(group, bound)
@@ -110,7 +119,7 @@ class RefusalRules(NamedTuple):
 
     def _judge_preassigned(self, group: Group, tasks: Sequence[api.Task]) -> Iterator[RefusalOutcome]:
         view = self.view
-        # Without its node, a task is gone soon, too.
+        # Skip tasks whose node was removed: they are soon removed, too.
         placed = [(task, at) for task in tasks if (at := view.nodes.index(task.node_id)) is not None]
         refusals, excluded = view.refusals(group), find_excluded(group, placed, view) if group.service else {}
         by_cause: dict[str, list[tuple[api.Task, api.Reason]]] = {}
@@ -132,8 +141,8 @@ class RefusalRules(NamedTuple):
         view, to = self.view, self.step.nodes[new.id]
         if (place := view.nodes.index(to)) is None:
             return GivesUp(new, "the node is gone")
-        if MOVE_RELEASES in new.annotations.labels:  # It waits for others to leave its target; see `Move.releases`.
-            old = view.snapshot.task(predecessor_of(new))  # With a short history, it is removed once it has stopped.
+        if MOVE_RELEASES in new.annotations.labels:  # Other tasks must leave the target first; see `Move.releases`.
+            old = view.snapshot.task(predecessor_of(new))  # None if a short task history has already dropped it.
             since = (new.meta.created_at if old is None else old.meta.updated_at) or api.Instant(0)
             present = filter(occupies_node, view.snapshot.tasks_on(to))
             is_freed = any(task.id in view.replaced_tasks or not is_active(task) for task in present)
@@ -153,7 +162,7 @@ class RefusalRules(NamedTuple):
         state = f"is {unready}" if (unready := describe_unready(node)) else f"refuses it ({texts})"
         text = f"it waits for its {home.text} on {api.node_name(node)}, which {state}"
         longest, is_there = None, old is None or old.node_id == home.node
-        # A replica that the operator has sent to this node runs on until that takes it.
+        # If an operator has redirected the replica to this node, its old task runs on until this node accepts it.
         if refusals and (is_there or home.is_optional):
             if old and is_there and not (is_stop_first(task) or will_take) and _takes_after(view, group, old, place):
                 yield _waits_for_data(group, task, "it waits for the place of the task that it replaces", PREDECESSOR)
@@ -173,15 +182,15 @@ class RefusalRules(NamedTuple):
         yield _waits_for_data(group, task, text, DATA_BLOCKED if is_blocked else DATA)
         yield from self._find_stop(task, group, place)
         if old is None and is_large_enough(view, place, [task]) and all(each.kind != "node" for each in refusals):
-            # The node may take it one day, so the room that other tasks free is kept for it.
+            # The node may accept the replica later, so reserve the capacity that other tasks free there.
             yield Claim(task, to_held_group(view, group), place, "held", is_borrowable=not will_take)
 
     def _is_excluded(self, bound: DataReturn, refusals: Sequence[Refusals]) -> bool:
-        """Return whether the constraints or the replica limit of its service exclude the node with its data."""
+        """Return whether the service's constraints or per-node replica limit rule out the node with the task's data."""
         filters = {each.plugin for each in refusals}
         if CONSTRAINTS in filters or MAX_REPLICAS not in filters:
             return CONSTRAINTS in filters
-        # Replicas leave a node one by one, so that as many stay as the limit allows.
+        # Only one replica leaves a node in each round, so that as many stay as the limit allows.
         others = (task for task in self.view.snapshot.tasks_of(bound.task.service_id) if task.id != bound.task.id)
         return not any(self.displaced[task.id][0] == bound.home.node for task in others if task.id in self.displaced)
 
@@ -191,7 +200,10 @@ class RefusalRules(NamedTuple):
 
 
 def find_tasks_to_stop(view: SchedulerView, blocked: Sequence[NeedsStop]) -> list[api.Task]:
-    """Return the predecessors whose successors all fit afterwards: they need their devices, or exchange nodes."""
+    """Return the old tasks to stop early, chosen so that all their stop-first successors fit afterwards.
+
+    This resolves successors that need the old task's devices, or that swap nodes with each other.
+    """
     while blocked:
         branch, fitting = view.without_tasks(each.old.id for each in blocked), []
         for each in blocked:
@@ -227,6 +239,6 @@ def _needs_operator(view: SchedulerView, task: api.Task, node: api.Node, refusal
 
 
 def _takes_after(view: SchedulerView, group: Group, old: api.Task, place: int) -> bool:
-    """Return whether the node takes the group once this task has stopped."""
+    """Return whether the node is feasible for the group once `old` and the node's stopping tasks are gone."""
     gone = [old.id, *list_stopping(view.snapshot.tasks_on(old.node_id))]
     return not any(each.mask[place] for each in view.without_tasks(gone).refusals(group))

@@ -1,8 +1,8 @@
 """Plans the new pods of a rollout for the cluster after it.
 
-The old pods of a Deployment run until the new ones are ready. If they counted as load, each new pod would avoid the
-nodes that are about to become free. So strategies get a branch without them. The old pods still hold their capacity,
-and count for each hard rule: a plan is used only if it also fits the real view.
+The old pods of a Deployment run until the new pods are ready. If the old pods counted as load, each new pod would avoid
+the nodes that are about to become free. So strategies get a branch without the old pods. The old pods still hold their
+capacity, and count for each hard rule: a plan is used only if it also fits the real view.
 """
 
 from collections.abc import Sequence
@@ -15,7 +15,8 @@ from swarmlab.scheduling.scheduler.columns.demand import NodeRoom, is_active, oc
 from swarmlab.scheduling.scheduler.pods.default_spread import read_pod_spreading
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: A rollout of other pods that takes longer may be stuck. Source: the default of `progressDeadlineSeconds`.
+#: After this time, another workload's rollout may be stuck, so its old pods count as load again. Source: the default of
+#: `progressDeadlineSeconds`.
 _PROGRESS_DEADLINE = 10 * api.MINUTE
 
 
@@ -33,12 +34,12 @@ def list_outgoing(groups: Sequence[Group], view: SchedulerView, host: Host) -> l
 
 
 def _needs_real_view(strategy: Strategy) -> bool:
-    """A strategy with its own rules for pods, such as `kube`, counts old pods. So does a background search."""
+    """Return whether the strategy must see old pods: it has its own pod rules (`kube`), or plans in the background."""
     return read_pod_spreading(strategy) == "own" or type(strategy).plan_in_background is not Strategy.plan_in_background
 
 
 def without_load(view: SchedulerView, outgoing: Sequence[api.Task]) -> SchedulerView:
-    """Return the branch without the CPUs, the memory and the number of these pods. They keep ports and devices."""
+    """Return a branch without the CPU, memory and task counts of these pods. They keep their ports and devices."""
     for task in filter(is_active, outgoing):
         view = view.with_replaced(task.id)
     return view.with_rooms([NodeRoom(task.node_id, reservations(task.spec)) for task in outgoing], 1)

@@ -1,9 +1,11 @@
 """Scheduling round: turns pending tasks into updates of tasks.
 
-The store changes only after the round, so each placement is added to a what-if branch, which the next one reads.
+The store changes only after the round, so each placement is added to a what-if branch, which the next placement reads.
+A *step* is a set of tasks that are decided together. A *successor* is a new task that replaces an older task of its
+slot, its *predecessor*.
 
 1. `steps` divides the pending tasks into steps: first replicas with local data, then replacements, then new tasks.
-2. `claims` opens the capacity that is reserved for the tasks of a step.
+2. `claims` frees the capacity that is reserved for the tasks of a step.
 3. `placer` calls the strategy, and records the chosen nodes in `RoundChanges`.
 4. `refusals` decides what happens to a task without a node: it stays pending, reserves capacity, or its move ends.
 """
@@ -50,14 +52,14 @@ class SchedulingRound:
     deferred: tuple[Deferral, ...] = ()
     #: Whether the round has used up its time. Then no round may begin before `retry_after`.
     is_paused = False
-    #: Whether a plugin has rejected a task that has room, and may accept it after the next placement.
+    #: Whether a task with enough capacity was rejected by a rule that may accept it once another task is placed.
     awaits_placement = False
 
     def __init__(self, columns: NodeColumns, view: SchedulerView, host: Host, history: DecisionHistory | None) -> None:
         view.begin_round()
         self.changes = RoundChanges(columns, view, host, history)
         self._host = host
-        #: The tasks that get room only if others stop.
+        #: Stop-first successors that can fit only after their old tasks have stopped.
         self._blocked: list[NeedsStop] = []
         self._delays: list[api.Duration] = []
 
@@ -68,7 +70,7 @@ class SchedulingRound:
 
         Args:
             pending: The tasks.
-            recorded: If the round is a replay, the tasks that the recorded one has left to a later round.
+            recorded: In a replay, the tasks that the recorded round postponed.
             backlog: An index of the tasks that did not fit in earlier rounds, to skip those that still do not.
         """
         tasks, backlog = self._list_tasks(pending, backlog)
@@ -78,7 +80,10 @@ class SchedulingRound:
             self._decide_new(tasks.unassigned, pending, backlog)
 
     def _list_tasks(self, pending: PendingTasks, backlog: Backlog | None) -> tuple[RoundTasks, Backlog | None]:
-        """Return the tasks to decide, and the backlog if it holds the others. A round with replacements needs all."""
+        """Return the tasks to decide, and the backlog that holds the other pending tasks.
+
+        If the backlog cannot be used, as in a round with replacement tasks, return all tasks and None.
+        """
         host, snapshot = self._host, self.changes.view.snapshot
         is_long = pending.count_refused() >= MIN_BACKLOG
         if backlog and is_long and not host.hooks.gangs and (host.shortcuts or not snapshot.count(api.Service)):
@@ -97,7 +102,7 @@ class SchedulingRound:
     def _decide_in_stages(
         self, tasks: RoundTasks, pending: PendingTasks, recorded: Collection[Deferral], backlog: Backlog | None
     ) -> None:
-        """Decide any tasks, by the four parts that the module's docstring lists."""
+        """Run a full round: order the tasks into steps, place each step, and handle the tasks left without a node."""
         changes = self.changes
         changes.end_tasks(tasks.ending)
         claims = Claims(changes, self._host)
@@ -115,7 +120,10 @@ class SchedulingRound:
         self._set_next_round(placer)
 
     def _decide_new(self, batches: list[TaskBatch], pending: PendingTasks, backlog: Backlog | None) -> None:
-        """Do the same for new tasks, which need one step and no claims. A simulation tries `simple_tasks` first."""
+        """Run a fast round for only new tasks, which need one step and no reservations.
+
+        A simulation tries the even faster `place_simple_tasks` first.
+        """
         changes, before = self.changes, self.changes.view
         unplaced: list[UnplacedTasks] = []
         placer = None
@@ -134,36 +142,36 @@ class SchedulingRound:
             self._set_next_round(placer)
 
     def _plan(self, step: RoundStep, placer: StepPlacer, backlog: Backlog | None) -> list[UnplacedTasks]:
-        """Have the strategies place the tasks of a step, and with new tasks also those of the backlog."""
+        """Have the strategies place a step's tasks, and return the rest. The step of new tasks includes the backlog."""
         if not (backlog and step.stage is Stage.NEW):
             return placer.plan(step)
         offers = self._offer(step.batches, backlog)
         return [each for batches in offers for each in placer.plan(RoundStep(Stage.NEW, batches))]
 
     def _offer(self, batches: Sequence[TaskBatch], backlog: Backlog) -> Iterator[list[TaskBatch]]:
-        """Add the batches to the backlog, and yield those of its tasks that may fit after the earlier placements."""
+        """Add the batches to the backlog, and yield the backlog's batches that may fit, one list for each plan."""
         backlog.add(batches, self.changes.view.snapshot)
         return backlog.offer(self._host.shortcuts, lambda: self.changes.view)
 
     # --- tasks that are left without a node
 
     def _judge(self, unplaced: list[UnplacedTasks], rules: RefusalRules) -> Iterator[RefusalOutcome]:
-        """Yield what follows for the tasks."""
+        """Yield the outcomes for unplaced tasks, and note whether a later placement may make any of them feasible."""
         self.awaits_placement = self.awaits_placement or any(map(self._may_be_accepted_later, unplaced))
         for each in filter(self._needs_reason, unplaced):
             yield from rules.judge(each)
 
     def _may_be_accepted_later(self, unplaced: UnplacedTasks) -> bool:
-        """Return whether the placement of another task may get these a node, although it frees no room."""
+        """Return whether placing another task may make these tasks feasible, although that frees no capacity."""
         view, strategy = self.changes.view, unplaced.strategy
         if unplaced.shortage and predecessor_of(unplaced.batch.tasks[0]):
             return True  # The other members of its gang may be placed in a later step.
-        # A `place` in the object API may decline nodes, as a filter does.
+        # A strategy whose `place` uses the object API may decline nodes, as a filter does.
         has_rules = view.has_refusing_plugins or (strategy and has_plain_form(strategy.place))
         return bool(has_rules and view.needs_filters(unplaced.group))
 
     def _needs_reason(self, unplaced: UnplacedTasks) -> bool:
-        """Return whether this round says why the tasks have no node."""
+        """Return whether this round should compute and store why the tasks have no node."""
         changes = self.changes
         group, batch, strategy, shortage = unplaced
         if group.job and not changes.records_reasons and batch.tasks[-1].status.err:
@@ -194,7 +202,7 @@ class SchedulingRound:
                 self._delays.append(api.SECOND)
 
     def _leave_pending(self, outcome: StaysPending, pending: PendingTasks) -> None:
-        """Store the reason. If it is the same as in the last round, only the tasks without one get its code."""
+        """Store the pending reason. If its code is unchanged, set codes only for the tasks that need a new reason."""
         is_known = pending.code_of(outcome.tasks[0].id) == outcome.reasons[0].code
         changed = outcome._replace(tasks=self.changes.list_unexplained(outcome.tasks)) if is_known else outcome
         pending.set_codes(changed.list_codes())

@@ -35,19 +35,19 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 ASSIGNED = "scheduler assigned task to node"
 ENDED = "task was stopped before it had a node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
-#: Most tasks of jobs that change in one commit. If only a part of a gang has changed, the queue stops that part.
+#: Most job tasks that change in one atomic commit. If only a part of a gang gets committed, the queue stops that part.
 MAX_TOGETHER = 100
 
 
 class StaysPending(NamedTuple):
-    """Tasks without a node, oldest first. `reasons` has one for each, or one for all."""
+    """Outcome: the tasks (oldest first) stay pending. `reasons` has one entry for each task, or one for all."""
 
     group: Group
     tasks: Sequence[api.Task]
     reasons: Sequence[api.Reason]
     shortages: tuple[api.Shortage, ...]
     strategy: Strategy | None = None
-    #: The code to store, if it is more exact than that of the reasons.
+    #: The pending cause to store, if it is more specific than the code in `reasons`.
     cause: str = ""
 
     def list_codes(self) -> Iterator[tuple[api.TaskId, api.ReasonCode]]:
@@ -59,29 +59,29 @@ class RoundChanges:
     """The decisions of a round so far. They take effect once they are committed."""
 
     def __init__(self, columns: NodeColumns, view: SchedulerView, host: Host, history: DecisionHistory | None) -> None:
-        #: The branch after the decisions so far.
+        #: The what-if branch that includes the decisions so far.
         self.view = view
         self._columns = columns
         self._host = host
-        #: None: no reasons are recorded, and a task without a node keeps the text of its first one.
+        #: If None, no decisions are recorded, and a pending task keeps its first reason.
         self._history = history
         #: Whether the reasons of decisions are stored.
         self.records_reasons = history is not None
         self._first_table = view.table
         self._now, self._node_ids = view.table.base.now, view.table.base.node_rows.names
-        #: One group of actions for each task that gets more than a node.
+        #: Atomic groups of store actions, for all changes other than the plain assignment of a node.
         self.actions: list[tuple[api.Action, ...]] = []
         self.assignments: list[api.TaskAssignments] = []
         self.records: list[Record] = []
-        #: For plugins that observe decisions, after the commit; empty if there are none.
+        #: Decisions to pass to observer plugins after the commit; empty if no plugin observes.
         self.decisions: list[Decision] = []
         #: Status of the tasks that get a node.
         self.assigned = api.TaskStatus(state=api.TaskState.ASSIGNED, timestamp=self._now, message=ASSIGNED)
-        #: {(row, kind): units assigned in this round}
+        #: {(node row, kind): generic resource units assigned in this round}
         self._assigned_units: dict[tuple[int, str], dict[str, int]] = {}
-        #: The tasks of each assignment, and their nodes.
+        #: (task ids, the node of each task) for each assignment so far.
         self.placed: list[tuple[Sequence[api.TaskId], Sequence[api.NodeId]]] = []
-        #: {task that cannot return to its data: that node, and why not}
+        #: {task that cannot return to the node with its data: (that node, the reason)}
         self.displaced: dict[api.TaskId, tuple[api.NodeId, str]] = {}
 
     def to_changes(self) -> api.Changes:
@@ -89,7 +89,10 @@ class RoundChanges:
         return api.Changes(tuple(self.actions), tuple(self.assignments))
 
     def end_tasks(self, tasks: Iterable[api.Task]) -> None:
-        """End tasks that never had a node: no agent does it, and a stop-first update waits for it."""
+        """Mark tasks that were stopped before they had a node as SHUTDOWN.
+
+        No agent would report that state, and a stop-first update waits for it.
+        """
         for task in tasks:
             status = api.TaskStatus(state=api.TaskState.SHUTDOWN, timestamp=self._now, message=ENDED)
             self.actions.append((api.Update(replace(task, status=status)),))
@@ -106,7 +109,7 @@ class RoundChanges:
         self.records.append(Record("move-dropped", {**_move_fields(task), "why": why}))
 
     def assign_given(self, group: Group, batch: TaskBatch, places: Mapping[api.TaskId, int]) -> None:
-        """Assign some tasks of the batch, in its order, to nodes that no strategy has chosen."""
+        """Assign tasks of the batch to preselected nodes. `places` is {task: node index}, in the order of the batch."""
         first, nodes = batch.tasks[0], np.fromiter(places.values(), np.int64)
         placement = Placement.of(group.id, np.bincount(nodes))
         placed = TaskBatch.of(batch.id, [task for task in batch.tasks if task.id in places])
@@ -123,7 +126,7 @@ class RoundChanges:
     def refusing(
         self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
     ) -> Iterator[None]:
-        """Make the decisions of the context without these nodes. `by_group`: those that only one group must avoid."""
+        """Within the context, exclude the nodes in `refusals`. `by_group` replaces these refusals for single groups."""
         with self.view.refusing(refusals, by_group) as view:
             self.view = view
             yield
@@ -142,7 +145,7 @@ class RoundChanges:
             self.add_together(steps)
 
     def add_together(self, steps: Sequence[tuple[api.Action, ...]]) -> None:
-        """Add actions that are committed all or none, as far as one entry of the log can hold them."""
+        """Add actions to be committed atomically, in chunks of `MAX_TOGETHER` so that each fits one log entry."""
         for start in range(0, len(steps), MAX_TOGETHER):
             self.actions.append(tuple(chain.from_iterable(steps[start : start + MAX_TOGETHER])))
 
@@ -171,7 +174,7 @@ class RoundChanges:
         proof: Proof | None = None,
         recorded: Collection[str] = (),
     ) -> TaskBatch:
-        """Assign as many tasks of the batch as the strategy has placed. Return the others."""
+        """Assign the oldest tasks of the batch to the nodes of `placement`. Return the tasks that remain."""
         total, places = placement.total, placement.nodes
         placed, left = batch.split(total)
         if total > len(places):
@@ -183,9 +186,9 @@ class RoundChanges:
         return left
 
     def _keep_places(self, group: Group, tasks: Sequence[api.Task], places: Sequence[int]) -> Ints:
-        """Return the places in another order: each task gets that of the task which it replaces, or one in its domain.
+        """Match the chosen node indexes to the tasks, so that each gets its predecessor's node, or one in its domain.
 
-        So the service stays spread if some of the new tasks fail and their old ones stay.
+        So the service stays spread if some new tasks fail and their predecessors keep running.
         """
         table = self.view.table
         own = {task.id for task in tasks}
@@ -220,7 +223,7 @@ class RoundChanges:
         *,
         recorded: bool = True,
     ) -> None:
-        """Assign each task of `batch` to the node at its place, and continue on the branch after the placement.
+        """Assign each task of `batch` to the node whose index is in `places`, and add the placement to `view`.
 
         `recorded`: store the reasons in the decision history.
         """
@@ -305,13 +308,16 @@ class RoundChanges:
                 )
 
     def list_unexplained(self, tasks: Sequence[api.Task]) -> Sequence[api.Task]:
-        """Return the pending tasks that do not keep an earlier reason. If the youngest has one, all have one."""
+        """Return the pending tasks whose reason must be computed.
+
+        Without a decision history, an unassigned task keeps its first reason. If the newest task has a reason, all do.
+        """
         if self._history is not None or tasks[0].node_id:
             return tasks
         return () if tasks[-1].status.err else [task for task in tasks if not task.status.err]
 
     def leave_pending(self, pending: StaysPending) -> None:
-        """Store the reasons of pending tasks. A task that has its reason is not written."""
+        """Store the reasons of pending tasks. A task whose reason has not changed is not updated."""
         group, tasks, reasons, found, strategy, code = pending
         if not (unexplained := self.list_unexplained(tasks)):
             return
@@ -328,7 +334,7 @@ class RoundChanges:
                 misses=nearest_refusals(self.view.table, group, refused, rows),
             )
             self._history.add(LazyDecisionRecord(record), [task.id for task in tasks])
-        # The shortages are those of all nodes, which say nothing about a task that has its node.
+        # The shortages summarize all nodes, so they do not apply to a preassigned task.
         filters = () if tasks[0].node_id else tuple(sorted({shortage.filter for shortage in found if shortage.nodes}))
         errors = [(str(reason), api.PendingCause(code or reason.code, filters)) for reason in reasons]
         changed = [

@@ -1,6 +1,6 @@
-"""The step of a simulated round whose new tasks have nothing to do with each other, or with any running task.
+"""Fast path for a simulated round whose new tasks are independent of each other and of all running tasks.
 
-Most rounds of a workload have one such task. `StepPlacer` would order, tie and join plans, all without an effect.
+Most rounds of a workload have one such task. `StepPlacer` would sort groups and merge plans, all without any effect.
 """
 
 from collections.abc import Sequence
@@ -17,9 +17,10 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 def place_simple_tasks(
     batches: Sequence[TaskBatch], pending: PendingTasks, changes: RoundChanges, host: Host
 ) -> list[UnplacedTasks] | None:
-    """Do what `StepPlacer.plan` would, group by group. None, without any effect: that is not known to be the same.
+    """Place the batches one by one, with the same result as `StepPlacer.plan`. Return the unplaced tasks.
 
-    The result lacks the tasks that only go on waiting for resources.
+    Return None, and change nothing, if the fast path does not apply. The result omits tasks that were already pending
+    for lack of resources and still are.
     """
     traits = host.find_simple_traits()
     if traits is None or changes.records_reasons or changes.view.has_ties:
@@ -48,10 +49,10 @@ def place_simple_tasks(
 
 
 def _has_rule_labels(group: Group) -> bool:
-    """Return whether a label may select a strategy, or set a rule or a priority. Others only describe the tasks."""
+    """Return whether the group has a `swarmlab.` label, which may select a strategy, or set a rule or a priority."""
     return any(key.startswith("swarmlab.") for key in group.labels)
 
 
 def _still_waits(group: Group, batch: TaskBatch, pending: PendingTasks, view: SchedulerView) -> bool:
-    """Return whether the tasks have no room, for the reason that the last round has stored."""
+    """Return whether the tasks were pending for lack of resources after the last round, and still lack only those."""
     return pending.code_of(batch.names[0]) == RESOURCES and view.lacks_only_resources(group)

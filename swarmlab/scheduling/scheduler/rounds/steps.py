@@ -1,4 +1,4 @@
-"""The order of a scheduling round: tasks with the least choice come first. Nothing here changes the view."""
+"""Orders the tasks of a scheduling round into steps: tasks with the fewest options first. It places nothing."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import IntEnum, auto
@@ -24,34 +24,37 @@ from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
 from swarmlab.scheduling.scheduler.rules.tied_groups import find_smaller_rivals
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
-#: Beginning of the id of a group whose only task returns to its data.
+#: Prefix of the id of a single-task group whose replica returns to the node with its data.
 RETURN_GROUP = f"{DATA}:"
 
 
 class Stage(IntEnum):
-    """The kinds of steps, in their order. One of `IN_PLACE` goes earlier if it outranks all evicted tasks."""
+    """The kinds of steps of a round, in their order.
 
-    DATA = auto()  # A replica returns to its local data.
-    GLOBAL = auto()  # Tasks that have their node already.
-    VACATED = auto()  # A successor whose predecessor has stopped for it, so that nothing holds its place.
-    EVICTED = auto()  # Successors that need another node, or new tasks with a higher priority.
-    IN_PLACE = auto()  # One successor that may take the place of its predecessor.
-    JOINT = auto()  # Replicas that return to their data only with their gang or their partners.
+    An `IN_PLACE` step runs before `EVICTED` if it has a higher priority than all evicted tasks.
+    """
+
+    DATA = auto()  # A replica that returns to the node with its local data.
+    GLOBAL = auto()  # Preassigned tasks, such as those of global services.
+    VACATED = auto()  # A replacement whose old task has already stopped, so that it has no reservation.
+    EVICTED = auto()  # Replacements that need another node, and new tasks with a higher priority than theirs.
+    IN_PLACE = auto()  # One replacement that may use the capacity of its old task.
+    JOINT = auto()  # Replicas that can return to their data only together with their gang or affinity partners.
     SMALLER_RIVALS = auto()  # New tasks that would find no node after a global service with anti-affinity to them.
-    LARGER_GLOBAL = auto()  # That global service.
-    SHARING = auto()  # Services with common volumes but no data yet, or new tasks with a higher priority.
-    NEW = auto()  # All others that may take any node.
-    YIELDING = auto()  # Global tasks that could take the node of a task which they avoid, while that is replaced.
-    MOVES = auto()  # The new task of a move, which can be dropped.
+    LARGER_GLOBAL = auto()  # The global services that wait for `SMALLER_RIVALS`.
+    SHARING = auto()  # Services that share volumes without data yet, and new tasks with a higher priority.
+    NEW = auto()  # All other tasks that may go to any node.
+    YIELDING = auto()  # Global tasks with anti-affinity to a failover task, whose node they could otherwise take.
+    MOVES = auto()  # The new task of a move. It comes last because a move can be dropped.
 
 
 class DataReturn(NamedTuple):
-    """A task with local data."""
+    """A pending task that should return to `home`, the node with its local data."""
 
     task: api.Task
     home: DataHome
     needs_gang: bool
-    #: Its pending reason, if it lacks only its partners.
+    #: The pending reason, if only unmet affinity to other tasks keeps the task off that node.
     reason: str = ""
 
     def to_batch(self, suffix: str = "") -> TaskBatch:
@@ -64,16 +67,16 @@ class RoundStep(NamedTuple):
 
     stage: Stage
     batches: Sequence[TaskBatch]
-    #: If given, no strategy is called, and these nodes are only checked.
+    #: {task: preselected node}. If not empty, no strategy is called, and these nodes are only checked.
     nodes: Mapping[api.TaskId, api.NodeId] = {}
-    #: These tasks may only get the node with their data.
+    #: The tasks that may only go to the node with their data.
     returns: Mapping[api.TaskId, DataReturn] = {}
-    #: Tasks that will follow to the same nodes, since they mount the same volumes.
+    #: Tasks of later steps that must go to the same nodes, since they mount the same volumes.
     followers: Sequence[TaskBatch] = ()
 
 
 def are_all_new(tasks: RoundTasks, view: SchedulerView, host: Host) -> bool:
-    """Return whether a round has no claims, and no step but that of `Stage.NEW` with all its tasks."""
+    """Return whether all pending tasks are plain new tasks, which need only `Stage.NEW` and no reservations."""
     if tasks.preassigned or tasks.moving or tasks.ending or tasks.successors or view.replaced_tasks:
         return False
     for batch in tasks.unassigned:
@@ -91,17 +94,18 @@ class StepQueue:
     ) -> None:
         self._tasks, self._view, self._snapshot, self._host = tasks, changes.view, changes.view.snapshot, host
         self._predecessors, self._changes, self._placed = predecessors, changes, changes.placed
-        #: The global tasks that a later round decides, as from `find_held_back`.
+        #: Global tasks that are postponed, because a task that they have anti-affinity to may soon need their node.
         self.held_back: set[api.TaskId] = set()
-        #: The unassigned tasks that no step has yet.
+        #: The unassigned tasks that are not yet part of a step.
         self._rest = tasks.unassigned
         if host.hooks.queues:
             self._take(lambda batch: bool(job_of(batch.tasks[0])) or batch.tasks[0].job_iteration is not None)
         self._with_gang = {name for batch in self._rest if host.hooks.gangs for name in self._list_gang_tasks(batch)}
-        #: The tasks that are bound to their data, and those of them for `Stage.JOINT`. A refusal may change both.
+        #: `returns` has the tasks that are bound to the node with their data, and `joint` those to retry in
+        #: `Stage.JOINT`. The round changes both when a node refuses a task.
         self.returns: dict[api.TaskId, DataReturn] = {}
         self.joint: dict[api.TaskId, DataReturn] = {}
-        #: {id of a batch: `ServiceData.volumes`}
+        #: {batch id: the volumes that its service mounts}
         self._volumes: dict[str, Sequence[str]] = {}
 
     def __iter__(self) -> Iterator[RoundStep]:
@@ -128,7 +132,7 @@ class StepQueue:
             yield RoundStep(Stage.MOVES, [TaskBatch.of(f"move:{task.id}", [task])], {task.id: target})
 
     def _split_yielding(self) -> tuple[list[TaskBatch], list[TaskBatch]]:
-        """Return the tasks that have their nodes: the usual ones, and those of `Stage.YIELDING`."""
+        """Split the preassigned tasks into those to confirm early, and those that must yield to failover tasks."""
         usual, late = list[TaskBatch](), list[TaskBatch]()
         for batch in sorted(self._tasks.preassigned, key=self._avoids_global):
             new = batch.without(self._predecessors)
@@ -143,19 +147,22 @@ class StepQueue:
         return {service for service, _ in list_rivals(self._to_group(batch), self._view)}
 
     def _avoids_global(self, batch: TaskBatch) -> bool:
-        """Return whether its own hard term avoids another global service of this round, which then goes first."""
+        """Return whether the batch has hard anti-affinity to another global service of this round, which goes first."""
         own = batch.tasks[0].service_id
         avoided = {aim for each in self._view.hard_terms(own) if each.term.avoid for aim in each.aims} - {own}
         return bool(avoided) and any(other.tasks[0].service_id in avoided for other in self._tasks.preassigned)
 
     def _avoids_failover(self, batch: TaskBatch) -> bool:
-        """Return whether a hard term keeps the batch apart from a pending task that replaces another one."""
+        """Return whether the batch has hard anti-affinity to a pending task that replaces a task of its slot."""
         rivals = self._find_rivals(batch)
         tasks = (task for other in self._rest if other.tasks[0].service_id in rivals for task in other.tasks)
         return any(is_failover(task, self._snapshot) for task in tasks)
 
     def _confirm(self, stage: Stage, batches: Sequence[TaskBatch]) -> Iterator[RoundStep]:
-        """Yield steps for tasks that have their nodes. If a rule counts tasks, each successor keeps its place in it."""
+        """Yield the steps that check preassigned tasks.
+
+        If a rule counts tasks, each replacement gets its own step, so that no other task takes its share of the limit.
+        """
         for batch in batches:
             if self._find_rivals(batch):
                 self._hold_back(batch)
@@ -184,7 +191,11 @@ class StepQueue:
         return -batch.to_group(self._snapshot).priority
 
     def _rank_with_gangs(self, batches: Sequence[TaskBatch]) -> dict[str, int]:
-        """Return the rank of each batch. A gang has its lowest priority, and a partner that of its follower."""
+        """Return {batch id: negated priority}, by which lower values go first.
+
+        A gang has the lowest priority of its members. A batch that another batch needs for affinity inherits that
+        batch's priority, if it is higher.
+        """
         gangs = {gang: self._rank(one) for one in sorted(batches, key=self._rank) if (gang := self._find_gang(one))}
         ranks = {batch.id: gangs.get(self._find_gang(batch), self._rank(batch)) for batch in batches}
         groups = [self._to_group(batch) for batch in batches if not self._find_gang(batch)]
@@ -209,14 +220,17 @@ class StepQueue:
             yield RoundStep(Stage.DATA, [each.to_batch()], {each.task.id: each.home.node}, {each.task.id: each})
 
     def _is_faulty_cache(self, home: DataHome, batch: TaskBatch) -> bool:
-        """Return whether the tasks can do without this volume, and keep failing on its node."""
+        """Return whether the data is an optional volume, and the batch's tasks keep failing on the node that has it."""
         if not home.is_optional or home.source not in self._volumes[batch.id]:
             return False
         place = self._view.nodes.index(home.node)
         return place is not None and bool(self._view.nodes.failures_of(self._to_group(batch))[place] >= FAILURES)
 
     def _take_sharing(self) -> list[list[TaskBatch]]:
-        """Return the unbound tasks of each group of pending services with common volumes."""
+        """Take the batches of services that share volumes out of `_rest`, and return one list for each such set.
+
+        Tasks that return to the node with their data are omitted.
+        """
         if not self._volumes:
             return []
         batches = {batch.id: batch for batch in self._rest if self._with_gang.isdisjoint(batch.names)}
@@ -228,7 +242,7 @@ class StepQueue:
         return [[batch for name in names if (batch := batches[name].without(self.returns)).tasks] for names in shared]
 
     def _order_sharing(self, groups: list[list[TaskBatch]]) -> Iterator[RoundStep]:
-        """Yield the services of each group one by one: the first is planned, and the others go where it went."""
+        """Yield steps for services that share volumes, one service at a time, so that later ones follow the first."""
         assigned, seen = dict[api.TaskId, api.NodeId](), 0
         ranks = self._rank_with_gangs(self._rest) if groups else {}
         ranked = [(min(map(self._rank, queue)), queue) for queue in groups if queue]
@@ -245,13 +259,19 @@ class StepQueue:
                 yield from (RoundStep(Stage.SHARING, [part], followers=queue[at:]) for part in parts if part.tasks)
 
     def _rank_return(self, each: DataReturn) -> tuple[int, ...]:
-        """Return a key that is largest for the replica that was on its node last. It gets back its place there."""
+        """Return a sort key for replicas that return to their data; the largest goes first.
+
+        Higher priorities go first, and then the replica that was on its node most recently.
+        """
         slot = tasks_at(self._snapshot, SlotKey(each.task.service_id, each.task.slot))
         last = max((task.meta.updated_at or 0 for task in slot if task.node_id == each.home.node), default=0)
         return -self._rank(each.to_batch()), last, created_at(each.task)
 
     def _list_gang_tasks(self, batch: TaskBatch) -> Sequence[api.TaskId]:
-        """Return the tasks that are planned with their gang: successors only if not all fit in place of the old."""
+        """Return the batch's tasks that must be planned together with their gang.
+
+        Replacement tasks are included only if they do not all fit into the capacity that the old tasks free.
+        """
         if not self._find_gang(batch):
             return ()
         if old := [self._predecessors[name].id for name in batch.names if name in self._predecessors]:
@@ -262,7 +282,11 @@ class StepQueue:
         return batch.names
 
     def _take_successors(self) -> tuple[list[TaskBatch], list[tuple[TaskBatch, api.Task]]]:
-        """Return those with a place of their own, and the others with their batches. Drop the bound tasks."""
+        """Take the replacement tasks out of `_rest`, and return (in place, evicted).
+
+        The first list has a batch for each task that can use its old task's capacity. The second has (batch, task) for
+        the others. Tasks that return to their data leave `_rest`, too.
+        """
         free = self._tasks.successors - self.returns.keys() - self._with_gang
         in_place, evicted = list[TaskBatch](), list[tuple[TaskBatch, api.Task]]()
         for batch in self._rest if free else ():
@@ -276,7 +300,7 @@ class StepQueue:
         return in_place, evicted
 
     def _has_place(self, new: api.Task) -> bool:
-        """Return whether the predecessor has a place that no other task of a step may take."""
+        """Return whether the old task leaves capacity, or a share of a limit, that only `new` may use."""
         old = self._snapshot.task(predecessor_of(new))
         node = self._snapshot.node(old.node_id) if old is not None else None
         if old is None or node is None or node.spec.availability is api.Availability.DRAIN:
@@ -297,9 +321,10 @@ class StepQueue:
         return [*(each.to_batch("/joint") for each in self.joint.values()), *tied]
 
     def _split_evicted(self, evicted: Sequence[tuple[TaskBatch, api.Task]]) -> list[tuple[int, TaskBatch]]:
-        """Return the batches, each with the number of its step. Usually all have 0, so that a solver gets them at once.
+        """Return (step number, batch) pairs for evicted tasks. Usually all are in step 0, so a solver gets all at once.
 
-        If a rule counts tasks, as a limit by zone does, those of two nodes could take each other's places in it.
+        If a rule counts tasks, as a limit per zone does, the tasks from each old node get a separate step. Otherwise
+        tasks from two nodes could take each other's share of the limit.
         """
         numbers: dict[str, int] = {}
         parts: dict[tuple[int, str], tuple[TaskBatch, list[api.Task]]] = {}
@@ -324,7 +349,7 @@ class StepQueue:
         yield from later
 
     def _order_evicted(self, evicted: list[tuple[int, TaskBatch]]) -> Iterator[RoundStep]:
-        """Yield their steps by priority, among those of new tasks that outrank one."""
+        """Yield the steps of evicted tasks by priority, interleaved with new tasks that outrank any evicted task."""
         numbers = {gang: number for number, batch in evicted if (gang := self._find_gang(batch))}
         members = self._take(lambda batch: self._find_gang(batch) in numbers)
         entries = [*evicted, *((numbers[self._find_gang(batch)], batch) for batch in members)]

@@ -1,7 +1,7 @@
-"""Steers the tasks of a step by their local volumes. All results are values, and the placer applies them.
+"""Restricts the nodes of a step's tasks by their local volumes. It only returns restrictions; the placer applies them.
 
 Two replicas that mount the same named volume would write to one directory if they ran on one node. So they are first
-offered *apart*, one for each node, and only those that are left may share a volume.
+offered *apart*, with at most one on each node. Only the replicas that find no separate node may share a volume.
 """
 
 from collections.abc import Mapping, Sequence
@@ -21,26 +21,26 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 class ApartBatch(NamedTuple):
-    """What is known about a batch that is offered apart."""
+    """Details of a batch whose replicas are first placed on separate nodes, because they mount the same volume."""
 
-    #: The id that its tasks have as an ordinary batch.
+    #: The id of the batch without that restriction.
     usual_id: str
-    #: Why a node that has the volume takes none of them.
+    #: The refusal reason for a node on which another replica uses the volume.
     reason: str
 
 
 class VolumeOffers(NamedTuple):
-    """The batches of a step as the strategies get them."""
+    """The batches of a step as they are passed to the strategies, with the restrictions from their volumes."""
 
     batches: list[TaskBatch]
-    #: {id of a batch: the nodes that it may not get}
+    #: {batch id: refusals for the nodes that the batch must not use}
     closed: dict[str, list[Refusals]]
-    #: {id of a batch that is offered apart: its origin}
+    #: {id of a batch whose replicas need separate nodes: its details}
     apart: Mapping[str, ApartBatch]
 
 
 def offer_by_volumes(step: RoundStep, view: SchedulerView) -> VolumeOffers:
-    """Return the batches with the nodes that their volumes rule out."""
+    """Return the step's batches, and for each batch the nodes that its volumes rule out."""
     batches, closed, apart = list[TaskBatch](), dict[str, list[Refusals]](), dict[str, ApartBatch]()
     for batch in step.batches:
         if returning := step.returns.get(batch.names[0]):
@@ -48,7 +48,7 @@ def offer_by_volumes(step: RoundStep, view: SchedulerView) -> VolumeOffers:
             closed[batch.id] = [Refusals(read_only(others), f"without its {returning.home.text}", plugin=DATA)]
         elif (data := ServiceData.of_task(view.snapshot, batch.tasks[0])) and data.may_meet:
             origin = ApartBatch(batch.id, f"volume {name_on_node(data.common_volume, data.name)} of another replica")
-            # A view caches its answers by the id, and these differ for tasks that are apart.
+            # A view caches results by group id, and they differ with this restriction, so use another id.
             batch = replace(batch, id=f"{batch.id}/apart", is_apart=True)
             apart[batch.id] = origin
             taken = view.table.base.to_flags(data.common_nodes.values())
@@ -60,9 +60,9 @@ def offer_by_volumes(step: RoundStep, view: SchedulerView) -> VolumeOffers:
 
 
 def refuses_sharing(group: Group, task: api.Task, view: SchedulerView) -> bool:
-    """Return whether replicas that have left their data stay pending, although they would fit beside other ones.
+    """Return whether replicas that abandoned their data must stay pending, though they would fit by sharing a volume.
 
-    They share a volume only if their data is disposable, or if other replicas of the service do so already.
+    They may share a volume only if their data is disposable, or if other replicas of the service already do.
     """
     if not view.capacity(group).any():
         return False
@@ -71,11 +71,11 @@ def refuses_sharing(group: Group, task: api.Task, view: SchedulerView) -> bool:
 
 
 def _find_unsuitable(batch: TaskBatch, followers: Sequence[TaskBatch], view: SchedulerView) -> Refusals:
-    """Return the nodes that take the batch, but not its followers too.
+    """Return a refusal of the nodes that are feasible for the batch, but not for the `followers` that share its volume.
 
-    The followers' constraints come first, and then the room for them. For a task of 2 CPUs with followers of 1 and 3
-    CPUs, a node needs 3 free CPUs to suit the first, and 6 to suit both.
-    A preference that leaves too few nodes is ignored.
+    The followers' constraints are applied first, and then their resources, cumulatively. For a task of 2 CPUs with
+    followers of 1 and 3 CPUs, a node needs 3 free CPUs to suit the first, and 6 to suit both. A condition that would
+    leave too few nodes is ignored.
     """
     group, *others = (view.register_group(each.to_group(view.snapshot)) for each in (batch, *followers))
     possible = view.capacity(group) > 0

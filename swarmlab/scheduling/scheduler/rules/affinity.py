@@ -1,9 +1,10 @@
-"""Affinity terms on the present placement: hard terms become refusals and limits, weighted terms become scores.
+"""Evaluates affinity terms: hard terms become refusals and capacity limits, and soft (weighted) terms become scores.
 
-Changed labels, changed terms and lost neighbours may break a term later: `find_violations` lists such tasks.
+Changed labels, changed terms and lost neighbors may violate a term later: `find_violations` lists such tasks.
 
 A *domain* is the set of nodes with the same value of the term's domain label. Nodes without the label are one domain,
-too.
+too. The *owner* of a term is the service that has it, and its *aims* are the services that it refers to. A term "A else
+B" has the *choices* A and B. `room` is the number of further tasks that each node can take.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -34,12 +35,12 @@ from swarmlab.scheduling.scheduler.rules import filters
 from swarmlab.scheduling.scheduler.rules.affinity_index import AffinityIndex
 from swarmlab.scheduling.scheduler.rules.filters import ALLOWED, WANTED
 
-#: Allowance of a domain without a limit.
+#: Number of further tasks that a domain without a limit allows.
 UNLIMITED = np.iinfo(np.int64).max
 
 
 def hard_refusals(group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> list[Refusals]:
-    """Return the refusals of the hard terms."""
+    """Return one refusal for each hard affinity term that excludes at least one node for the group."""
     found = []
     for resolved in terms:
         if not resolved.term.hard:
@@ -53,8 +54,8 @@ def hard_refusals(group: Group, terms: Sequence[ResolvedTerm], table: BranchNode
 def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> list[TermScores]:
     """Return a score part for each term that prefers some nodes, named after the term.
 
-    Hard terms with several choices score, too, so that a decision shows which choice a node was. So do terms of other
-    services that must or should be near the group.
+    Hard terms with several choices get a score, too, so that a decision shows which choice a node satisfied. So do the
+    terms of other services that must or should be near the group.
     """
     found = []
     values: Floats | Flags
@@ -76,7 +77,7 @@ def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNo
             values = _share(resolved.aims, term, table)
             values = 1.0 - values if term.avoid else values
         if term.decides and not (term.avoid or resolved.choices):
-            values = values > 0  # One partner is enough, so the strategy chooses among their nodes.
+            values = values > 0  # One partner task is enough, so the strategy chooses among all nodes that have one.
         by = f"{resolved.plugin}: {format_term(term)}"
         if resolved.owner != group.service:
             by += f" (of {resolved.owner})"
@@ -90,13 +91,13 @@ def weighted_scores(group: Group, terms: Sequence[ResolvedTerm], table: BranchNo
 def limit_capacity(
     room: Ints, group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable, *, preassigned: bool = False
 ) -> Ints:
-    """Return `room`, reduced so that no term is broken, however a strategy fills the nodes.
+    """Return the capacity `room`, reduced so that no hard term is violated, however a strategy fills the nodes.
 
-    If a domain allows fewer tasks than the group has, its allowance is split among its nodes, those with the fewest
-    tasks of the service first. The split is needed because the capacity of one node cannot depend on what the others
-    get.
+    If a domain allows fewer tasks than the group has, that allowance is split among its nodes, beginning with the nodes
+    that have the fewest tasks of the service. The split is needed because the capacity of one node cannot depend on
+    what other nodes get.
 
-    `preassigned`: the tasks have their nodes already, so there is no better choice to wait for.
+    `preassigned`: the tasks already have their nodes, so the fallback choices of a term keep their capacity.
     """
     if not any(resolved.term.hard for resolved in terms):
         return room
@@ -105,7 +106,7 @@ def limit_capacity(
         for resolved in terms
         if resolved.term.hard and resolved.term.avoid and resolved.term.is_about_tasks and not resolved.choices
     ]
-    # Narrow domains first: the wider ones distribute what these leave.
+    # Apply narrow domains first, so that wider domains distribute only the capacity that remains.
     for spare, codes in sorted(limits, key=lambda limit: -len(limit[0])):
         if (spare < group.count).any():
             room = cap_per_domain(room, spare, codes, group, table)
@@ -120,7 +121,7 @@ def limit_capacity(
 
 
 def excluded_nodes(terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> list[Flags]:
-    """Return the nodes that violate a hard term about nodes, a mask for each term. Other tasks cannot change that."""
+    """Return for each hard node affinity term a mask of the nodes that violate it, whatever tasks they run."""
     return [
         ~node_term_mask(resolved.term, table)
         for resolved in terms
@@ -131,7 +132,8 @@ def excluded_nodes(terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> lis
 def find_broken_node(counts: Ints, group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> int | None:
     """Return a node where `counts` more tasks of the group break a hard term about tasks; None if all terms hold.
 
-    All tasks are checked together. So a placement may pass although it exceeds the split of `limit_capacity`.
+    All tasks are checked together. So a placement may pass although it exceeds the per-node split that `limit_capacity`
+    makes.
     """
     for resolved in terms:
         if not resolved.term.hard:
@@ -156,7 +158,7 @@ def _unmet(counts: Ints, resolved: ResolvedTerm, group: Group, table: BranchNode
         return np.where(node_term_mask(term, table), 0, counts)
     if term.avoid:
         spare, codes = _spare(resolved, group, table)
-        # The nodes of a domain use its allowance one after the other.
+        # The nodes of a domain use up the domain's allowance in index order.
         order = np.argsort(codes, kind="stable")
         ordered = counts[order]
         before = np.cumsum(ordered) - ordered
@@ -180,7 +182,7 @@ def placement_mask(resolved: ResolvedTerm, group: Group, table: BranchNodeTable)
         return spare[codes] > 0
     there, codes = tasks_per_domain(resolved.aims, term, table)
     if not there.any() and group.service in resolved.aims:
-        # The first of the tasks that must be together may go anywhere.
+        # The tasks have affinity to each other and none is placed yet, so the first may go anywhere.
         return np.ones(len(table), np.bool_)
     return there[codes] > 0
 
@@ -191,7 +193,7 @@ def node_term_mask(term: Term, table: BranchNodeTable) -> Flags:
 
 
 def keep_mask(resolved: ResolvedTerm, table: BranchNodeTable) -> Flags:
-    """Return for each node whether the owner's tasks there satisfy one choice of a term."""
+    """Return for each node whether the tasks of the term's owner that are already there satisfy one choice of it."""
     term = resolved.term
     if not term.is_about_tasks:
         return node_term_mask(term, table)
@@ -201,7 +203,7 @@ def keep_mask(resolved: ResolvedTerm, table: BranchNodeTable) -> Flags:
     own = tasks_per_domain((resolved.owner,), term, table)[0] if resolved.owner in resolved.aims else 0
     others = there - own
     if resolved.owner in resolved.aims and not others.any():
-        # The tasks must be together: the domain with most of them is the right one.
+        # The tasks must share one domain. Only those in the domain with the most tasks count as satisfied.
         kept: Flags = codes == np.argmax(own)
     else:
         kept = others[codes] > 0
@@ -209,13 +211,16 @@ def keep_mask(resolved: ResolvedTerm, table: BranchNodeTable) -> Flags:
 
 
 def keep_mask_any(resolved: ResolvedTerm, table: BranchNodeTable) -> Flags:
-    """Return `keep_mask` for any of the choices of a term."""
+    """Return for each node whether the tasks of the term's owner that are already there satisfy any choice of it."""
     found: Flags = np.logical_or.reduce([keep_mask(choice, table) for choice in resolved.choices or (resolved,)])
     return found
 
 
 def ranks(group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable) -> Ints:
-    """Return the rank of the choices that tasks of the group get on each node, as `ClusterView.ranks`."""
+    """Return for each node which choice of a hard term "A else B" the group's tasks satisfy there: 0 for A, 1 for B.
+
+    The ranks of several terms are summed. A node without tasks of the service is ranked for one new task.
+    """
     total = np.zeros(len(table), np.int64)
     here = table.tasks_of(group.service) > 0
     for resolved in terms:
@@ -225,7 +230,7 @@ def ranks(group: Group, terms: Sequence[ResolvedTerm], table: BranchNodeTable) -
 
 
 def find_kept_choices(resolved: ResolvedTerm, table: BranchNodeTable) -> Ints:
-    """Return the first choice that the owner's tasks on each node satisfy; the number of choices if they have none."""
+    """Return for each node the index of the first choice that the owner's tasks satisfy; `len(choices)` if none."""
     kept = np.full(len(table), len(resolved.choices), np.int64)
     for number, choice in reversed(list(enumerate(resolved.choices))):
         kept[keep_mask(choice, table)] = number
@@ -320,7 +325,7 @@ def _at_most(term: Term) -> str:
 
 
 def _rank(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Ints:
-    """Return the number of the first choice that holds on each node; the number of choices if none does."""
+    """Return for each node the index of the first choice that a new task would satisfy; `len(choices)` if none."""
     rank = np.full(len(table), len(resolved.choices), np.int64)
     for number, choice in reversed(list(enumerate(resolved.choices))):
         rank[placement_mask(choice, group, table)] = number
@@ -330,14 +335,16 @@ def _rank(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Ints:
 def cap_per_domain(
     room: Ints, spare: Ints, codes: Ints | Counts, group: Group, table: BranchNodeTable, *, packs: bool = False
 ) -> Ints:
-    """Return `room`, limited to the allowance of each domain. A domain that allows the whole group keeps all its room.
+    """Return the capacity `room`, reduced so that the nodes of each domain together take at most its allowance.
 
-    `spare`: allowance of each domain, >= 0. `codes`: domain of each node. `packs`: the nodes with the most tasks get
-    the allowance, not those with the fewest.
+    The allowance of a domain that could take the whole group is not split among its nodes.
+
+    `spare`: further tasks that each domain allows, >= 0. `codes`: domain of each node. `packs`: give the allowance to
+    the nodes with the most tasks, not to those with the fewest.
     """
     room = np.minimum(room, spare[codes])
     if len(spare) == len(room):
-        # Usually each node is a domain of its own. If two nodes share one, another domain is empty.
+        # Fast path if each node is its own domain. Equal lengths do not prove that, since a domain may be empty.
         counted = np.bincount(codes, minlength=len(spare))
         if int(counted.max(initial=0)) <= 1:
             return room
@@ -347,7 +354,7 @@ def cap_per_domain(
     if not len(at):
         return room
     own = table.tasks_of(group.service).astype(np.int64)
-    # One entry for each task that a node could take, with the tasks of the service that the node has before it.
+    # One entry for each task that a node could take. `step` is the number of earlier entries of the same node.
     node = np.repeat(at, room[at])
     step = np.arange(len(node)) - np.repeat(np.cumsum(room[at]) - room[at], room[at])
     keys = (-room[node], -table.guests[node]) if packs else (table.tasks[node] - own[node], own[node] + step)
@@ -362,7 +369,7 @@ def cap_per_domain(
 
 
 def _by_rank(room: Ints, resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Ints:
-    """Return `room` on the nodes of the best choice. The next choices get only what the better ones cannot take."""
+    """Limit the capacity `room` to the nodes of a term's best choice, and use later choices only for the overflow."""
     rank = _rank(resolved, group, table)
     result = np.zeros_like(room)
     left = group.count
@@ -384,7 +391,7 @@ def _by_rank(room: Ints, resolved: ResolvedTerm, group: Group, table: BranchNode
 
 
 def _in_one_domain(room: Ints, resolved: ResolvedTerm, table: BranchNodeTable) -> Ints:
-    """Return the room of the domain that has most, if none of the tasks that must be together is placed yet."""
+    """Keep the capacity `room` only in the largest domain, if none of the tasks that must be together is placed."""
     there, codes = tasks_per_domain(resolved.aims, resolved.term, table)
     if there.any() or not room.any():
         return room
@@ -403,7 +410,7 @@ _NodeOf = Callable[[api.Task], api.NodeId]
 
 
 def compute_broken_share(index: AffinityIndex, table: BranchNodeTable) -> float | None:
-    """Return the broken share of all pairs of a task and a weighted term of its service, by weight; None: no pair."""
+    """Return the weighted fraction of (task, soft term of its service) pairs that are violated; None without pairs."""
     broken = whole = 0.0
     for service in sorted(index.services_with_terms):
         for resolved in index.own_terms(service):
@@ -417,7 +424,7 @@ def compute_broken_share(index: AffinityIndex, table: BranchNodeTable) -> float 
 def find_violations(
     services: Iterable[api.ServiceId], index: AffinityIndex, table: BranchNodeTable, node_of: _NodeOf
 ) -> tuple[api.Violation, ...]:
-    """Return the violations of these services, by service, expression or term, and task.
+    """Return the violations of these services, ordered by service, then by constraint or term, then by task.
 
     If a domain has too many tasks of one service, the newest ones are listed.
     """
@@ -481,7 +488,7 @@ def to_violation(
 def _find_broken(
     resolved: ResolvedTerm, tasks: list[tuple[api.Task, int]], table: BranchNodeTable
 ) -> list[tuple[api.Task, str]]:
-    """Return the tasks that break a term of their service, with the reason. `tasks`: (task, place of its node)."""
+    """Return (task, reason) for the tasks that violate a term of their service. `tasks`: (task, node index) pairs."""
     kept: Flags = keep_mask_any(resolved, table)
     found = [(task, place) for task, place in tasks if not kept[place]]
     if resolved.choices:

@@ -9,9 +9,9 @@ from swarmlab.plugin.names import find_stack, list_service_names, to_short_name
 from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.columns.demand import group_of_service
 
-#: Target of a term: the name or id of a service, or the key and value of a service label.
+#: What a term refers to: the name or id of a service, or the (key, value) of a service label.
 _Target = str | tuple[str, str]
-#: (plugin, term)
+#: (name of the plugin that returned the term, the term)
 PluginTerm = tuple[str, Term]
 
 
@@ -34,20 +34,20 @@ class AffinityIndex:
         self._names: dict[str, api.ServiceId] = {}
         self._short_names: dict[str, dict[api.ServiceId, None]] = {}
         self._indexed: dict[api.ServiceId, api.Service] = {}
-        #: {(label key, value): services}; dictionaries keep the order.
+        #: {(label key, value): the services with that label}. The inner dicts serve as ordered sets.
         self._labelled: dict[tuple[str, str], dict[api.ServiceId, None]] = {}
         self._terms: dict[api.ServiceId, tuple[PluginTerm, ...]] = {}
-        #: {target: {service: its terms about the target}}
+        #: {target of symmetric terms: {service that has such terms: its terms about the target}}
         self._by_target: dict[_Target, dict[api.ServiceId, list[PluginTerm]]] = {}
-        #: A pending task may need to be near a task of another service.
+        #: Whether any term asks for a task to be near other tasks.
         self.has_attraction = False
-        #: A service has a term of `apart`.
+        #: Whether any service has an anti-affinity term that names its owner, as those of `apart` do.
         self.has_rivals = False
         self.has_hard_terms = False
         self._dependents: dict[api.ServiceId, tuple[api.ServiceId, ...]] | None = None
 
     def apply_commit(self, changes: Iterable[api.Change]) -> None:
-        """Mark the services that have changed."""
+        """Mark the services that have changed, so that the next `refresh` reads their terms again."""
         for change in changes:
             if type(change.object) is api.Service:
                 self._changed.add(change.object.id)
@@ -72,7 +72,7 @@ class AffinityIndex:
                 host.plugin_notes.names.add_known("service label", labels)
             if service is not None and host.hooks.affinities:
                 self._add(service, host.affinity(group_of_service(service, 1), view))
-                # Terms are missing, so the plugins are called again next time.
+                # A plugin failed or is not loaded, so terms may be missing. Retry in the next `refresh`.
                 if host.unloaded_rules or host.caller.find_errors("swarmlab_affinity", service.spec.annotations.name):
                     incomplete.add(service_id)
         self._changed = incomplete
@@ -94,7 +94,7 @@ class AffinityIndex:
         return self._terms.get(service, ())
 
     def find_label_terms(self, group: Group) -> tuple[PluginTerm, ...] | None:
-        """Return the terms of the group's service if they were read from the group's labels; otherwise None."""
+        """Return the cached terms of the group's service; None if they are stale or the group has other labels."""
         service = self._indexed.get(group.service)
         if service is None or service.id in self._changed or service.spec.annotations.labels != group.labels:
             return None
@@ -127,9 +127,10 @@ class AffinityIndex:
         return tuple(self.resolve_term(plugin, term, service) for plugin, term in self.terms_of(service))
 
     def find_dependents(self) -> dict[api.ServiceId, tuple[api.ServiceId, ...]]:
-        """Return {service: the services with a hard term that its moves may break although the target takes it}.
+        """Return {service: the services with a hard term that a move of its tasks may violate}.
 
-        These are terms to stay near tasks, terms with choices, and terms that are not symmetric.
+        Only terms that the filters of the move's target node do not protect are included: affinity to tasks, terms with
+        fallback choices, and terms that are not symmetric.
         """
         if self._dependents is not None:
             return self._dependents
@@ -144,7 +145,7 @@ class AffinityIndex:
         return self._dependents
 
     def binding_terms(self, group: Group, own: Sequence[PluginTerm]) -> tuple[ResolvedTerm, ...]:
-        """Return the terms of the group itself, and the symmetric terms of other services about it."""
+        """Return all terms that apply to the group: its `own`, and other services' symmetric terms about it."""
         if not own and not self._by_target:
             return ()
         binding = [self.resolve_term(plugin, term, group.service) for plugin, term in own]

@@ -55,7 +55,7 @@ CONSTRAINTS: Final = "constraints"
 PLATFORMS: Final = "platform"
 MAX_REPLICAS: Final = "max-replicas"
 VOLUMES: Final = "volumes"
-#: The driver of tasks on swarmlab's own overlays.
+#: The (type, name) of the driver that tasks on swarmlab's own overlay networks require.
 _OWN_OVERLAY = ("Network", api.OWN_OVERLAY)
 #: Units of `need` and `have` in the refusals of affinity terms.
 ALLOWED, WANTED = "tasks allowed", "tasks wanted"
@@ -83,7 +83,7 @@ def refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
 
 
 def fits_one(group: Group, table: BranchNodeTable) -> Ints:
-    """Return 1 for each node that `refusals` would not refuse, else 0. It is faster, as it collects no reasons."""
+    """Return 1 for each node on which one task passes the built-in filters, else 0. Faster than `refusals`."""
     common = _common_refusals(group, table)
     suits = common.suitable
     all_suit = not (common.unready or common.unsuitable)
@@ -96,7 +96,7 @@ def fits_one(group: Group, table: BranchNodeTable) -> Ints:
 
 
 def lacks_only_resources(group: Group, table: BranchNodeTable) -> bool:
-    """Return whether `refusals` has each node for a lack of resources, and none for another reason."""
+    """Return whether every node lacks the resources for a task of the group, and no other built-in filter applies."""
     common = _common_refusals(group, table)
     if common.unready or common.unsuitable or not needs_only_resources(group) or not table.base.n:
         return False
@@ -113,7 +113,7 @@ def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) 
     """
     masks = [refusal.mask for refusal in refused]
     if group.count == 1:
-        # For one task, the refusals decide alone.
+        # A single task fits on every node that no filter refuses.
         return unmasked(masks, len(table)).astype(np.int64)
     most = max(group.count, 0)
     room = np.full(len(table), most, np.int64)
@@ -126,20 +126,21 @@ def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) 
         np.minimum(room, group.max_replicas - table.limited_tasks(group), out=room)
     if group.host_ports:
         np.minimum(room, 1, out=room)
-    # If less than nothing is free, a filter has refused the node.
+    # This also zeroes negative capacities, because a filter has refused each overbooked node.
     return np.multiply(room, unmasked(masks, len(table)), out=room) if refused else room
 
 
 def needs_only_resources(group: Group) -> bool:
-    """Return whether no task on a node matters to the group, except by what it reserves."""
+    """Return whether other tasks affect the group's feasible nodes only through the resources that they reserve."""
     has_rules = group.host_ports or group.max_replicas or group.drivers or POD_LABEL in group.labels
     return not (has_rules or has_cluster_volumes(group.spec))
 
 
 def resource_capacity(group: Group, table: BranchNodeTable) -> Ints:
-    """Return `capacity` by the built-in filters, for a group without ports, networks, volumes and rules of pods.
+    """Return how many tasks of the group fit on each node, by resources, readiness, constraints and platforms.
 
-    No task on the nodes counts for its limit per node.
+    Host ports, overlay reachability, volumes and Kubernetes rules are not checked. `max_replicas` caps the result, but
+    the tasks that are already on a node do not count toward it.
     """
     room, most = _common_refusals(group, table).capacity, min(group.count, group.max_replicas or group.count)
     if most > 1:
@@ -165,12 +166,12 @@ def unmasked(masks: Sequence[Flags], n: int) -> Flags:
 
 
 class CommonRefusals(NamedTuple):
-    """Refusals that depend only on the nodes' own reports: equal on all branches, for groups with the same needs."""
+    """The refusals that depend only on the nodes, not on their tasks, and so are shared by all what-if branches."""
 
     unready: tuple[Refusals, ...]
-    #: Because of drivers, constraints and platforms.
+    #: Refusals because of missing drivers, unmet constraints and wrong platforms.
     unsuitable: tuple[Refusals, ...]
-    #: The nodes that none of them refuses; and the same as 1 and 0.
+    #: The nodes that pass all these filters: as a mask, and as 1 and 0.
     suitable: Flags
     capacity: Ints
 
@@ -195,7 +196,7 @@ def allowed_nodes(group: Group, table: BranchNodeTable) -> Flags:
 
 
 def suitable_nodes(group: Group, table: BranchNodeTable) -> Flags:
-    """Return `allowed_nodes` as if all nodes were ready."""
+    """Return the nodes that suit the constraints, platforms and drivers of the group, whether ready or not."""
     return unmasked([refusal.mask for refusal in _common_refusals(group, table).unsuitable], len(table))
 
 
@@ -246,7 +247,7 @@ def _amounts(group: Group, table: BranchNodeTable, count: int) -> list[tuple[int
 
 
 def _needs(group: Group, table: BranchNodeTable) -> list[tuple[int, Ints, str]]:
-    """Return the same for one task, with devices: it needs several whole ones, or a part of one."""
+    """Return (need of one task, free amount of each node, unit) for each resource to check, including devices."""
     found = _amounts(group, table, 1)
     for family, amount in group.reservation.devices.items():
         width, depth = split_device_request(amount)
@@ -263,7 +264,7 @@ def _resources(group: Group, table: BranchNodeTable) -> list[Refusals]:
     found = []
     for need, have, unit in _needs(group, table):
         if not _suffices(have, need):
-            # One number for all nodes, without a copy for each.
+            # Broadcast `need` to all nodes with a stride of 0, which allocates no array.
             needs = np.ndarray(have.shape, np.int64, int(need).to_bytes(8, sys.byteorder, signed=True), 0, (0,))
             found.append(Refusals(read_only(have < need), REASONS[RESOURCES], needs, have, unit, RESOURCES, "room"))
     return found
@@ -275,7 +276,7 @@ def _suffices(have: Ints, need: int) -> bool:
 
 
 def _drivers(group: Group, table: BranchNodeTable) -> list[Refusals]:
-    """Return the nodes that lack a plugin, and those that are of another kind than the carriers of a network."""
+    """Return the refusals of nodes that lack a required plugin, or cannot join one of the group's networks."""
     refused = []
     for name in (DRIVER, NETWORK):
         if drivers := tuple(driver for driver in group.drivers if _is_carrier(*driver) == (name == NETWORK)):
@@ -285,12 +286,12 @@ def _drivers(group: Group, table: BranchNodeTable) -> list[Refusals]:
 
 
 def _is_carrier(kind: str, name: str) -> bool:
-    """Return whether the managers have chosen the driver by the nodes, so that it is no plugin that users install."""
+    """Return whether this is a network driver that the managers chose, not a plugin that users install."""
     return kind == "Network" and (name == OVERLAY or name.startswith((api.OWN_OVERLAY, api.LOCAL_DRIVER)))
 
 
 def _unreached(group: Group, table: BranchNodeTable) -> dict[str, dict[str, str]]:
-    """Return {name of an overlay of the group: {node that it does not reach: why}}, without those that reach all."""
+    """Return {name of an overlay of the group: {node that it does not reach: reason}}. Healthy overlays are omitted."""
     view = table.base.view
     service = view.service(group.service)
     by_network: dict[str, dict[str, str]] = {}
@@ -298,7 +299,7 @@ def _unreached(group: Group, table: BranchNodeTable) -> dict[str, dict[str, str]
         network = find_network(view, request.target)
         if network is None or not api.is_own_overlay(network):
             continue
-        # Tasks only decide between the two nodes of a pair, so without them the answer says whether all is well.
+        # Tasks only decide which node of a broken pair is blamed. So check without tasks first, which stays cached.
         key = NETWORK, network.id, network.meta.version
         if table.base.cached(key, lambda: unreached_nodes(network, view.nodes(), ())):  # noqa: B023 - called at once
             compute = partial(unreached_nodes, network, view.nodes(), view.tasks())
@@ -307,7 +308,7 @@ def _unreached(group: Group, table: BranchNodeTable) -> dict[str, dict[str, str]
 
 
 def _network_text(group: Group, table: BranchNodeTable, node: api.Node) -> str:
-    """Return why a node is not on the networks of the group."""
+    """Return why a node cannot join the networks of the group."""
     has = attribute_text(node, DRIVERS).split("\n")
     lacking = [name for kind, name in group.drivers if _is_carrier(kind, name) and f"{kind} {name}" not in has]
     if not lacking:
@@ -381,7 +382,7 @@ def _max_replicas(group: Group, table: BranchNodeTable) -> Refusals:
 
 
 def _by_text(base: BaseColumns, key: str, wanted: object, refuses: Callable[[str], bool]) -> Flags:
-    """Return the mask of refused nodes. `refuses` is called once for each different string under `key`."""
+    """Return a cached mask of the nodes whose attribute `key` is refused. `refuses` is called once for each value."""
 
     def compute() -> Flags:
         codes, texts = base.attribute(key)
@@ -391,7 +392,7 @@ def _by_text(base: BaseColumns, key: str, wanted: object, refuses: Callable[[str
 
 
 def refusal_texts(group: Group, table: BranchNodeTable, refused: Sequence[Refusals], place: int) -> dict[str, str]:
-    """Return {filter: why it refuses the node} for all filters that do."""
+    """Return {filter: reason} for all filters that refuse the node with the index `place`."""
     found: dict[str, list[str]] = {}
     for refusal in refused:
         if refusal.mask[place]:
@@ -440,11 +441,13 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
 
 
 def count_shortages(refused: Sequence[Refusals]) -> tuple[api.Shortage, ...]:
-    """Return each reason with its number of nodes. The reason that applies to the most nodes is first.
+    """Return each refusal reason with its number of nodes. The reason that applies to the most nodes is first.
 
-    A node counts for each of its reasons, unless it is not available at all. A filter may have several.
+    A node counts for each of its reasons, but an unavailable node counts only as unavailable. One filter may have
+    several reasons.
     """
-    if failed := [each for each in refused if each.kind == "failed"]:  # Other reasons may follow from the missing rule.
+    # Hide other reasons, which may result from the failed rule.
+    if failed := [each for each in refused if each.kind == "failed"]:
         return tuple(api.Shortage(each.plugin, each.reason, len(each.mask)) for each in failed)
     masks: dict[tuple[str, str], Flags] = {}
     for refusal in refused:
@@ -468,7 +471,7 @@ def format_shortage(plugin: str, reason: str, nodes: int) -> str:
 
 
 def pending_code(found: Sequence[api.Shortage]) -> api.PendingCode:
-    """Return the code of the first reason. Without any, the cluster has no node."""
+    """Return the pending code of the first shortage. No shortages means that the cluster has no nodes."""
     if not found:
         return READY
     if found[0].filter in RULE_FILTERS:
@@ -477,7 +480,7 @@ def pending_code(found: Sequence[api.Shortage]) -> api.PendingCode:
 
 
 def pending_reason(found: Sequence[api.Shortage], code: api.PendingCode | None = None) -> api.Reason:
-    """Return why a task has no node; its text is that of `status.err`. `code`: by default that of the first reason.
+    """Return why a task has no node, for its `status.err`. `code` defaults to the code of the first shortage.
 
     Source: SwarmKit `scheduler/pipeline.go`, but with all reasons of all nodes.
     """

@@ -1,7 +1,7 @@
-"""Running pods that break a rule of their own: since a label changed, a neighbour left, or a domain came back.
+"""Finds running pods that violate their own rules, because a label changed, a neighbor left or a domain returned.
 
-Kubernetes checks these rules only when it places a pod. Taints are left out: NoSchedule lets pods stay, and Kubernetes
-itself evicts for NoExecute.
+Kubernetes checks these rules only when it places a pod. Taints are not checked: NoSchedule does not affect running
+pods, and Kubernetes itself evicts for NoExecute.
 """
 
 from collections import defaultdict
@@ -38,7 +38,7 @@ def find_pod_violations(
 ) -> Iterator[api.Violation]:
     """Yield the violations by service. If a domain has too many pods of one service, the newest ones are listed.
 
-    `around`: only of the services whose violations a move of this one can change.
+    `around`: check only the services whose violations can change when a pod of this service moves.
     """
     base = table.base
     for service_id, rules in base.pod_services.rules() if around is None else _find_neighbours(base, around):
@@ -61,7 +61,7 @@ def find_pod_violations(
 
 
 def _find_neighbours(base: BaseColumns, service: api.ServiceId) -> list[tuple[api.ServiceId, PodRules]]:
-    """Return the service and those with a term that selects it, by id."""
+    """Return (id, rules) of the service and of the services with a term that selects it, sorted by id."""
 
     def compute() -> dict[api.ServiceId, list[tuple[api.ServiceId, PodRules]]]:
         index, neighbours = base.pod_services, defaultdict(list)
@@ -74,7 +74,7 @@ def _find_neighbours(base: BaseColumns, service: api.ServiceId) -> list[tuple[ap
 
 
 def _take(placed: Sequence[tuple[api.Task, int]], codes: Ints, surplus: Ints) -> list[api.Task]:
-    """Return the first `surplus` tasks of each domain, by id."""
+    """Return the first `surplus[domain]` tasks of each domain, sorted by id. `codes` has the domain of each node."""
     left, found = surplus.copy(), []
     for task, at in placed:
         if left[codes[at]] > 0:
@@ -88,7 +88,7 @@ def _find_surplus(pod: PodFilter, own: Ints, table: BranchNodeTable) -> Iterator
     for mask, reason in pod.nodes.unmet:
         yield NODE_SELECTOR, reason, nodes, own * mask
     for term in pod.near:
-        # A pod that its own term selects is its own neighbour: Kubernetes lets the first one go anywhere.
+        # A pod that matches its own term satisfies it alone, since Kubernetes places the first such pod anywhere.
         yield POD_AFFINITY, term.reason, nodes, own * (term.topology.around(counter.running(term.services)) <= 0)
     for term in pod.apart:
         there, mine = term.topology.sum(counter.running(term.services)), term.topology.sum(own)
@@ -102,12 +102,15 @@ def _find_surplus(pod: PodFilter, own: Ints, table: BranchNodeTable) -> Iterator
 
 
 def _spread_surplus(spread: BoundSpread, there: Ints) -> Ints:
-    """Return the pods that leave each domain, if one after the other goes from the fullest to the emptiest."""
+    """Return how many pods must leave each domain to restore the allowed skew. `there`: the pods in each domain.
+
+    Pods are moved one at a time from the fullest domain to the emptiest.
+    """
     left = there.copy()
     while len(spread.domains) and left.max() > spread.allowed(left):
         fullest, emptiest = left.argmax(), spread.domains[left[spread.domains].argmin()]
         left[fullest] -= 1
-        # With too few domains, there may be no place for it.
+        # With fewer domains than `minDomains`, the emptiest may be full, too. Then the pod is only removed.
         left[emptiest] += left[emptiest] < min(left[fullest] + 1, spread.allowed(left))
     surplus: Ints = np.maximum(there - left, 0)
     return surplus

@@ -1,12 +1,12 @@
-"""Room for shapes: finds, without a strategy, the waiting tasks that no plan can place.
+"""Finds the pending tasks that cannot fit anywhere, without calling a strategy.
 
 **The problem.** In a long queue nearly no job fits, and a plan that fails takes as long as one that succeeds.
 
-**The idea.** A shape has only what the built-in filters read, so thousands of jobs have a few shapes. The room of a
-shape is counted once on each branch.
+**The idea.** The *shape* of a job is only what the built-in filters read: resources, placement rules and task counts.
+Thousands of jobs have a few shapes. The free capacity (*room*) for a shape is computed once on each branch.
 
-**Why it is correct.** Plugins and affinity terms only take room away, and the host refuses a plan that exceeds the
-room. So these tasks stay pending whatever the strategy is. `Host.shortcuts` says whether the call may be left out, too.
+**Why it is correct.** Plugins and affinity terms only reduce capacity, and the host refuses a plan that exceeds the
+capacity. So these tasks stay pending under any strategy. `Host.shortcuts` says whether skipping the call is safe, too.
 """
 
 from collections.abc import Iterable
@@ -25,22 +25,22 @@ from swarmlab.scheduling.scheduler.rules.filters import resource_capacity
 
 
 class TaskShape:
-    """Needs of tasks that are placed all or none. Equal ones are usually one object, which is a fast key."""
+    """The requirements of tasks that are placed all or none. Equal shapes usually share one object, a fast dict key."""
 
     __slots__ = ("groups", "least_cpus", "least_memory")
 
     def __init__(self, groups: Iterable[Group]) -> None:
-        #: Without names and labels.
+        #: The task groups, without their names and labels.
         self.groups = tuple(groups)
-        #: No task needs less.
+        #: The smallest nano-CPUs and bytes that any of the tasks reserves.
         self.least_cpus = min(group.reservation.nano_cpus for group in self.groups)
         self.least_memory = min(group.reservation.memory_bytes for group in self.groups)
 
 
 def shape_of(groups: Iterable[Group]) -> TaskShape | None:
-    """Return the shape of a job, or of one task of a group without a job.
+    """Return the shape (resource and placement needs) of a job, or of one task of a group without a job.
 
-    None: they have a strategy of their own, or needs that a shape does not have.
+    Return None if a group selects its own strategy, or has Kubernetes rules, host ports, drivers or cluster volumes.
     """
     needs = []
     for group in groups:
@@ -61,10 +61,10 @@ def _to_shape(needs: tuple[tuple[api.ResourceRequirements | None, api.Placement 
 
 
 class ShapeRefusals(dict[TaskShape, bool]):
-    """{shape: whether the nodes of one branch lack room for it}, computed at the first use.
+    """{shape: whether the nodes of one branch lack the capacity for it}, computed on first access.
 
-    `is_stateless`: a lack of room for one group of a job is enough. Otherwise all must lack it, since the strategy
-    would place the others before the plan is dropped.
+    If the strategy `is_stateless`, a job is refused as soon as one of its groups does not fit. Otherwise all groups
+    must not fit, because a failed attempt to place the other groups would change the strategy's state.
     """
 
     def __init__(self, table: BranchNodeTable, *, is_stateless: bool) -> None:
@@ -79,7 +79,7 @@ class ShapeRefusals(dict[TaskShape, bool]):
         return is_refused
 
     def rooms(self, shape: TaskShape) -> list[tuple[Group, Ints, int]]:
-        """Return each group with the capacity of each node, and the tasks that have room beyond its count."""
+        """Return (group, capacity of each node, total capacity minus the group's count) for each group of the shape."""
         if shape not in self._rooms:
             rooms = self._rooms[shape] = []
             for group in shape.groups:
@@ -102,10 +102,10 @@ class ShapeRefusals(dict[TaskShape, bool]):
 
 
 def find_small_enough(cpus: Ints, memory: Ints, table: BranchNodeTable) -> Flags:
-    """Return for each size whether a node has as many free CPUs and bytes. The size -1 needs no node."""
+    """Return for each (cpus, memory) request whether a ready node has that much free. A request of -1 always fits."""
     free_cpus, free_memory = (np.maximum(free[table.ready], 0) for free in (table.cpu_free, table.memory_free))
     fits = cpus < 0
-    while len(free_cpus):  # Few nodes have more memory than all those with more CPUs.
+    while len(free_cpus):  # Visits only the Pareto front of free CPU and memory, which has few nodes.
         most = free_cpus.argmax()
         fits |= (cpus <= free_cpus[most]) & (memory <= free_memory[most])
         larger = free_memory > free_memory[most]
@@ -118,12 +118,15 @@ def _most(free: Ints) -> int:
 
 
 def must_displace(shape: TaskShape, now: ShapeRefusals, reserved: TaskShape, later: ShapeRefusals) -> bool:
-    """Return whether `reserved` lacks room on `later` after each placement of `shape` on `now`; False if unknown."""
+    """Return whether every placement of `shape` would leave too little capacity for the `reserved` job.
+
+    `now` has the current capacity, and `later` the capacity at the start of the reserved job. False if unknown.
+    """
     for group, capacity, own_spare in now.rooms(shape):
         if any(amount % WHOLE for amount in group.reservation.devices.values()):
-            continue  # The loss depends on the device that the strategy chooses.
+            continue  # The capacity that is lost depends on the device that the strategy chooses.
         for other, room, spare in later.rooms(reserved):
-            # Only on these nodes can one task take more room than the reserved job can spare.
+            # Only on these nodes can one task take more capacity than the reserved job can spare.
             nodes = (capacity * (room > spare)).nonzero()[0]
             if sum(capacity[nodes].tolist()) > own_spare:
                 after = later.table.with_tasks(replace(group, max_replicas=0), nodes, np.ones(len(nodes), np.int64))

@@ -1,7 +1,9 @@
-"""Places the groups of a batch as one if a hard or deciding term keeps them together, under any strategy.
+"""Orders the groups of a batch so that affinity and anti-affinity between them can be met, under any strategy.
 
-The *follower* has the term, and its *partners* are the groups that the term is about. Partners come first, and enough
-of them go where their followers fit. These come right after them, so that no other group takes that room.
+A *follower* is a group with an affinity term that is hard or takes precedence. Its *partners* are the groups that the
+term refers to. Partners are placed first, and enough of their tasks go to nodes where the followers fit, too. The
+followers are placed right after them, so that no other group takes that capacity. *Rivals* are groups with
+anti-affinity to each other.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,14 +20,17 @@ from swarmlab.scheduling.scheduler.rules import affinity, filters
 
 
 class FollowingGroup(NamedTuple):
-    """A group of the batch, and its term about a partner."""
+    """A group that must be placed near another group of the batch, with the affinity term that says so."""
 
     group: Group
     term: ResolvedTerm
 
 
 def find_followers(groups: Sequence[Group], view: ClusterView) -> dict[str, list[FollowingGroup]]:
-    """Return {id of a partner: its followers, and theirs on the same node}. Soft terms tie only equal priorities."""
+    """Return {group id: the groups with affinity to it}, including indirect ones through same-node terms.
+
+    A soft term counts only if it takes precedence, and both groups have the same priority.
+    """
     members: dict[api.ServiceId, list[Group]] = {}
     for group in groups:
         members.setdefault(group.service, []).append(group)
@@ -50,12 +55,15 @@ def _with_chains(partner: str, followers: Mapping[str, Sequence[FollowingGroup]]
         for each in followers.get(group.id, ()):
             if each.group.id not in seen and resolved.term.domain == each.term.term.domain == "node.id":
                 seen.add(each.group.id)
-                chain.append(each)  # The loop goes on with it.
+                chain.append(each)  # The outer loop visits the appended entry, too.
     return chain
 
 
 def inherit_priorities(groups: Sequence[Group], view: ClusterView) -> dict[str, int]:
-    """Return {id of a partner: the higher priority of a follower that needs it}. It only affects the order."""
+    """Return {group id: inherited priority} for the groups that a group of higher priority needs for its affinity.
+
+    The inherited priority affects only the order of placement.
+    """
     own = {group.id: group.priority for group in groups}
     if len(set(own.values())) < 2:
         return {}
@@ -76,7 +84,7 @@ def inherit_priorities(groups: Sequence[Group], view: ClusterView) -> dict[str, 
 
 
 def sort_tied(groups: Sequence[Group], followers: Mapping[str, Sequence[FollowingGroup]]) -> list[Group]:
-    """Return the groups with each follower right after its last partner. Those that follow in a circle come last."""
+    """Sort the groups so that each comes right after the last group that it has affinity to. Cycles come last."""
     awaited: dict[str, set[str]] = {group.id: set() for group in groups}
     for partner, own in followers.items():
         for each in own:
@@ -96,7 +104,10 @@ def sort_tied(groups: Sequence[Group], followers: Mapping[str, Sequence[Followin
 def sort_rivals(
     groups: Sequence[Group], followers: Mapping[str, Sequence[FollowingGroup]], view: ClusterView
 ) -> Sequence[Group]:
-    """Of two groups that `apart` keeps apart, put the one first that takes fewer nodes. It would else find none."""
+    """Reorder groups with anti-affinity (`apart`) so that the one that needs fewer nodes is placed first.
+
+    Otherwise the larger group could occupy every node, and leave none for the smaller group.
+    """
     following = {each.group.id for own in followers.values() for each in own}
     free = {group.service: group for group in groups if group.id not in following}
     count_nodes = partial(_count_nodes, view=view)
@@ -113,13 +124,13 @@ def sort_rivals(
 
 
 def _count_nodes(group: Group, view: ClusterView) -> tuple[int, int]:
-    """Return how many nodes the group takes at most, and how many it can use."""
+    """Return (most nodes that the group's tasks can occupy, number of feasible nodes)."""
     usable = int(np.count_nonzero(view.node_capacity(group)))
     return min(group.count, usable), usable
 
 
 def _list_smaller_avoided(group: Group, free: Sequence[Group], view: ClusterView) -> list[Group]:
-    """Return the groups that a hard term of the group avoids, and that take fewer nodes."""
+    """Return the `free` groups that the group has hard anti-affinity to, with fewer nodes and no lower priority."""
     avoided = {aim for each in view.binding_terms(group) if each.term.hard and each.term.avoid for aim in each.aims}
     rivals = (each for each in free if each.service in avoided and each.priority >= group.priority)
     return [each for each in rivals if _count_nodes(each, view) < _count_nodes(group, view)]
@@ -128,12 +139,16 @@ def _list_smaller_avoided(group: Group, free: Sequence[Group], view: ClusterView
 def find_smaller_rivals(
     fixed: Sequence[Group], free: Sequence[Group], view: ClusterView, *, has_gangs: bool
 ) -> tuple[set[str], set[str]]:
-    """Return the ids of the `free` groups that go before a rival with `fixed` nodes, and those of these rivals."""
+    """Return the ids of the `free` groups to place early, and of the `fixed` groups that must wait for them.
+
+    `fixed` groups are preassigned, as global services are. If one came first, its anti-affinity could leave no node for
+    a smaller `free` group.
+    """
     smaller, larger = set[str](), set[str]()
     for group in fixed:
         ordered = sort_rivals([group, *free], {}, view)
         if before := [*ordered[: ordered.index(group)], *_list_smaller_avoided(group, free, view)]:
-            # Those that go before a smaller rival, or with it, keep their turn.
+            # Groups that normally precede the smaller rival, or are placed together with it, move forward, too.
             is_tied = has_gangs or find_followers(free, view)
             before = [*before, *(each for each in free if is_tied or each.priority > group.priority)]
             smaller, larger = smaller.union(each.id for each in before), larger | {group.id}
@@ -143,9 +158,10 @@ def find_smaller_rivals(
 def leave_room(
     room: Ints, partner: Group, followers: Sequence[FollowingGroup], view: ClusterView, table: BranchNodeTable
 ) -> Ints:
-    """Return the partner's `room` if each task brings its share of the followers.
+    """Reduce the partner's capacity `room`, so that the groups with affinity to it still fit beside its tasks.
 
-    Nodes without such room keep some, for those of its tasks that the followers can do without.
+    Each partner task needs capacity for its share of the followers: with 2 partner tasks and 6 followers, 3 each. Nodes
+    without that capacity can still take the partner tasks that the followers do not need.
     """
     shared, joint, needed, places = room, partner.reservation, 1, room.nonzero()[0]
     beside = table.with_tasks(partner, places, np.ones(len(places), np.int64))

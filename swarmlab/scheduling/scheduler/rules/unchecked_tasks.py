@@ -12,7 +12,7 @@ from swarmlab.scheduling.scheduler.rules.affinity import to_violation
 
 
 def list_unchecked(snapshot: Snapshot) -> list[api.Task]:
-    """Return the tasks of services that have the label and are to stay, the newest first."""
+    """Return the live service tasks that were placed while a plugin's rule was unavailable, newest first."""
     marked = (task for task in snapshot.tasks() if UNCHECKED in task.annotations.labels and task.service_id)
     return sorted(
         (task for task in marked if is_live(task) and may_be_running(snapshot, task)), key=age_key, reverse=True
@@ -20,9 +20,10 @@ def list_unchecked(snapshot: Snapshot) -> list[api.Task]:
 
 
 def find_rule_violations(tasks: Iterable[api.Task], snapshot: Snapshot, view: ClusterView) -> Iterator[api.Violation]:
-    """Yield the tasks whose node one of the filters or limits of their label would refuse them now.
+    """Yield a violation for each task whose node is now refused by a plugin that was skipped at its placement.
 
-    Each is checked without itself and those before it, so a limit yields only its surplus.
+    Each task is checked on a branch without itself and without the earlier violating tasks. So for a limit, only the
+    tasks in excess of it are reported.
     """
     allowed: set[tuple[api.ServiceId, api.NodeId]] = set()
     for task in tasks:

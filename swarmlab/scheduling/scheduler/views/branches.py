@@ -1,4 +1,7 @@
-"""Numbers the branches of a view, so that what a strategy has computed on them is not computed again."""
+"""Numbers the what-if branches of a view, so that a strategy's work on them is reused to check and explain its plan.
+
+A *step* is one placement that leads from a branch to the next. A *note* is the decision record of a step.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,12 +13,12 @@ from swarmlab.scheduling.scheduler.views.decision_history import LazyDecisionRec
 
 
 class NumberedBranch(Protocol):
-    """What this module reads of a view."""
+    """A view with a branch number, which is all that this module needs."""
 
     branch: int
 
 
-#: Number of cached branches of one view. The others are computed again.
+#: Most branches of one view that are cached. Later branches are computed again when needed.
 LIMIT = 100_000
 
 
@@ -26,36 +29,37 @@ class BranchStep[View: NumberedBranch](api.Value, frozen=True, gc=True):
     placement: Placement
 
 
-#: Returns the reasons of a step, from the branch before it; None if they are not needed.
+#: Returns the decision record of a placement, given the branch before it; None if no record is needed.
 type NoteFunction[View: NumberedBranch] = Callable[[View, Placement], LazyDecisionRecord | None]
 
 
 class BranchCache[View: NumberedBranch]:
-    """Placements that were tried on each branch and fitted.
+    """Cache of the placements that are known to fit on each what-if branch.
 
     Branches have numbers; the root has 0. A strategy that reads the capacity, places tasks within it and continues on
-    the new branch has already done the work of a check. So its plan is checked by following the numbers.
+    the new branch has already done the work of a feasibility check. So its plan is checked by looking up each placement
+    here.
 
-    The same is true for the decision records. Everything in them was computed on the branch when the strategy chose,
-    and the branch is dropped with its caches when the strategy continues. So while `notes` is set, each step is noted
-    when the next one is taken.
+    Decision records reuse that work, too. Their values were computed on the branch when the strategy chose, but the
+    branch and its caches are dropped when the strategy continues. So while `notes` is set, each placement is recorded
+    when the next one is made.
     """
 
     __slots__ = ("_branches", "_fitted", "notes")
 
     def __init__(self) -> None:
         self._branches = 0
-        #: {(branch, placement object): the next branch} of the placements that fitted.
+        #: {(branch number, placement object): number of the resulting branch}, for the placements that fit.
         self._fitted: dict[tuple[int, Placement], int] = {}
         self.notes: BranchNotes[View] | None = None
 
     def new_branch(self) -> int:
-        """Return the number of a new branch that is not cached."""
+        """Return a new branch number, without recording how the branch was reached."""
         self._branches += 1
         return self._branches
 
     def add(self, branch: int, placement: Placement) -> int:
-        """Return the number of the branch after `placement`, which fits there."""
+        """Record that `placement` fits on `branch`. Return a new number for the resulting branch."""
         number = self._branches = self._branches + 1
         if number < LIMIT:
             self._fitted[branch, placement] = number
@@ -67,7 +71,7 @@ class BranchCache[View: NumberedBranch]:
 
     @contextmanager
     def observing(self, note: NoteFunction[View]) -> Iterator[None]:
-        """Call `note` for each step within the context, with the branch before it."""
+        """Within the context, call `note(branch before, placement)` to record the placements that strategies keep."""
         self.notes = BranchNotes(note)
         try:
             yield
@@ -76,7 +80,7 @@ class BranchCache[View: NumberedBranch]:
 
 
 class BranchNotes[View: NumberedBranch]:
-    """Notes about steps, by the number of the branch after each."""
+    """Decision records of a strategy's placements, by the number of the branch that each placement leads to."""
 
     def __init__(self, note: NoteFunction[View]) -> None:
         self._note = note
@@ -87,9 +91,10 @@ class BranchNotes[View: NumberedBranch]:
         self._base: View | None = None
 
     def on_step(self, step: BranchStep[View], to: View) -> None:
-        """Register a new branch. If it continues the latest one, the step to that one is final and is noted.
+        """Register a new branch. If it continues the latest branch, the placement before is final, and is recorded.
 
-        A strategy that fills a group task by task only tries: steps within one group are not noted.
+        Consecutive placements of one group are not recorded: a strategy that fills a group task by task is only trying
+        them out.
         """
         if self._latest is not None:
             branch, last = self._latest
@@ -99,13 +104,13 @@ class BranchNotes[View: NumberedBranch]:
         self._latest = (to, step)
 
     def view(self, branch: int) -> View | None:
-        """Return the branch with that number and its caches, if it is one of the last two."""
+        """Return the view with this branch number if it is one of the last two, which keep their caches; else None."""
         if self._latest is not None and self._latest[0].branch == branch:
             return self._latest[0]
         return self._base if self._base is not None and self._base.branch == branch else None
 
     def pop(self, branch: int) -> LazyDecisionRecord | None:
-        """Return and remove the note about the step to that branch; None if there is none."""
+        """Return and remove the decision record of the placement that led to a branch; None if there is none."""
         if branch not in self._notes and self._latest is not None and self._latest[0].branch == branch:
             self._add_note(branch, self._latest[1])
         return self._notes.pop(branch, None)

@@ -31,45 +31,46 @@ from swarmlab.scheduling.scheduler.columns.demand import group_prefix
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.rules.filters import count_shortages, refusal_texts, unmasked
 
-#: Limits of one record: chosen nodes, next best nodes, refused nodes, and kinds of refusals.
+#: Most entries of one record: chosen nodes, runner-up nodes, refused nodes, and combinations of refusing filters.
 MAX_CHOSEN = 16
 MAX_NEXT_BEST = 3
 MAX_REFUSED_NODES = 3
 MAX_REFUSAL_COUNTS = 16
-#: Up to this many nodes are sorted at once, not key by key.
+#: Up to this many candidate nodes are sorted by all keys at once. More are first narrowed down key by key.
 FEW = 500
-#: Tasks on one node whose order keys are recorded.
+#: Sort keys are recorded for at most this many tasks on one node.
 LEVELS = 16
 #: Size limit of an encoded record. A longer one loses entries from its end.
 MAX_BYTES = 8_192
-#: Largest number of records, and (roughly) of tasks that refer to them.
+#: Most records that the history keeps, and (roughly) most tasks that it maps to records.
 MAX_RECORDS = 4_096
 MAX_TASKS = 200_000
 
-#: Values of `how`. BY_ORDER: each task went to the lowest node in the strategy's order. AS_A_WHOLE: the strategy
-#: planned all tasks together, and no order of single nodes gives the plan. TOO_DEEP: more than `LEVELS` tasks went to
-#: one node, so some order keys are missing. BY_STEPS: each task had its own scores, and those of the first are stored.
+#: Values of `DecisionRecord.how`. BY_ORDER: each task went to the best node in the strategy's order. AS_A_WHOLE: the
+#: strategy planned all tasks together, and its node order does not reproduce the plan. TOO_DEEP: more than `LEVELS`
+#: tasks went to one node, so some sort keys are missing. BY_STEPS: the nodes were scored again for each task, and only
+#: the first task's scores are stored.
 BY_ORDER, AS_A_WHOLE, TOO_DEEP, BY_STEPS = "order", "whole", "deep", "steps"
 
 
 class NodeEvaluation(api.Value, frozen=True):
-    """One node in a decision, with its values just before it."""
+    """One candidate node of a decision, with its counts and scores from just before the decision."""
 
     node: api.NodeId
-    #: Tasks that the decision placed on it.
+    #: Number of tasks that the decision placed on the node.
     placed: int
-    #: Active tasks of the service, and of all services.
+    #: The node's active tasks: of the group's service, and in total.
     service_tasks: int
     tasks: int
     #: Recent failures of the group's tasks on the node.
     failures: int
     #: (scorer, weight x value)
     scores: tuple[tuple[str, float], ...] = ()
-    #: Tasks of the group that it had room for.
+    #: Number of the group's tasks that the node had capacity for.
     room: int = 0
-    #: Its keys in the strategy's order: for the first task, for the second if the node has one, and so on.
+    #: The node's sort keys in the strategy's order: one tuple for its first new task, one for its second, and so on.
     order_keys: tuple[tuple[float, ...], ...] = ()
-    #: Its values of the labels that the group is spread over.
+    #: The node's values of the labels that the group is spread over.
     branch: tuple[str, ...] = ()
 
 
@@ -77,12 +78,12 @@ class RefusedNode(api.Value, frozen=True):
     """A refused node, with all reasons."""
 
     node: api.NodeId
-    #: (filter, what it needs and what the node has)
+    #: (filter, text that says why it refuses the node)
     reasons: tuple[tuple[str, str], ...]
 
 
 class RefusalCount(api.Value, frozen=True):
-    """Number of nodes that the same filters refused."""
+    """The number of nodes that exactly this combination of filters refused."""
 
     filters: tuple[str, ...]
     nodes: int
@@ -96,17 +97,17 @@ class DecisionRecord(api.Value, frozen=True, kw_only=True):
     #: Empty if the tasks were preassigned.
     strategy: str
     group: str
-    #: Tasks placed, and the nodes that took them.
+    #: Number of tasks that were placed, and of nodes that got any.
     placed: int = 0
     nodes: int = 0
-    #: Nodes that could have taken a task.
+    #: Number of feasible nodes.
     suitable: int = 0
     chosen: tuple[NodeEvaluation, ...] = ()
     #: The best nodes that got no task, best first.
     next_best: tuple[NodeEvaluation, ...] = ()
     #: (scorer, weight)
     weights: tuple[tuple[str, float], ...] = ()
-    #: The scorers that decide.
+    #: Names of the scores that take precedence over the strategy.
     deciders: tuple[str, ...] = ()
     #: `BY_ORDER`, `AS_A_WHOLE`, `TOO_DEEP` or `BY_STEPS`; empty if the strategy has no order.
     how: str = ""
@@ -120,21 +121,21 @@ class DecisionRecord(api.Value, frozen=True, kw_only=True):
 
 
 class RecordedNodes(api.Value, frozen=True, eq=False):
-    """Values of the nodes of a record, copied from the columns: first the chosen nodes, then the next best ones."""
+    """Values of a record's nodes, copied from the columns: first the chosen nodes, then the runners-up."""
 
-    #: Ids of all nodes, and the places of these.
+    #: The ids of all nodes of the cluster, and the indexes of the recorded nodes among them.
     ids: Sequence[api.NodeId]
     places: Ints
-    #: Tasks for each chosen node.
+    #: Number of tasks that each chosen node got.
     placed: Ints
-    #: As in `NodeEvaluation`, with an entry for each node.
+    #: The fields of `NodeEvaluation`, as arrays with an entry for each recorded node.
     service_tasks: Counts
     tasks: Counts
     failures: Counts
     room: Ints
     scores: Sequence[tuple[str, Floats]]
     order_keys: Sequence[Sequence[Ints | Floats]]
-    #: (codes, the value of each code) of the labels that the group is spread over.
+    #: For each label that the group is spread over: (the code of each recorded node, the label value of each code).
     domains: Sequence[tuple[Counts, Sequence[str]]]
 
     def to_evaluations(self) -> tuple[NodeEvaluation, ...]:
@@ -166,22 +167,22 @@ class LazyDecisionRecord:
     __slots__ = ("_nodes", "_record")
 
     def __init__(self, record: DecisionRecord, nodes: RecordedNodes | None = None) -> None:
-        #: Without its nodes while `_nodes` is set.
+        #: While `_nodes` is set, this record still lacks its chosen and runner-up nodes.
         self._record = record
         self._nodes = nodes
 
     @property
     def strategy(self) -> str:
-        """As `DecisionRecord.strategy`."""
+        """Name of the strategy that made the decision; empty if the tasks were preassigned."""
         return self._record.strategy
 
     @property
     def group(self) -> str:
-        """As `DecisionRecord.group`."""
+        """Id of the group that the decision is about."""
         return self._record.group
 
     def with_proof(self, proof: Proof) -> LazyDecisionRecord:
-        """Return a copy with a proof."""
+        """Return a copy with `proof`, the solver's statement about the quality of the plan."""
         return LazyDecisionRecord(replace(self._record, proof=proof), self._nodes)
 
     def build(self) -> DecisionRecord:
@@ -220,7 +221,7 @@ def record_placement(
         levels = _levels(view, group, capacity, host, strategy, 1 if is_stepwise else counts.item(0))
         if levels:
             deciding = view._list_keys(group, capacity) if is_stepwise else []
-            zeros = table.base.zeros  # What columns without any count are.
+            zeros = table.base.zeros  # Count columns that are all 0 share this array, and cannot affect the order.
             order = [key for key in (*deciding, *levels[0]) if key is not zeros]
             wanted = host.explained_nodes or MAX_NEXT_BEST
             others = _find_untied(left, deciding[0], wanted) if deciding else None
@@ -266,10 +267,11 @@ def record_placement(
 
 
 def derive_counts(record: DecisionRecord) -> dict[api.NodeId, int]:
-    """Return {node: tasks} from the order keys alone: each task goes to the lowest node, then to the lower id.
+    """Replay a decision from its recorded sort keys, and return {node: tasks}.
 
-    Only the recorded nodes take part, and each branch of a spread gets as many tasks as it got in the decision. If the
-    record's `how` is `BY_ORDER`, the result equals the decision.
+    Each task goes to the node with the lowest key, and ties go to the lower id. Only the recorded nodes take part, and
+    each spread domain gets as many tasks as it got in the decision. If the record's `how` is `BY_ORDER`, the result
+    equals the decision.
     """
     evaluations = (*record.chosen, *record.next_best)
     counts: dict[api.NodeId, int] = {}
@@ -294,14 +296,14 @@ def derive_counts(record: DecisionRecord) -> dict[api.NodeId, int]:
 
 
 def refused_rows(refused: Sequence[Refusals]) -> Ints:
-    """Return the places of all refused nodes, ascending."""
+    """Return the indexes of all refused nodes, ascending."""
     if not refused:
         return np.zeros(0, np.int64)
     return np.flatnonzero(~unmasked([refusal.mask for refusal in refused], 0))
 
 
 def count_refusals(refused: Sequence[Refusals], rows: Ints) -> tuple[RefusalCount, ...]:
-    """Count the refused nodes by the filters that refused them. `rows`: result of `refused_rows`."""
+    """Count the refused nodes by the combination of filters that refused them. `rows` has these nodes' indexes."""
     if not len(rows):
         return ()
     names = list(dict.fromkeys(refusal.plugin for refusal in refused))[:62]
@@ -322,7 +324,7 @@ def count_refusals(refused: Sequence[Refusals], rows: Ints) -> tuple[RefusalCoun
 def nearest_refusals(
     table: BranchNodeTable, group: Group, refused: Sequence[Refusals], rows: Ints, most: int = MAX_REFUSED_NODES
 ) -> tuple[RefusedNode, ...]:
-    """Return the nodes that the fewest filters refuse, lower ids first. `rows`: result of `refused_rows`."""
+    """Return up to `most` refused nodes, those with the fewest refusals first. `rows`: indexes of all refused nodes."""
     if not len(rows):
         return ()
     filters = np.zeros(len(rows), np.int16)  # numpy sorts 16-bit integers stably in linear time.
@@ -334,7 +336,7 @@ def nearest_refusals(
     )
 
 
-#: Fields that are shortened, in this order, and the entries that stay.
+#: The fields that `truncate_record` shortens, in this order, each with the number of entries to keep at least.
 _SHORTENED = (("chosen", 1), ("next_best", 0), ("misses", 0), ("refused", 0), ("shortages", 0), ("chosen", 0))
 
 
@@ -353,7 +355,7 @@ def truncate_record(record: DecisionRecord) -> DecisionRecord:
 def _levels(
     view: ClusterView, group: Group, capacity: Ints, host: Host, strategy: Strategy, most: int
 ) -> list[tuple[Ints | Floats, ...]]:
-    """Return the order keys of all nodes for the first task, for the second, ...; empty if there is no order."""
+    """Return the strategy's sort keys of all nodes, for a node's 1st, 2nd, ... new task; empty if it has no order."""
     found: list[tuple[Ints | Floats, ...]] = []
     for level in range(min(most, LEVELS)):
         branch = view
@@ -367,7 +369,10 @@ def _levels(
 
 
 def _rank_few(keys: Sequence[Floats], places: Ints) -> Ints:
-    """Return a column that equals `rank_nodes` at these places. One key needs only the values that come before them."""
+    """Return an array with each node's rank by `keys`, which is valid only at the indexes `places`.
+
+    Equal keys have equal ranks. With a single key, only the lower values are sorted, which is faster.
+    """
     if len(keys) > 1:
         return rank_nodes(tuple(keys))
     [key] = keys
@@ -379,7 +384,10 @@ def _rank_few(keys: Sequence[Floats], places: Ints) -> Ints:
 
 
 def _find_untied(left: Flags, key: Floats, count: int) -> Ints | None:
-    """Return `_best` for a few places; None if this key has a tie among them. It sorts nothing."""
+    """Return the indexes of the `count` nodes of the mask `left` with the lowest key, best first, without sorting.
+
+    Return None if there is a tie among them or with the next node, which further keys must break.
+    """
     values, places, last = np.where(left, key, np.inf), list[int](), -np.inf
     for _ in range(count + 1):
         at = int(values.argmin())
@@ -391,7 +399,7 @@ def _find_untied(left: Flags, key: Floats, count: int) -> Ints | None:
 
 
 def _best(left: Flags, keys: Sequence[Ints | Counts | Floats], count: int) -> Ints:
-    """Return at most `count` places of `left` with the lowest keys, best first, ties by place."""
+    """Return the indexes of up to `count` nodes of the mask `left` with the lowest keys, best first, ties by index."""
     for number, key in enumerate(keys):
         lowest = left & (key == key.item(key.argmin()))
         first = first_places(lowest, count)
@@ -416,7 +424,7 @@ def _best(left: Flags, keys: Sequence[Ints | Counts | Floats], count: int) -> In
 
 
 def _in_order(few: Ints, keys: Sequence[Ints | Counts | Floats]) -> Ints:
-    """Return the places, which ascend, sorted by their keys."""
+    """Return the ascending node indexes `few`, stably sorted by `keys`. The first key is the most significant."""
     return few[np.lexsort([key[few] for key in reversed(keys)])]
 
 
@@ -429,12 +437,12 @@ class DecisionHistory:
         self._records: dict[int, LazyDecisionRecord] = {}
         #: {task: number of its record}, oldest first.
         self._tasks: dict[api.TaskId, int] = {}
-        #: Numbers and tasks that are not in `_tasks` yet: a round adds many, and few are read.
+        #: (record number, tasks) not yet indexed in `_tasks`. Indexing is lazy: a round adds many, and few are read.
         self._added: list[tuple[int, Sequence[api.TaskId]]] = []
         self._added_tasks = 0
 
     def add(self, record: LazyDecisionRecord | None, tasks: Sequence[api.TaskId]) -> None:
-        """Store the record as the last decision about these tasks. None: its reasons are not known."""
+        """Store the record as the last decision about these tasks. With None, they have no record from now on."""
         self._count += 1
         if record is not None:
             self._records[self._count] = record
@@ -446,7 +454,7 @@ class DecisionHistory:
             self._index_tasks()
 
     def remove_services(self, services: Collection[api.ServiceId]) -> None:
-        """Delete the records of these services, so that they do not displace those of services that still exist."""
+        """Delete the records of these services, so that they do not evict the records of services that still exist."""
         prefixes = tuple(map(group_prefix, services))
         self._records = {number: one for number, one in self._records.items() if not one.group.startswith(prefixes)}
 

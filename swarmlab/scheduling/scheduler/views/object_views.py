@@ -20,7 +20,7 @@ from swarmlab.scheduling.facts.mounts import find_local_volumes
 from swarmlab.scheduling.scheduler.columns.demand import reservation_of
 from swarmlab.scheduling.scheduler.views.run_times import run_time
 
-#: Most functions of plugins that get only the changes of the services.
+#: Most readers (plugin functions) whose last seen services are remembered, to send them only the changes.
 MAX_READERS = 32
 _STAMPS = itertools.count(1)
 
@@ -75,15 +75,15 @@ def _find_uptime(task: api.Task, now: api.Instant) -> api.Duration:
 
 
 class ServiceViewCache:
-    """Converts each version of a service once, and finds the changes since a reader's last call."""
+    """Caches the `ServiceView` of each version of a service, and finds the changes since a reader's last call."""
 
     def __init__(self) -> None:
         self._last: dict[api.ServiceId, tuple[api.Service, ServiceView]] = {}
-        #: {stamp of a reader: the services that it has}
+        #: {stamp returned to a reader: the services that this reader has received}
         self._sent: dict[int, dict[api.ServiceId, ServiceView]] = {}
 
     def convert(self, services: Iterable[api.Service]) -> ServiceMapping:
-        """Return `to_service_view` of all services of a cluster."""
+        """Return {id: `ServiceView`} for all services of a cluster. The views of unchanged services are reused."""
         find = self._last.get
         self._last = {
             one.id: last if (last := find(one.id)) and last[0] is one else (one, to_service_view(one))
@@ -92,7 +92,11 @@ class ServiceViewCache:
         return ServiceMapping({key: last[1] for key, last in self._last.items()})
 
     def list_changes(self, services: Mapping[api.ServiceId, ServiceView], since: int) -> ServiceChanges:
-        """Return `HostView._list_service_changes` for a result of `convert`."""
+        """Return (new stamp, changed services, removed ids) since the call that returned the stamp `since`.
+
+        If that stamp is unknown, return all services, and None for the removed ids. `services` must come from
+        `convert`.
+        """
         old, stamp = self._sent.pop(since, None), next(_STAMPS)
         new = self._sent[stamp] = dict(services)
         if len(self._sent) > MAX_READERS:
@@ -104,14 +108,14 @@ class ServiceViewCache:
 
 
 class TaskViewCache:
-    """Converts each version of a replica once. Only its times differ from view to view."""
+    """Caches the `TaskView` of each slot's task, so that later views only update its age, run time and uptime."""
 
     def __init__(self) -> None:
-        #: {(service, slot): its last task, that as a view, and the instant of that}
+        #: {(service, slot): (the last converted task, its `TaskView`, the time of the conversion)}
         self._slots: dict[tuple[api.ServiceId, int], tuple[api.Task, TaskView, api.Instant]] = {}
 
     def convert(self, task: api.Task, now: api.Instant) -> TaskView:
-        """Return the same as `to_task_view`."""
+        """Return the task as strategies see it at `now`, reusing the cached view if the task has not changed."""
         last = self._slots.get(key := (task.service_id, task.slot))
         if last is None or last[0] is not task or not last[1].run_time:
             last = self._slots[key] = task, to_task_view(task, now), now
@@ -126,5 +130,5 @@ class TaskViewCache:
 
 @lru_cache(1024)
 def to_reservation(resources: api.ResourceRequirements | None) -> Reservation:
-    """Cached: a plan of moves reads every task, and most have one of a few sizes."""
+    """Return what a task with these resources reserves. Cached: rebalancing reads every task, and sizes repeat."""
     return reservation_of(api.TaskSpec(resources=resources))

@@ -1,7 +1,7 @@
-"""Run time counter: counts the run times of ended tasks, and keeps them in the store.
+"""Run time counter: collects histograms of the run times of ended tasks, and keeps them in the store.
 
-Each service and each size has a resource of its own, so a write has the size of its change. As resources they are
-replicated, and part of snapshots and recordings. A cluster has none, and writes none, until a strategy or plugin reads
+Each service and each task size has a separate resource, so a write contains only what changed. As resources, the
+histograms are replicated, and part of snapshots and recordings. A cluster writes none until a strategy or plugin reads
 `ClusterView.run_times`.
 """
 
@@ -34,13 +34,13 @@ from swarmlab.scheduling.facts.task_states import has_stopped, is_live
 from swarmlab.scheduling.moves import MOVE_FROM, is_move, running_since
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node, reservation_of
 
-#: Kind of the resources. The ids are the same in every cluster, so no object can be created twice.
+#: Kind of the run time resources. Their ids are fixed, so no object can be created twice.
 RUN_TIMES_KIND = "swarmlab.runtimes"
 _EXTENSION_ID = api.ExtensionId("swarmlabruntimes000000000")
 _TOTALS_ID = api.ResourceId("swarmlabruntimes000000001")
-#: Most sizes and services on record. Those whose last task ended first are dropped.
+#: Most task sizes and services with a histogram. The least recently updated are evicted.
 MAX_SIZES, MAX_SERVICES = 200, 500
-#: Run times with more ended tasks are halved.
+#: A histogram that counts more ended tasks than this is halved, so that old runs lose weight.
 MAX_ENDED = 1000
 
 _STARTS = np.array(AGE_CLASSES, np.float64)
@@ -49,14 +49,14 @@ _KEY_ENCODER = msgspec.json.Encoder(order="sorted")
 
 
 class EndedRun(NamedTuple):
-    """A task that has ended, or is requested to stop."""
+    """The run of a task that has ended, or was requested to stop."""
 
     at: api.Instant
-    #: Name of its service; empty if it has none.
+    #: Name of the task's service; empty for a standalone task.
     service: str
     reservation: Reservation
     duration: api.Duration
-    #: It was lost with its node, drained from it, or preempted. So it might have run for longer.
+    #: Whether the run was cut short by a node loss, a drain or a preemption, so that `duration` is a lower bound.
     is_lost: bool = False
 
 
@@ -79,7 +79,7 @@ def to_ended_run(task: api.Task, duration: api.Duration, at: api.Instant, *, is_
 
 
 def find_runs(view: Snapshot, changes: Iterable[api.Change], now: api.Instant) -> tuple[list[EndedRun], int]:
-    """Return the runs that a commit ends, and the number of moves that it begins. `view`: the store after it."""
+    """Return the task runs that a commit ends, and the number of moves that it begins. `view` is the store after it."""
     runs, moves = [], 0
     for change in changes:
         task = change.object
@@ -109,7 +109,7 @@ def _is_under_way(task: api.Task) -> bool:
 
 
 def _is_continued(task: api.Task, view: Snapshot) -> bool:
-    """Return whether the other task of a move continues the run: the new one, or the old one if the move failed."""
+    """Return whether the run continues in a move's other task: the new task, or the old task if the move failed."""
     others = view.tasks_in(task.service_id, task.slot) if task.service_id and task.slot else ()
     return any(
         (other.annotations.labels.get(MOVE_FROM) == task.id or task.annotations.labels.get(MOVE_FROM) == other.id)
@@ -120,7 +120,7 @@ def _is_continued(task: api.Task, view: Snapshot) -> bool:
 
 
 def with_runs(history: RunTimeHistory, runs: Sequence[EndedRun], moves: int) -> RunTimeHistory:
-    """Return the history with further runs and moves."""
+    """Return a copy of the history with these runs added, and with `moves` more moves counted."""
     if not runs:
         return replace(history, moves=history.moves + moves)
     by_size: dict[bytes, list[EndedRun]] = {}
@@ -157,7 +157,7 @@ def _latest(rows: Iterable[RunTimes], count: int) -> list[RunTimes]:
 
 
 def _to_history(rows: Sequence[RunTimes], totals: _Totals) -> RunTimeHistory:
-    """Return the history of rows in the order of their resources."""
+    """Build the history from the histograms of sizes and services, which must be sorted by resource id."""
     return RunTimeHistory(
         sizes=tuple(times for times in rows if not times.service),
         services={times.service: times for times in rows if times.service},
@@ -232,17 +232,17 @@ def _decode_payload(key: api.ResourceId, data: bytes) -> RunTimes | _Totals | st
 
 
 class RunTimeCounter:
-    """Component that adds the run time of each ended task to those in the store. Lives for one leader term.
+    """Component that adds the run time of each ended task to the stored histograms. Lives for one leader term.
 
-    It begins when a strategy or plugin of `host` first reads run times; later leaders continue. Runs that end while a
-    proposal is under way are part of the next one, and are lost if the leader changes before that.
+    Counting begins when a strategy or plugin of `host` first reads run times, and later leaders continue it. Runs that
+    end during a proposal go into the next proposal, and are lost if the leader changes before that.
     """
 
     name = "runtimes"
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        #: Each item is about the numbers of runs and moves that it contains.
+        #: Each proposal is tagged with the number of runs and the number of moves that it stores.
         self._proposals: ProposalQueue[tuple[int, int]] = ProposalQueue()
         self._reset(EMPTY)
 

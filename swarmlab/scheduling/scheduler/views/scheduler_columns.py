@@ -17,18 +17,18 @@ from swarmlab.scheduling.scheduler.views.view_state import SharedViewState
 
 
 class SchedulerColumns(NodeColumns):
-    """Node columns that create views. Each component that decides has its own, and applies every commit to it."""
+    """Node columns that create cluster views. Each deciding component has its own, and applies every commit to it."""
 
     def __init__(self) -> None:
         super().__init__()
-        #: Terms of the services. `cluster_view` updates them, so a view is valid until the next one is created.
+        #: The services' affinity terms. `cluster_view` updates them, so a view is valid only until the next is created.
         self.affinity_index = AffinityIndex()
         self._task_rows = TaskRowTracker()
         self._followed: Snapshot | None = None
 
     @property
     def has_attraction(self) -> bool:
-        """Whether a pending task may fit after another one got its node."""
+        """Whether any affinity or spread rule can make a pending task feasible once another task is placed."""
         return self.affinity_index.has_attraction or self.pod_services.has_attraction
 
     def reset(self, view: Snapshot) -> None:
@@ -53,7 +53,7 @@ class SchedulerColumns(NodeColumns):
         return super().apply_commit(view, changes, formerly_pending)
 
     def follow(self, view: Snapshot) -> None:
-        """Apply all changes since the last call, in place of each commit. Failures and losses are then incomplete."""
+        """Catch up with `view` by a diff, not commit by commit. Task failures and node losses may be missed."""
         before, self._followed = self._followed, view
         if before is None or before.table(api.Node) is not view.table(api.Node):
             super().reset(view)

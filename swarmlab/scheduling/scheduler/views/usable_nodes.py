@@ -1,4 +1,4 @@
-"""Finds the nodes that no workload may use, such as a tainted control-plane node. They are no part of an imbalance."""
+"""Finds the nodes that no workload may use, such as a tainted control-plane node. Imbalance metrics ignore them."""
 
 from collections.abc import Collection, Iterable, Sequence
 from itertools import compress
@@ -17,9 +17,10 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 
 def find_unusable_nodes(view: SchedulerView) -> frozenset[api.NodeId]:
-    """Return the nodes that the built-in filters refuse for every workload; none if no service may use any node.
+    """Return the nodes that the built-in filters refuse for every workload; empty if they refuse all ready nodes.
 
-    Global services and system components are no workload. Plugins have no part, so all arms get the same nodes.
+    Global services and system components do not count as workloads. Plugins are not called, so that all arms of an A/B
+    test get the same nodes.
     """
     snapshot, table = view.snapshot, view.table
 
@@ -55,7 +56,7 @@ def _is_workload(service: api.Service) -> bool:
 
 
 def _find_refused(groups: Iterable[Group], table: BranchNodeTable, refused: Flags) -> Flags:
-    """Return those of the `refused` nodes that none of the groups may use either."""
+    """Return the mask `refused` without the nodes that any of the groups may use. System components are ignored."""
     for group in groups:
         pod = filter_of(group, table.base)
         if pod and is_system_component(pod.rules.namespace):

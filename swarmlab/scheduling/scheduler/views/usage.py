@@ -1,4 +1,4 @@
-"""Measured usage of the nodes: percentiles of samples, and the tasks that came after them."""
+"""Measured usage of the nodes: percentiles of the samples, plus estimates for tasks that started after them."""
 
 from array import array
 from collections.abc import Collection, Mapping, Sequence
@@ -30,7 +30,7 @@ from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.task_rows import RowField, RowStore, TaskRows
 from swarmlab.scheduling.scheduler.columns.task_table import to_distinct
 
-#: If no task was ever measured, one task counts as this part (1/100) of a mean node.
+#: If no task was ever measured, one task is assumed to use 1/UNKNOWN of an average node.
 UNKNOWN = 100
 
 
@@ -44,22 +44,22 @@ class UsageAmount(NamedTuple):
 class MeasuredUsage(NamedTuple):
     """Usage of one version of the cluster, computed from samples."""
 
-    #: For each node: the percentile of its samples, and the tasks that came after the newest one. A node without recent
-    #: samples counts the reservations of its tasks; a task without reservations counts as `average`.
+    #: For each node: the percentile of its samples, plus the tasks that started after the newest sample. A node without
+    #: recent samples has the sum of its tasks' reservations, where a task without any counts as `average`.
     nano_cpus: Ints
     memory_bytes: Ints
     known: Flags
     #: {name of the service: percentile of one task}
     services: Mapping[str, UsageAmount]
-    #: Usage of a task without any other information.
+    #: The usage that is assumed for a task with neither samples nor reservations.
     average: UsageAmount
     tasks: Mapping[api.TaskId, TaskUsage]
-    #: There are samples of tasks only, so each node has the sum of its tasks.
+    #: Whether only tasks have samples, not nodes, so that a node's usage is the sum over its tasks.
     adds_up: bool
 
 
 def newest_samples(samples: Samples, table: NodeTable) -> dict[int, api.Instant]:
-    """Return {place of the node: time of its newest sample}."""
+    """Return {node index: time of its newest sample}."""
     places = _places_by_name(table)
     newest: dict[int, api.Instant] = {}
     for sample in samples.samples:
@@ -83,7 +83,7 @@ def stale_nodes(samples: Samples | None, table: NodeTable, now: api.Instant) -> 
 def measure_usage(
     samples: Samples, table: NodeTable, snapshot: Snapshot, now: api.Instant, percentile: float, window: api.Duration
 ) -> MeasuredUsage:
-    """Return the percentiles of the samples of the last `window`, plus the tasks of `snapshot` that came after them."""
+    """Return the usage: percentiles of the samples in the last `window`, plus tasks that started after them."""
     places, oldest, begin = _places_by_name(table), _oldest_valid_time(samples, now), api.after(now, -window)
     of_nodes: dict[int, list[UsageAmount]] = {}
     of_services: dict[str, list[UsageAmount]] = {}
@@ -117,10 +117,10 @@ def measure_usage(
 
 
 class RowKeys:
-    """The keys under which the usage of each row of one `RowStore` is counted."""
+    """For each task row of one `RowStore`: the keys under which its usage samples are looked up."""
 
     def __init__(self) -> None:
-        #: For each row: its `slot_key`, and the code of the name of its service.
+        #: For each row: the task's `slot_key`, the code of its service name, and whether it is running.
         self.slots: list[bytes] = []
         self.services = array("q")
         self.is_running = array("b")
@@ -128,7 +128,7 @@ class RowKeys:
         self.names: dict[str, int] = {}
 
     def add_new_rows(self, store: RowStore) -> None:
-        """Add the rows that the store has got since the last call."""
+        """Add the keys of the rows that were appended to `store` since the last call."""
         for task in store.tasks[len(self.slots) :]:
             name = task.service_annotations.name if task else ""
             self.slots.append(slot_key(task).encode() if task else b"")
@@ -137,7 +137,7 @@ class RowKeys:
 
 
 class TaskColumns:
-    """What `add_up_usage` reads of the stored tasks on nodes."""
+    """The stored tasks on nodes as arrays, with the fields that `add_up_usage` needs."""
 
     def __init__(self, rows: TaskRows, keys: RowKeys) -> None:
         store, indexes = rows.store, rows.to_indexes()
@@ -147,7 +147,7 @@ class TaskColumns:
         self.slots = np.array([*map(keys.slots.__getitem__, indexes.tolist())], np.bytes_)
         self.nodes = store.numbers[RowField.NODE].take(indexes)
         self.is_running = np.array(keys.is_running, np.bool_)[indexes]
-        #: The number of each task's service among `names`.
+        #: For each task, the index of its service's name in `names`; and the distinct names.
         self.services, self.names = to_distinct(np.array(keys.services, np.int64)[indexes], [*keys.names])
 
 
@@ -159,7 +159,10 @@ def add_up_usage(
     percentile: float,
     window: api.Duration,
 ) -> MeasuredUsage:
-    """Return the percentiles of the last `window`, as if each task had always been on its present node."""
+    """Return the usage of nodes and tasks as percentiles of the tasks' samples in the last `window`.
+
+    A node's series is the sum over its current tasks, as if each task had always been on that node.
+    """
     tasks, nodes = columns.tasks, columns.nodes
     series = history.read_slots(columns.slots, now, window)
     is_fresh = bool(len(series))
@@ -188,14 +191,17 @@ def add_up_usage(
     series = np.where(np.isnan(series), amounts, series)
     of_nodes = np.array([[np.bincount(nodes, row, len(table)) for row in rows] for rows in series])
     if history.source == "workload" and is_fresh:
-        # A simulation has the other containers of a node under the node's id.
+        # A simulation stores the usage of a node's other containers under the node's id.
         of_nodes = of_nodes + np.nan_to_num(history.read_slots(np.array(table.ids, np.bytes_), now, window))
     sums[:] = _to_percentiles(of_nodes, np.full(sums.shape, len(series)), percentile)
     return found
 
 
 def _estimate_other_resource(amounts: Ints, is_measured: Flags, tasks: Sequence[api.Task], table: NodeTable) -> None:
-    """Complete the `amounts` of tasks of which only one resource is measured, in the order of `_expected_usage`."""
+    """Fill in `amounts` for tasks with samples of only CPU or only memory.
+
+    The missing value is the mean of the task's service, or else its reservation, or else the mean of all tasks.
+    """
     for resource, (row, has) in enumerate(zip(amounts, is_measured, strict=True)):
         if not (lacking := np.flatnonzero(is_measured[1 - resource] & ~has).tolist()):
             continue
@@ -216,17 +222,17 @@ def _to_percentiles(series: Floats, counts: Ints, percentile: float) -> Floats:
     return found
 
 
-#: The placements that lead to a branch: the earlier ones, and the last one with its group.
+#: The placements that lead to a branch, as a linked list: (earlier placements, group, last placement).
 type PlacementChain = tuple[PlacementChain, Group, Placement] | None
 
 
 class BranchUsage:
-    """Computes the usage on the branches of one view from that at its root."""
+    """Computes the nodes' usage on each what-if branch of a view, from the usage measured before any change."""
 
     def __init__(self, measured: MeasuredUsage, table: NodeTable, snapshot: Snapshot) -> None:
         self._measured, self._table, self._snapshot = measured, table, snapshot
         self._at_root = np.array([measured.nano_cpus, measured.memory_bytes])
-        #: Cache of the last branch, which the next one usually continues.
+        #: The placements and the usage of the last computed branch. The next branch usually extends it.
         self._last: tuple[PlacementChain, Ints] = None, self._at_root
 
     @cached_property
@@ -267,12 +273,12 @@ class BranchUsage:
 
 
 def _came_after(task: api.Task, since: api.Instant) -> bool:
-    """Return whether the sample is too old to include the running task."""
+    """Return whether the task was not running yet at `since`, so that a sample from then does not include it."""
     return task.status.state < api.TaskState.RUNNING or (task.status.timestamp or since) > since
 
 
 def _expected_usage(measured: MeasuredUsage, service: str, reserved: Reservation | api.Resources) -> UsageAmount:
-    """Return the expected usage of one task."""
+    """Return the expected usage of one task: its service's measured usage, else its reservation, else the average."""
     known = measured.services.get(service)
     if known is not None:
         return known
@@ -294,7 +300,7 @@ def _average(nodes: Mapping[int, UsageAmount], table: NodeTable) -> UsageAmount:
 
 
 def _places_by_name(table: NodeTable) -> dict[str, int]:
-    """Return {id or hostname: place}. A hostname of two nodes is left out."""
+    """Return {node id or hostname: node index}. A hostname that several nodes share is left out."""
     hosts: dict[str, int] = {}
     for place, host in enumerate(table.hostnames):
         hosts[host] = -1 if host in hosts else place

@@ -1,13 +1,13 @@
 """The cluster as strategies and plugins see it, built from columns.
 
-**The problem.** A strategy asks what fits where, tries a placement, and asks again, perhaps thousands of times in one
-round. Nothing of that may change the store, and afterwards its plan has to be checked.
+**The problem.** A strategy queries what fits where, tries a placement, and queries again, perhaps thousands of times in
+one round. None of that may change the store, and afterwards the strategy's plan has to be checked.
 
-**The idea.** A view never changes. `after` returns a *branch*: a new view whose table shares all unchanged columns.
-Refusals, capacities and scores are computed at their first use, and cached for each group and branch. `branches`
-remembers the steps that fitted, so the check of a plan seldom computes anything.
+**The idea.** A view never changes. `after` returns a *branch*: a new what-if view whose table shares all unchanged
+columns. Refusals, capacities and scores are computed on first use, and cached for each group and branch. `branches`
+caches the placements that fit, so checking a plan seldom computes anything.
 
-This module has the branches. `view_reads` has what a view shows of the store, and `view_rules` where a group fits.
+This module creates the branches. `view_reads` has what a view shows of the store, and `view_rules` where a group fits.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -55,7 +55,7 @@ from swarmlab.scheduling.scheduler.views.view_state import SharedViewState
 
 
 class SchedulerView(PlacementRules):
-    """One branch of the cluster. Its caches live as long as the branch."""
+    """An immutable view of the cluster: the stored state, or a what-if branch of it. Each branch has its own caches."""
 
     def __init__(
         self,
@@ -70,12 +70,12 @@ class SchedulerView(PlacementRules):
         self._table = root.table if table is None and last_step is None else table
         if self._table is not None:
             self.table = self.nodes = self._table
-        #: The step that leads to this branch, until its table is computed.
+        #: The parent branch and the placement that led here. Kept only until this branch's table is computed.
         self._last_step = last_step
         self._moved_tasks = moved_tasks
         #: Number of the branch; the root has 0.
         self.branch = branch
-        #: Tasks that this branch placed; kept only if usage is measured.
+        #: The placements that led to this branch; tracked only if usage is measured.
         self._added = added
         self._group_caches = {}
 
@@ -113,7 +113,7 @@ class SchedulerView(PlacementRules):
     def set_move_rules(
         self, rules: MoveRules, find_targets: Callable[[SchedulerView, TaskView], EqualTargets] | None = None
     ) -> None:
-        """Set `move_rules`, and the function behind `move_targets`, for this view and its new branches."""
+        """Set the move rules, and the function that finds feasible move targets, for this view and later branches."""
         self.move_rules = self._root.move_rules = rules
         self._root.find_targets = find_targets
         self._root.needs_all_rules = not self._root.host.caller.strict
@@ -130,9 +130,10 @@ class SchedulerView(PlacementRules):
     def refusing(
         self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
     ) -> Iterator[SchedulerView]:
-        """Yield a new branch on which these nodes take no task. Its branches are not valid after the context.
+        """Yield a new branch on which the nodes in `refusals` take no task.
 
-        `by_group` has other refusals for single groups.
+        `by_group` replaces these refusals for single groups. The branch and its descendants are not valid after the
+        context.
         """
         root = self._root
         before = root.closed_nodes, root.has_filters
@@ -145,7 +146,10 @@ class SchedulerView(PlacementRules):
             root.closed_nodes, root.has_filters = before
 
     def total_room(self, group: Group) -> int:
-        """Return the room of all nodes for the group. Pods that are placed one by one may have more than `capacity`."""
+        """Return how many tasks of the group fit on all nodes together.
+
+        If each pod changes where the next may go, they are placed one by one, and more may fit than `capacity` sums to.
+        """
         room = int(self.capacity(group).sum())
         if not (0 < room < group.count and self.rules(group).is_stepwise(self.table)):
             return room
@@ -156,11 +160,11 @@ class SchedulerView(PlacementRules):
         return max(room, placed)
 
     def observing(self, note: NoteFunction[SchedulerView]) -> AbstractContextManager[None]:
-        """Call `note` for each step on any branch of this view, as `BranchCache.observing`."""
+        """Within the context, call `note(branch before, placement)` to record placements on any branch of this view."""
         return self._root.branches.observing(note)
 
     def note_for(self, placement: Placement) -> LazyDecisionRecord | None:
-        """Return the note about exactly this placement object on this branch; None if there is none."""
+        """Return and remove the decision record of this placement object on this branch; None if there is none."""
         branches = self._root.branches
         number = branches.find(self.branch, placement)
         return branches.notes.pop(number) if branches.notes is not None and number is not None else None
@@ -192,12 +196,16 @@ class SchedulerView(PlacementRules):
     def why_overbooked(self, plan: Plan) -> str | None:
         self._root.skips_filters = True
         try:
-            return self.without_tasks(())._find_misfit(plan, 0)  # A new branch, so that no cache keeps this room.
+            # A new branch, so that no cache keeps these unfiltered capacities.
+            return self.without_tasks(())._find_misfit(plan, 0)
         finally:
             self._root.skips_filters = False
 
     def still_fits(self, plan: Plan) -> bool:
-        """Return whether a plan from another branch fits here: as a whole, or task by task if filters open nodes."""
+        """Return whether a plan from another branch is feasible on this branch.
+
+        If it fails as a whole, it is tried task by task, since a plugin's filter may admit more nodes after each task.
+        """
         if not self.why_infeasible(plan):
             return True
         if not self._root.host.hooks.filters or self.why_overbooked(plan):
@@ -213,16 +221,15 @@ class SchedulerView(PlacementRules):
         return True
 
     def _find_misfit(self, plan: Plan, start: int) -> str | None:
-        """Return what of `plan` does not fit; placements before number `start` are known to fit."""
+        """Return why `plan` is infeasible, or None if it fits. The placements before index `start` are known to fit."""
         view = self.after(Plan(plan.placements[:start])) if start else self
         for placement in plan.placements[start:]:
             group = self._root.groups[placement.group]
             if group.id in self._root.singles and placement.total == 1:
-                # The last refusals are a preference, so a plan against them is valid.
+                # The default-spread filter is only a preference, so a plan that ignores it is still valid.
                 group = self.rules(group).without_last_refusals(self._root.singles[group.id])
             room = view.capacity(group)
-            # `capacity` splits the limit of a domain among its nodes. More tasks on one node are fine if no term is
-            # broken.
+            # `capacity` splits a domain's limit among its nodes. A node may exceed its share if no rule is violated.
             at = None if _fits(placement, room) else view._overfull_node(group, placement)
             if at is not None:
                 where = int(np.flatnonzero(placement.nodes == at)[0])
@@ -239,7 +246,7 @@ class SchedulerView(PlacementRules):
         return None
 
     def _overfull_node(self, group: Group, placement: Placement) -> int | None:
-        """Return a node on which the placement, as a whole, puts more tasks than it can take; None if there is none."""
+        """Return the index of a node on which the whole placement exceeds a capacity or rule; None if it fits."""
         group = self.rules(group).without_last_refusals(group)
         counts = np.zeros(len(self.table), np.int64)
         counts[placement.nodes] = placement.counts
@@ -256,7 +263,7 @@ class SchedulerView(PlacementRules):
         number = branches.find(self.branch, placement)
         added = (self._added, root.groups[placement.group], placement) if root.has_usage else None
         if number is not None:
-            # The strategy has taken this step before. Its table is computed only if it is read.
+            # This placement was already tried on this branch. Compute the table only if it is read.
             latest = branches.notes.view(number) if branches.notes is not None else None
             return latest or SchedulerView(root, None, number, self._moved_tasks, added, BranchStep(self, placement))
         number = (
@@ -264,7 +271,7 @@ class SchedulerView(PlacementRules):
             if is_checked
             else self._number_after(root.groups[placement.group], placement)
         )
-        if is_checked and branches.notes is None:  # After the last placement of a round, nothing reads the table.
+        if is_checked and branches.notes is None:  # Stay lazy: nothing reads the table after a round's last placement.
             return SchedulerView(root, None, number, self._moved_tasks, added, BranchStep(self, placement))
         view = SchedulerView(root, self._table_after(placement, self.table), number, self._moved_tasks, added)
         if branches.notes is not None:
@@ -272,7 +279,7 @@ class SchedulerView(PlacementRules):
         return view
 
     def _number_after(self, group: Group, placement: Placement) -> int:
-        """Return the number of the branch after the placement. It is cached if the placement is known to fit."""
+        """Return a number for the branch after the placement. If cached capacities show that it fits, record that."""
         cached = self._group_caches.get(group.id)
         if (
             cached is None
@@ -290,7 +297,7 @@ class SchedulerView(PlacementRules):
         return table.with_tasks(group, placement.nodes, placement.counts, placement.devices)
 
     def _compute_table(self) -> BranchNodeTable:
-        """Compute the table from the last branch that has one, and the steps since."""
+        """Compute this branch's table by applying the later placements to the nearest ancestor that has a table."""
         view, placements = self, []
         while view._table is None:
             assert view._last_step is not None, "a branch without a table has a step that leads to it"
@@ -303,11 +310,14 @@ class SchedulerView(PlacementRules):
         return table
 
     def is_on_node(self, task: api.Task) -> bool:
-        """Return whether a stored task takes room on a node that exists."""
+        """Return whether a stored task holds resources on a node that still exists."""
         return occupies_node(task) and task.node_id in self._root.base.node_rows.index
 
     def without_tasks(self, tasks: Iterable[api.TaskId], service: str = "") -> SchedulerView:
-        """Return the branch without these tasks; quickly for those of `service`. Raises NotFound if one has no node."""
+        """Return the branch without these tasks. Raises NotFound if a task has no node.
+
+        The tasks of `service` are removed in bulk, which is faster. With no tasks, the result is a fresh branch.
+        """
         table, stored, places = self.table, self.snapshot.task, self._root.base.node_rows.index
         released: list[tuple[api.TaskId, int, Reservation]] = []
         for name in tasks:
@@ -322,7 +332,7 @@ class SchedulerView(PlacementRules):
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_rooms(self, rooms: Sequence[NodeRoom], sign: int) -> SchedulerView:
-        """Return the branch in which the rooms are free (1), or used again (-1)."""
+        """Return the branch in which the CPU, memory and ports of `rooms` are freed (`sign` 1) or taken again (-1)."""
         if not rooms:
             return self
         table = self.table
@@ -335,9 +345,9 @@ class SchedulerView(PlacementRules):
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_replaced(self, task_id: api.TaskId) -> SchedulerView:
-        """Return the branch in which a newer task replaces this one, which keeps its resources until that runs.
+        """Return the branch in which this task is being replaced: it keeps its resources, but is no longer counted.
 
-        The rules of Kubernetes must hold both with and without it.
+        Kubernetes rules must hold both with and without the task.
         """
         task = self.snapshot.task(task_id)
         place = self.table.index(self.node_of(task)) if task is not None else None
@@ -354,7 +364,10 @@ class SchedulerView(PlacementRules):
 
 
 class _TaskStepView(SchedulerView):
-    """The view for one task of a group; see `with_step`. No hook is called again for it."""
+    """A view for placing the next task of a group. It reuses the whole group's scores, limits and affinity terms.
+
+    The filter results are passed in, so no plugin hook is called again for the group.
+    """
 
     _is_step = True
 
@@ -387,7 +400,7 @@ class _TaskStepView(SchedulerView):
 
 
 def _fits(placement: Placement, room: Ints) -> bool:
-    """Return whether every node has room for its tasks."""
+    """Return whether each node of the placement has the capacity `room` for its tasks."""
     nodes, counts = placement.nodes, placement.counts
     if len(nodes) == 1:
         return bool(counts.item() <= room.item(nodes.item()))

@@ -42,14 +42,14 @@ from swarmlab.scheduling.scheduler.views.object_views import to_service_view
 from swarmlab.scheduling.scheduler.views.usage import PlacementChain, stale_nodes
 from swarmlab.scheduling.scheduler.views.view_state import SharedViewState
 
-#: Moves of a branch without any.
+#: The empty {moved task: its node}, shared by all branches without moves.
 NOWHERE: PersistentMap[api.TaskId, api.NodeId] = PersistentMap()
-#: {random generator of a scheduler or dry run: the serial of its first view}
+#: {random generator, which identifies a scheduler or dry run: the serial number of its first view}
 _FIRST_SERIALS = WeakKeyDictionary[random.Random, int]()
 
 
 class StoreReads(StepwiseView):
-    """What a branch shows of the cluster. `SchedulerView` describes the fields."""
+    """The methods of a view that read nodes, services, tasks and usage. `SchedulerView` sets the attributes."""
 
     _root: SharedViewState[Any]
     _moved_tasks: PersistentMap[api.TaskId, api.NodeId]
@@ -58,7 +58,7 @@ class StoreReads(StepwiseView):
     @property
     @abstractmethod
     def table(self) -> BranchNodeTable:
-        """Node table, with the columns that only the built-in filters read."""
+        """The branch's node table, including the columns that only the built-in filters read."""
 
     @property
     def snapshot(self) -> Snapshot:
@@ -72,7 +72,7 @@ class StoreReads(StepwiseView):
 
     @property
     def replaced_tasks(self) -> Mapping[api.TaskId, api.TaskId]:
-        """{task that a newer one of its slot replaces: that one}."""
+        """{old task: the newer task of its slot that replaces it}."""
         return self._root.base.replaced
 
     @property
@@ -145,12 +145,12 @@ class StoreReads(StepwiseView):
 
     @property
     def lasting_measures(self) -> int:
-        """The number of calls of `_mark_lasting`."""
+        """How many custom metric calls on this view were marked as pure, and as independent of time and usage."""
         return self._root.lasting_measures
 
     @property
     def missing_services(self) -> list[str]:
-        """The names for which `group_of` has raised NotFound."""
+        """The service names that `group_of` could not find on this view."""
         return self._root.missing_services
 
     def _list_service_changes(self, since: int) -> ServiceChanges:
@@ -212,15 +212,18 @@ class StoreReads(StepwiseView):
                 self._root.missing_services.append(str(service))
                 raise api.NotFound(f"service {service} not found")
             group = groups[stored.id] = group_of_service(stored, 1, future_networks(stored, self.snapshot))
-        # A new object, since the caches of a view are those of exactly one.
+        # Return a new object, since a view's caches are keyed by the identity of the group.
         return self.register_group(replace(group, count=count))
 
     def register_group(self, group: Group) -> Group:
-        """Store the group under its id. Of groups that differ only in their count, the largest is kept."""
+        """Register the group under its id, so that placements can refer to it, and return the group.
+
+        If a group with that id is registered already, the one with the larger count is kept.
+        """
         stored = self._root.groups.get(group.id)
         if stored is group:
             return group
-        # A plan is checked with the stored object, which must have the refusals that the strategy has seen.
+        # Plans are checked against the registered object, so it must have the refusals that the strategy saw.
         if stored is None or stored.count < group.count or replace(stored, arrived=group.arrived) == group:
             self._root.groups[group.id] = group
         return group
@@ -244,7 +247,7 @@ class StoreReads(StepwiseView):
         return super().task_usage(percentile, window) if found is None else found.tasks
 
     def uses_more(self, task: api.TaskId, other: api.TaskId) -> bool:
-        """Return whether any usage that was read from the view is a tenth higher for the task than for the other."""
+        """Return whether `task` uses over 10% more CPU or memory than `other`, by any usage read from this view."""
         pairs = ((each.tasks[task], each.tasks[other]) for each in self._root.measured.values())
         return any(a.nano_cpus > 1.1 * b.nano_cpus or a.memory_bytes > 1.1 * b.memory_bytes for a, b in pairs)
 

@@ -1,7 +1,7 @@
-"""The part of a view that says where a group fits, and how good each node is for it.
+"""The part of a view that computes where a group fits, and how good each node is for it.
 
-An answer joins four sources: the built-in `filters`, the `affinity` terms, the hooks of plugins, and the `GroupRules`
-that a group brings along, as the pods of Kubernetes do. It is computed at its first use, and cached for each group.
+Each result combines four sources: the built-in `filters`, the `affinity` terms, the hooks of plugins, and the group's
+own `GroupRules`, which Kubernetes pods have. Results are computed on first use, and cached for each group.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -72,7 +72,7 @@ class GroupCache:
         self.limits: tuple[Limit, ...] | None = None
         self.capacity: Ints | None = None
         self.parts: tuple[Scores, ...] | None = None
-        #: Those of `parts` that come from terms.
+        #: The scores in `parts` that come from affinity terms.
         self.term_scores: Sequence[TermScores] = ()
         self.scores: Floats | None = None
         self.keys: list[Floats] | None = None
@@ -81,13 +81,13 @@ class GroupCache:
 class PlacementRules(StoreReads):
     """The refusals, capacities and scores of groups on one branch, and the tasks that break their rules."""
 
-    #: Whether the view is that of one step.
+    #: Whether this view is for one task of a group that is placed task by task; see `with_step`.
     _is_step = False
     #: {group id: cached values}
     _group_caches: dict[str, GroupCache]
 
     def _cache_of(self, group: Group) -> GroupCache:
-        """Return the cached values of exactly this group object."""
+        """Return the cache for this group object. Another object with the same id replaces it by an empty cache."""
         cached = self._group_caches.get(group.id)
         if cached is None or cached.group is not group:
             self.register_group(group)
@@ -103,9 +103,9 @@ class PlacementRules(StoreReads):
         return cached.refusals
 
     def refuse_failed(self, group: Group) -> Sequence[Refusals]:
-        """Return a refusal of all nodes for each hard rule of the group that has failed in this decision so far.
+        """Return a refusal of all nodes for each plugin whose hard rule for the group has failed so far.
 
-        The other results of the view lack these rules, and are cached. So this is asked after each of them.
+        The view's cached results ignore failed rules, and computing them can cause a failure. So call this afterwards.
         """
         root, host = self._root, self._root.host
         self.gang_of(group)
@@ -148,7 +148,7 @@ class PlacementRules(StoreReads):
         return refused
 
     def rules(self, group: Group) -> GroupRules:
-        """Return the rules that the group brings along."""
+        """Return the group's Kubernetes rules, or `NO_RULES` if its tasks are not pods."""
         return rules_of(group, self._root.base, self._root.host) if group.labels else NO_RULES
 
     def _filter(self, group: Group) -> list[Refusals]:
@@ -171,13 +171,13 @@ class PlacementRules(StoreReads):
 
     @property
     def has_quiet_rules(self) -> bool:
-        """Whether a question about the room for a group reaches no code of an author, and leaves no trace."""
+        """Whether a capacity query calls no plugin, and so has no side effects and may be skipped or repeated."""
         host = self._root.host
         has_hooks = self.has_refusing_plugins or host.hooks.scorers or host.hooks.gangs
         return self._root.terms_need_labels and not (has_hooks or host.may_lack_rules)
 
     def begin_round(self) -> None:
-        """Call the plugins' filters only for tasks that fit somewhere, on this view and on its branches."""
+        """Mark the view as that of a round: from now on, plugin filters run only for tasks that have capacity."""
         self._root.is_of_round = True
 
     def needs_filters(self, group: Group) -> bool:
@@ -186,7 +186,7 @@ class PlacementRules(StoreReads):
         return bool(filters.resource_capacity(group, self.table).sum() >= (group.count if group.job else 1))
 
     def lacks_only_resources(self, group: Group) -> bool:
-        """Return whether each node refuses a group without terms, and only because it is too full."""
+        """Return whether every node refuses the group, and only for lack of resources. Affinity is not checked."""
         return not self._root.has_limits and filters.lacks_only_resources(group, self.table)
 
     def find_tied_room(self, group: Group) -> Ints | None:
@@ -201,11 +201,11 @@ class PlacementRules(StoreReads):
         return not (rules.has_last_refusals or rules.spread_preferences(group, self.table))
 
     def close_nodes(self, find: Callable[[Group], list[Refusals]]) -> None:
-        """Add refusals to this view and to its branches. Call this before anything is read."""
+        """Make this view and its branches also refuse the nodes that `find(group)` returns. Call before any read."""
         self._root.closed_nodes, self._root.has_filters = find, True
 
     def has_counting_rules(self, service: api.ServiceId) -> bool:
-        """Return whether the room of a node for the service may depend on its tasks on other nodes."""
+        """Return whether a node's capacity for the service may depend on tasks on other nodes, as with a zone limit."""
         root, hooks = self._root, self._root.host.hooks
         if service not in root.counting_rules:
             terms = self.binding_terms(self.group_of(service)) if self.snapshot.service(service) else ()
@@ -216,7 +216,10 @@ class PlacementRules(StoreReads):
         return root.counting_rules[service]
 
     def takes_move(self, group: Group, node: int, *, goes_ahead: bool) -> bool:
-        """Return whether the node takes the new task of a move; see `Move.goes_ahead`."""
+        """Return whether a node is feasible for the new task of a move.
+
+        With `goes_ahead`, unmet affinity is ignored, because the plan moves the partner tasks there later.
+        """
         if goes_ahead:
             return not any(each.mask[node] and each.kind != "partner" for each in self.refusals(group))
         return bool(self.capacity(group)[node] > 0)
@@ -243,7 +246,7 @@ class PlacementRules(StoreReads):
                 or root.needs_all_rules
                 or cached.rules.has_last_refusals
             )
-            # If only built-in filters refuse nodes, few callers need to know which one does.
+            # Fast paths for groups that only built-in filters apply to. They skip collecting the reasons.
             is_built_in = not (has_filters or root.followers or self.binding_terms(group))
             if is_built_in and group.count == 1:
                 cached.capacity = filters.fits_one(group, self.table)
@@ -265,7 +268,7 @@ class PlacementRules(StoreReads):
         return whole
 
     def _limit_by_domains(self, room: Ints, group: Group) -> Ints:
-        """Return `room`, reduced so that the terms and the limits of plugins hold, however it is filled."""
+        """Return the capacity `room`, reduced so that affinity terms and plugin limits hold for any placement in it."""
         table, terms = self.table, self.binding_terms(group)
         if terms:
             service = self.snapshot.service(group.service) if group.service else None
@@ -278,7 +281,10 @@ class PlacementRules(StoreReads):
         return room
 
     def order_tied(self, groups: Sequence[Group]) -> Sequence[Group]:
-        """Return a batch in the order of `tied_groups`, and let `capacity` leave room for its followers."""
+        """Return the groups in an order in which their affinity and anti-affinity to each other can be met.
+
+        From then on, `capacity` leaves space beside each group for the groups that must be placed near it.
+        """
         is_tied = len(groups) > 1 and self._root.affinity_index.has_attraction
         followers = self._root.followers = find_followers(groups, self) if is_tied else {}
         for partner in followers:
@@ -288,25 +294,25 @@ class PlacementRules(StoreReads):
 
     @property
     def has_followers(self) -> bool:
-        """Whether a group of the last `order_tied` must be with another one of it."""
+        """Whether any group in the last `order_tied` call must be placed near another group of that call."""
         return bool(self._root.followers)
 
     def inherit_priorities(self, groups: Sequence[Group]) -> Mapping[str, int]:
-        """Return `tied_groups.inherit_priorities`."""
+        """Return {group id: inherited priority} for groups that a group of higher priority needs for its affinity."""
         return inherit_priorities(groups, self) if self.dependents else {}
 
     @property
     def has_ties(self) -> bool:
-        """Whether any service has terms, or the rules of a pod."""
+        """Whether any service has affinity terms or Kubernetes rules."""
         return bool(self._root.affinity_index.services_with_terms or self._root.base.pod_services)
 
     @property
     def has_rivals(self) -> bool:
-        """Whether a service has a term of `apart`."""
+        """Whether any service has an anti-affinity term that names its owner, as those of `apart` do."""
         return self._root.affinity_index.has_rivals
 
     def _limit_by_rules(self, room: Ints, group: Group, *, with_spread: bool = True) -> Ints:
-        """Return `room`, reduced so that the tasks keep their rules about each other, however it is filled."""
+        """Return the capacity `room`, reduced so that any placement in it keeps the pods' rules about each other."""
         if group.count > 1:
             for spare, codes in self.rules(group).limits(room, self.table, with_spread=with_spread):
                 room = affinity.cap_per_domain(room, spare, codes, group, self.table)
@@ -320,7 +326,7 @@ class PlacementRules(StoreReads):
         return batches
 
     def to_offered(self, group: Group) -> Group:
-        """Return the group as its strategy gets it."""
+        """Return the group to pass to its strategy. For pods, it may have labels that enforce default spreading."""
         rules = self.rules(group)
         return group if rules is NO_RULES else rules.to_offered(group, self.table, is_scored=self._may_decide(group))
 
@@ -351,7 +357,7 @@ class PlacementRules(StoreReads):
     def spread_preferences(self, group: Group) -> tuple[str, ...]:
         if not group.labels:
             return group.preferences
-        # A plan asks for each service several times, with groups that differ only in their count.
+        # Cached, because a plan queries each service several times, with groups that differ only in their count.
         one, found = replace(group, count=1), self._spread_keys.get(group.id)
         if found is None or found[0] != one:
             found = self._spread_keys[group.id] = one, self.rules(group).spread_preferences(group, self.table)
@@ -359,7 +365,7 @@ class PlacementRules(StoreReads):
 
     @cached_property
     def _spread_keys(self) -> dict[str, tuple[Group, tuple[str, ...]]]:
-        """{group id: a group of one task, and its `spread_preferences`}."""
+        """Cache {group id: (the group with a count of 1, its `spread_preferences`)}."""
         return {}
 
     def tie_domains(self, group: Group) -> Ints | None:
@@ -369,12 +375,12 @@ class PlacementRules(StoreReads):
         return self.rules(group).preference_ranks(group, self.table) if group.labels else None
 
     def limits(self, group: Group) -> tuple[Limit, ...]:
-        """Return the plugins' limits for the group, those over many domains first."""
+        """Return the plugins' limits for the group, sorted so that limits with more (narrower) domains come first."""
         if not self._root.has_limits:
             return ()
         cached = self._cache_of(group)
         if cached.limits is None:
-            # Wider domains distribute what the narrow ones leave.
+            # Narrow domains come first, so that wider domains distribute only the capacity that remains.
             cached.limits = tuple(sorted(self._root.host.limit(group, self), key=lambda limit: -len(limit.room)))
         return cached.limits
 
@@ -400,7 +406,8 @@ class PlacementRules(StoreReads):
     def node_capacity(self, group: Group) -> Ints:
         refused = filters.refusals(group, self.table)
         refused += self._filter(group)
-        if self.rules(group).has_last_refusals:  # They leave a node only among those that all other rules leave.
+        # That filter picks among the nodes that all other rules allow, so apply all.
+        if self.rules(group).has_last_refusals:
             refused = [*self.refusals(group)]
         room = self._limit_by_rules(filters.capacity(group, self.table, refused), group, with_spread=False)
         for mask in affinity.excluded_nodes(self.binding_terms(group), self.table):
@@ -413,7 +420,8 @@ class PlacementRules(StoreReads):
         cached = self._cache_of(group)
         if cached.parts is None:
             host = self._root.host
-            # A score may rely on the filters, which are not called for a job that fits only in part.
+            # Skip the scorers of a job that fits only in part: its filters are not called, and a score may rely on
+            # them.
             is_unfiltered = group.job and host.hooks.filters and not self.needs_filters(group)
             parts = (() if is_unfiltered else host.score(group, self)) + cached.rules.scores(self.table)
             terms = self.binding_terms(group)
@@ -443,7 +451,7 @@ class PlacementRules(StoreReads):
         return cached.keys
 
     def _sum_deciding_scores(self, group: Group) -> Floats | None:
-        # The preferences of a pod are scores, too. They take time, and none of them decides.
+        # Shortcut: a pod's preferences are costly scores, too, but they never take precedence.
         return super()._sum_deciding_scores(group) if self._may_decide(group) else None
 
     def _surround_keys(self, group: Group, keys: list[Floats]) -> list[Floats]:
@@ -486,7 +494,7 @@ class PlacementRules(StoreReads):
         )
 
     def hard_choices(self, service: api.ServiceId, text: str = "") -> list[ResolvedTerm]:
-        """Return each choice of the service's hard terms: of all, or of the one with this text."""
+        """Return the alternatives ("A else B") of the service's hard terms; with `text`, only those of that term."""
         chosen = (each for each in self.hard_terms(service) if not text or text == format_term(each.term))
         return [choice for each in chosen for choice in each.choices or (each,)]
 
@@ -495,11 +503,11 @@ class PlacementRules(StoreReads):
         return affinity.find_violations(services, self._root.affinity_index, self.table, self.node_of)
 
     def measure(self) -> dict[str, float]:
-        """Return the measures of the plugins, and `measure_affinity`."""
+        """Return the plugins' custom metrics, and the metric `broken_affinity` if any task has a soft term."""
         return self._root.host.sample_measures(self) | self.measure_affinity()
 
     def measure_affinity(self) -> dict[str, float]:
-        """Return the metric `broken_affinity`, if a task has a weighted term."""
+        """Return {"broken_affinity": weighted fraction of violated soft terms}; empty if no task has a soft term."""
         share = affinity.compute_broken_share(self._root.affinity_index, self.table)
         return {} if share is None else {"broken_affinity": share}
 
@@ -521,7 +529,7 @@ class PlacementRules(StoreReads):
 
     def holds(self, term: Term) -> Flags:
         for choice in term.otherwise:
-            self.holds(choice)  # It raises the error of an invalid fallback.
+            self.holds(choice)  # Raises if a fallback choice is invalid.
         mask = condition_mask(term, self._root.base)
         return affinity.node_term_mask(term, self.table) if mask is None else mask
 
@@ -536,7 +544,7 @@ class PlacementRules(StoreReads):
         return cached[1]
 
     def _read_own_terms(self, group: Group) -> tuple[PluginTerm, ...]:
-        """Return the plugins' terms for the group. If they come only from labels, few groups need a call."""
+        """Return the affinity terms that plugins give the group. If terms come only from labels, few need a call."""
         root = self._root
         if root.terms_need_labels:
             if (known := root.affinity_index.find_label_terms(group)) is not None:

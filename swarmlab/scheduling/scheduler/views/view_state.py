@@ -1,4 +1,4 @@
-"""The root of a view: its inputs, and the caches that hold for all of its branches."""
+"""The state that a view shares with all its what-if branches: its inputs, and the caches that hold for all."""
 
 import itertools
 import random
@@ -33,15 +33,17 @@ _SERIALS = itertools.count(1)
 class SharedViewState[View: NumberedBranch]:
     """State that all branches of one view share."""
 
-    #: Whether the view is that of a scheduling round. Moves and explanations also need filters for full nodes.
+    #: Whether the view belongs to a scheduling round, which skips plugin filters for tasks that fit nowhere. Moves and
+    #: explanations need the filters' results for full nodes, too.
     is_of_round = False
-    #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
+    #: Returns extra refusals for a group, such as nodes that are closed to moves or reserved for a job.
     closed_nodes: Callable[[Group], list[Refusals]] | None = None
-    #: Set during `why_overbooked`.
+    #: Whether plugin filters are skipped, as they are during `why_overbooked`.
     skips_filters = False
     lasting_measures = 0
     move_rules = MoveRules()
-    #: No node takes a group for which the rule of a plugin fails: a move can wait.
+    #: Whether to refuse all nodes for a group while any plugin rule for it is unavailable. Set for moves, which can
+    #: wait.
     needs_all_rules = False
     find_targets: Callable[[View, TaskView], EqualTargets] | None = None
     batched: tuple[Group, ...] = ()
@@ -61,10 +63,10 @@ class SharedViewState[View: NumberedBranch]:
         self._row_tracker = row_tracker
         #: {group id: group} of all requested groups.
         self.groups: dict[str, Group] = {}
-        #: {group id: the group of one of its tasks} of the groups that are placed one by one.
+        #: {group id: a copy of the group with a count of 1}, for the groups that are placed task by task.
         self.singles: dict[str, Group] = {}
         self.stepwise: set[Placement] = set()
-        #: {group id: the groups of the batch that must be with it}
+        #: {group id: the groups of the current batch that must be placed near it}
         self.followers: dict[str, list[FollowingGroup]] = {}
         self.task_views: dict[api.TaskId, TaskView] = {}
         self.node_tasks: dict[api.NodeId, tuple[api.Task, ...]] = {}
@@ -72,28 +74,28 @@ class SharedViewState[View: NumberedBranch]:
         self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
         self.counting_rules: dict[api.ServiceId, bool] = {}
         self.branches: BranchCache[View] = BranchCache()
-        #: The nodes before any branch.
+        #: The node table before any what-if change.
         self.table = BranchNodeTable.of(base)
         #: {(percentile, window): usage computed from the samples}
         self.measured: dict[tuple[float, api.Duration], BranchUsage] = {}
         self.missing_services: list[str] = []
         hooks = host.registry.hooks
-        #: Stored here, since every branch reads them.
+        #: Copied from the host, since every branch reads these often.
         self.has_limits, self.has_affinity = hooks.limits, hooks.affinities
         self.has_usage = bool(hooks.usages or (host.usage_history and host.usage_history.samples))
         self.has_filters = bool(hooks.filters)
-        #: A strict host ends at a fault instead.
+        #: Whether a plugin's rule may be missing after a fault. A strict host raises an error instead.
         self.may_lack_rules = not host.caller.strict
-        #: {group id: (`PluginCaller.blocks`, the refusals of its failed rules then)}
+        #: Cache {group id: (`PluginCaller.blocks` when it was computed, the refusals of the group's failed rules)}
         self.failed_rules: dict[str, tuple[int, Sequence[Refusals]]] = {}
-        #: {(group id, its tasks): its gang}
+        #: Cache {(group id, number of tasks): name of the group's gang}
         self.gangs: dict[tuple[str, int], str] = {}
-        #: Whether a group without labels is known to have no terms of its own.
+        #: Whether affinity terms come only from labels, so that a group without labels has no terms of its own.
         self.terms_need_labels = hooks.terms_need_labels and host.caller.on_call is None
 
     @cached_property
     def serials(self) -> tuple[int, int, int]:
-        """As `HostView._serials`."""
+        """Three cache keys: one unique to this view, one that changes with the nodes, and one with the services."""
         base, draw = self.base, _SERIALS.__next__
         return self.serial, base.cached("serial", draw), base.facts.get("serial", draw, base.view.table(api.Service))
 
@@ -142,7 +144,7 @@ class SharedViewState[View: NumberedBranch]:
 
     @cached_property
     def service_groups(self) -> dict[api.ServiceId, Group]:
-        """Cache of the group of one more task of each service."""
+        """Cache {service: a group of one new task of the service}."""
         view = self.base.view
         return self.base.facts.get("groups", dict, view.table(api.Service), view.table(api.Network))
 
@@ -178,7 +180,7 @@ class SharedViewState[View: NumberedBranch]:
 
     @cached_property
     def unchecked_tasks(self) -> list[api.Task]:
-        """As `list_unchecked`. A strict host ends at a fault, and so has none."""
+        """The live tasks that were placed while a plugin's rule was unavailable. A strict host never has any."""
         hooks = self.host.hooks
         return list_unchecked(self.base.view) if (hooks.filters or hooks.limits) and not self.host.caller.strict else []
 
@@ -187,7 +189,7 @@ class SharedViewState[View: NumberedBranch]:
         return TaskColumns(rows, self.base.facts.get("usage keys", RowKeys, rows.store))
 
     def read_usage(self, percentile: float, window: api.Duration) -> BranchUsage | None:
-        """Return the usage by the samples of plugins, or else of the cluster; None without samples."""
+        """Return the usage from plugins' samples, or without such a plugin from the cluster's; None without samples."""
         host, snapshot, now = self.host, self.base.view, self.base.now
         host.usage_reads += 1
         if self.has_usage and (percentile, window) not in self.measured:
