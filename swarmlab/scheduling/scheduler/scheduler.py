@@ -157,13 +157,13 @@ class Scheduler:
         #: Whether a change since the last round may let a pending task be placed.
         self._dirty = False
         #: Whether the last round postponed tasks, as for a background search. The next `TICK` then runs a round.
-        self._strategy_busy = False
+        self._has_deferred_tasks = False
         #: Whether the last round rejected a task that may become feasible once another task is placed.
         self._awaits_placement = False
         #: Latest start of the next round; None while no timer is set.
         self._deadline: api.Instant | None = None
         #: Earliest start of the next round, after a round has used up its time limit.
-        self._rest_ends = api.Instant(0)
+        self._backoff_ends = api.Instant(0)
         self._removal_pace = RemovalPace()
         self._proposals.reset()
         #: Nodes without recent usage samples, if a plugin measures usage.
@@ -177,7 +177,7 @@ class Scheduler:
             return self._on_commit(event.view, event.changes, now)
         if type(event) is TimerFired and event.name == TICK:
             self._deadline = None
-            self._dirty |= self._strategy_busy
+            self._dirty |= self._has_deferred_tasks
             return self._round(now)
         if type(event) is Proposed and self._proposals.awaits(event):
             return self._on_proposal_end(event, now)
@@ -379,7 +379,7 @@ class Scheduler:
         if self._view is None:
             return ()
         if self._generation != self._host.registry.generation:
-            self._on_other_plugins(self._view, now)
+            self._on_plugins_changed(self._view, now)
         if self._queue is not None:
             self._queue.index.apply_commit(view, changes, now)
         if self._backlog is not None and self._backlog.is_in_use:
@@ -423,7 +423,7 @@ class Scheduler:
         """Return whether an affinity term or a plugin may accept a pending task once another one has its node."""
         return self._awaits_placement or self._columns.has_attraction
 
-    def _on_other_plugins(self, view: Snapshot, now: api.Instant) -> None:
+    def _on_plugins_changed(self, view: Snapshot, now: api.Instant) -> None:
         """Request a round after the plugins or the policy have changed, and create or drop the job queue to match."""
         self._generation, self._dirty = self._host.registry.generation, True
         if not self._host.hooks.queues:
@@ -486,11 +486,11 @@ class Scheduler:
     def _round(self, now: api.Instant) -> Sequence[Effect]:
         if self._view is None or self._proposals.is_busy or not self._dirty:
             return ()
-        if now < self._rest_ends:
-            self._deadline = self._rest_ends
-            return [SetTimer(TICK, self._rest_ends)]
+        if now < self._backoff_ends:
+            self._deadline = self._backoff_ends
+            return [SetTimer(TICK, self._backoff_ends)]
         if self._generation != self._host.registry.generation:
-            self._on_other_plugins(self._view, now)
+            self._on_plugins_changed(self._view, now)
         if self.is_following:
             pending = self._pending_tasks.tasks.values()
             if self._on_round is not None and any(OBSERVED in task.annotations.labels for task in pending):
@@ -527,10 +527,10 @@ class Scheduler:
         if changes and self._places:
             self._decisions = scheduling_round.changes.decisions
             effects += self._proposals.propose_changes(changes)
-        self._strategy_busy = scheduling_round.retry_after is not None
+        self._has_deferred_tasks = scheduling_round.retry_after is not None
         if scheduling_round.retry_after is not None:
             self._deadline = api.after(now, scheduling_round.retry_after)
-            self._rest_ends = self._deadline if scheduling_round.is_paused else self._rest_ends
+            self._backoff_ends = self._deadline if scheduling_round.is_paused else self._backoff_ends
             effects.append(SetTimer(TICK, self._deadline))
         return effects
 

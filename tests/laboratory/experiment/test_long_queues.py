@@ -165,7 +165,7 @@ def test_tasks_without_a_job_are_not_planned_again(service, table, compare):
 @pytest.mark.parametrize("strategy", ["spread", "random", Counting])
 @pytest.mark.parametrize("service", ["", "web"])
 def test_a_backlog_of_many_sizes_places_as_plain_rounds_do(strategy, service, seed, table, compare, monkeypatch):
-    monkeypatch.setattr(backlog, "FEW_ENTRIES", 2)
+    monkeypatch.setattr(backlog, "MAX_LOOPED_ENTRIES", 2)
     rng, rows = random.Random(seed), []
     for task in range(40):
         cpus, memory = rng.choice([1, 2, 5, 8]), rng.choice([1, 9, 20, 32])
@@ -316,7 +316,7 @@ def test_random_hooks_draw_the_same_without_shortcuts(kind, queue, strategy, see
 def test_random_hooks_draw_the_same_if_a_backlog_is_split(seed, table, compare, monkeypatch):
     """With few kinds of small tasks, a round splits the backlog by arrival, which calls the filter."""
     rng = random.Random(seed)
-    monkeypatch.setattr(arrival_order, "_FEW_TASKS", rng.choice((0, 3)))
+    monkeypatch.setattr(arrival_order, "_MAX_UNFILTERED_TASKS", rng.choice((0, 3)))
     rows = [f"s{at % 3},{at // 3},{rng.randint(20, 90)},{(0.5, 1, 4)[at % 3]}" for at in range(48)]
     plugins = [table(RANDOM_HOOKS, name="chance.py")]
     assert compare(table("name,arrival,lifetime,cpus", *rows), CLUSTER, plugins=plugins, skip_estimates=True) <= 1

@@ -14,8 +14,8 @@ from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.scheduler.views.decision_history import (
     AS_A_WHOLE,
     BY_ORDER,
-    LEVELS,
     MAX_BYTES,
+    MAX_KEYED_TASKS,
     MAX_RECORDS,
     TOO_DEEP,
     DecisionHistory,
@@ -105,15 +105,15 @@ def test_a_plan_without_an_order_is_recorded_as_such() -> None:
 
 
 def test_more_tasks_on_one_node_than_a_record_holds() -> None:
-    web = a_service("web", LEVELS + 1)
+    web = a_service("web", MAX_KEYED_TASKS + 1)
     harness = SchedulerHarness(a_node("n0"), web)
-    harness.create(*tasks_of(web, LEVELS + 1))
+    harness.create(*tasks_of(web, MAX_KEYED_TASKS + 1))
     record = harness.scheduler.decision_record(harness.task("web.01").id)
     assert record is not None
     assert (record.how, record.chosen[0].placed, len(record.chosen[0].order_keys)) == (
         TOO_DEEP,
-        LEVELS + 1,
-        LEVELS,
+        MAX_KEYED_TASKS + 1,
+        MAX_KEYED_TASKS,
     )
 
 

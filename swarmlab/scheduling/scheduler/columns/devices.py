@@ -18,11 +18,11 @@ DeviceChoice = Mapping[str, Sequence[tuple[int, ...]]]
 
 #: Row indexes of `DeviceTable.totals`: the sum of a node's free shares, the largest free share of one device, and the
 #: number of completely free devices.
-SUM, WIDEST, WHOLES = range(3)
+SUM, LARGEST_SHARE, IDLE_DEVICES = range(3)
 #: Placements on up to this many nodes are applied in a Python loop. With more nodes, numpy is faster.
-FEW = 8
+MAX_LOOPED_NODES = 8
 #: Larger than any free share, so that devices without enough capacity sort last.
-_FAR = 1 << 62
+_MISFIT_PENALTY = 1 << 62
 
 
 class DeviceTable:
@@ -85,7 +85,7 @@ class DeviceTable:
         `counts` has the number of tasks for each of `nodes`; a negative count releases the shares. `rows` has the
         devices of each task, node by node. With None, they are chosen by best fit.
         """
-        if rows is None and len(nodes) > FEW and counts.min() > 0:
+        if rows is None and len(nodes) > MAX_LOOPED_NODES and counts.min() > 0:
             free = self._compute_rows()
             _claim_on_all(free, nodes, counts, width, depth)
             return DeviceTable(list(read_only(free)), rows=free)
@@ -101,8 +101,8 @@ class DeviceTable:
                 all_rows[:, at] = left
             if totals is not None:
                 left.sort()
-                totals[SUM, at], totals[WIDEST, at] = sum(left), left[-1]
-                totals[WHOLES, at] = len(left) - bisect_left(left, WHOLE)
+                totals[SUM, at], totals[LARGEST_SHARE, at] = sum(left), left[-1]
+                totals[IDLE_DEVICES, at] = len(left) - bisect_left(left, WHOLE)
         return DeviceTable(
             self._columns,
             self._changed.with_changes(changed),
@@ -116,7 +116,7 @@ def _claim_on_all(free: Ints, nodes: Ints, counts: Ints, width: int, depth: int)
     for before in range(counts.max()):
         places = nodes[counts > before]
         spare = free[:, places] - depth
-        rows = np.where(spare < 0, _FAR - spare, spare).argsort(axis=0, kind="stable")[:width]
+        rows = np.where(spare < 0, _MISFIT_PENALTY - spare, spare).argsort(axis=0, kind="stable")[:width]
         free[rows, places] -= depth
 
 

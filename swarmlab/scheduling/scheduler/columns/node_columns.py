@@ -89,7 +89,7 @@ FAILURE_MEMORY = api.Duration(5 * api.MINUTE)
 #: A node cache with more entries is cleared when the next view is created; see `NodeColumns.node_cache`.
 MAX_CACHED = 64
 #: Up to this many tasks of a commit are counted in a Python loop. With more tasks, numpy is faster.
-FEW_TASKS = 8
+MAX_LOOPED_TASKS = 8
 
 _ASSIGNED, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.COMPLETE
 _FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
@@ -540,7 +540,7 @@ class NodeColumns:
 
     def _count_tasks(self, tasks: list[api.Task], sign: int) -> None:
         """Add (1) or subtract (-1) the resources that `tasks` use on their nodes."""
-        if len(tasks) <= FEW_TASKS:
+        if len(tasks) <= MAX_LOOPED_TASKS:
             for task in tasks:
                 self._count_task(task, sign)
             return

@@ -40,10 +40,10 @@ from swarmlab.scheduling.scheduler.columns.node_tasks import TaskChange
 #: Each branch has its own tuple, so identity tells branches apart.
 Lineage = tuple[api.ServiceId, "Lineage | None"]
 #: Most placements in one `AddedTasks`. Beyond that, they are merged into one.
-FEW = 32
+MAX_UNMERGED_PLACEMENTS = 32
 _NO_TASKS: PersistentMap[Any, AddedTasks] = PersistentMap()
 #: An empty array of node indexes.
-_NOWHERE: Ints = read_only(np.zeros(0, np.int64))
+_NO_NODES: Ints = read_only(np.zeros(0, np.int64))
 
 
 class BranchNodeTable(NodeTable):
@@ -242,7 +242,7 @@ class BranchNodeTable(NodeTable):
             record_name("node label", key)
         return found
 
-    def _lack(self, kind: str) -> Ints:
+    def _report_unknown_resource(self, kind: str) -> Ints:
         record_name("resource", kind)
         return self.base.zeros.astype(np.int64)
 
@@ -253,7 +253,7 @@ class BranchNodeTable(NodeTable):
 
     def generic_total(self, kind: str) -> Ints:
         found = self.base.generic_total.get(kind)
-        return self._lack(kind) if found is None else found
+        return self._report_unknown_resource(kind) if found is None else found
 
     def generic_free(self, kind: str) -> Ints:
         found = self._generic.get(kind)
@@ -262,7 +262,7 @@ class BranchNodeTable(NodeTable):
             found = self.devices(family).rows[row] if family in self._devices else None
         if found is None:
             found = self.base.generic_free.get(kind)
-        return self._lack(kind) if found is None else found
+        return self._report_unknown_resource(kind) if found is None else found
 
     @property
     def device_families(self) -> Mapping[str, tuple[str, ...]]:
@@ -282,7 +282,7 @@ class BranchNodeTable(NodeTable):
         found = self._devices.get(family)
         if found is None:
             columns = [self.base.generic_free[kind] for kind in self.device_families.get(family, ())]
-            found = self._devices[family] = DeviceTable(columns or [read_only(self._lack(family))])
+            found = self._devices[family] = DeviceTable(columns or [read_only(self._report_unknown_resource(family))])
         elif not isinstance(found, DeviceTable):
             found = self._devices[family] = found()
         return found
@@ -362,7 +362,7 @@ class BranchNodeTable(NodeTable):
 
     def changed_since(self, mark: object) -> Ints | None:
         if mark is self._usage:
-            return _NOWHERE
+            return _NO_NODES
         before = self._usage_before
         return before[1] if before is not None and before[0] is mark else None
 
@@ -488,7 +488,7 @@ class BranchNodeTable(NodeTable):
 
     def _with_placement(self, added: AddedTasks, nodes: Ints, counts: Ints) -> AddedTasks:
         """Return `added` with one more placement in front. If the list is too long, merge it into one entry."""
-        if len(added) < FEW:
+        if len(added) < MAX_UNMERGED_PLACEMENTS:
             return ((nodes, counts), *added)
         total = self._add_tasks(self.base.zeros, ((nodes, counts), *added))
         changed = np.flatnonzero(total)

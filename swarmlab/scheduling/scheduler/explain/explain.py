@@ -35,7 +35,7 @@ from swarmlab.scheduling.scheduler.views.object_views import to_service_view
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Most nodes that an explanation lists.
-NODES = 50
+MAX_LISTED_NODES = 50
 #: {`schedulerName` of a pod: the scheduler in words}
 _SCHEDULERS = {"default-scheduler": "kube-scheduler", "swarmlab": "another process of swarmlab"}
 
@@ -301,8 +301,8 @@ def _explain_pending(
         shortages=found,
         refused=_to_refused_nodes(count_refusals(refused, refused_rows(refused))),
         weights={part.plugin: part.weight for part in view.score_parts(group)},
-        nodes=tuple(_to_verdict(group, view, refused, place) for place in order[:NODES].tolist()),
-        nodes_left_out=max(0, len(order) - NODES),
+        nodes=tuple(_to_verdict(group, view, refused, place) for place in order[:MAX_LISTED_NODES].tolist()),
+        nodes_left_out=max(0, len(order) - MAX_LISTED_NODES),
         suggestions=()
         if open_.any() or HELD_NODE in task.annotations.labels
         else suggest_changes(group, view, refused),

@@ -18,7 +18,7 @@ from swarmlab.scheduling.scheduler.rules.filters import resource_capacity
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Up to this many tasks, splitting them off is cheaper than calling the plugins to learn how many fit.
-_FEW_TASKS = 3
+_MAX_UNFILTERED_TASKS = 3
 
 
 def has_several_arrivals(batch: TaskBatch) -> bool:
@@ -47,7 +47,7 @@ def _count_room(batch: TaskBatch, view: SchedulerView) -> int:
     # Use a new id, or the view would check the plan for the batch's first part against this group.
     group = to_group(f"all:{batch.id}", batch.tasks[0], None, len(batch.tasks))
     room = int(resource_capacity(group, view.table).sum())
-    if min(room, group.count) <= _FEW_TASKS:
+    if min(room, group.count) <= _MAX_UNFILTERED_TASKS:
         return room
     # Capacity that a rule refuses is never used. Counting it would split off the same tasks in vain in each round.
     return view.total_room(group)

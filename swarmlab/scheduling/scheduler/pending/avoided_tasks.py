@@ -19,12 +19,12 @@ from swarmlab.scheduling.facts.task_states import (
     node_is_lost,
 )
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
-from swarmlab.scheduling.scheduler.pending.awaited_tasks import LONGEST_WAIT, find_former_place, will_take
+from swarmlab.scheduling.scheduler.pending.awaited_tasks import MAX_NODE_WAIT, find_former_place, will_take
 from swarmlab.scheduling.scheduler.rules import affinity, filters
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: How long the domain of a down node is kept free for the pending replacement of the task that ran there.
-_LONGEST_OUTAGE = api.Duration(10 * api.MINUTE)
+_MAX_OUTAGE = api.Duration(10 * api.MINUTE)
 
 
 def list_rivals(group: Group, view: SchedulerView) -> Iterator[tuple[api.ServiceId, Term]]:
@@ -43,20 +43,22 @@ def find_held_back(
     `placed` has the tasks that this round has already assigned.
     """
     is_needed = np.zeros(len(view.table), np.bool_)
-    stands_by = all(task.status.err for task in tasks)
+    are_all_refused = all(task.status.err for task in tasks)
     for service, term in list_rivals(group, view):
         _, domains = affinity.tasks_per_domain((), term, view.table)
-        is_needed |= np.isin(domains, domains[_find_needed_nodes(service, view, placed, stands_by=stands_by)])
+        is_needed |= np.isin(
+            domains, domains[_find_needed_nodes(service, view, placed, are_all_refused=are_all_refused)]
+        )
     nodes = {view.nodes.ids[place] for place in np.flatnonzero(is_needed).tolist()}
     return {task.id for task in tasks if task.node_id in nodes}
 
 
 def _find_needed_nodes(
-    service: api.ServiceId, view: SchedulerView, placed: Container[api.TaskId], *, stands_by: bool
+    service: api.ServiceId, view: SchedulerView, placed: Container[api.TaskId], *, are_all_refused: bool
 ) -> Flags:
     """Return a mask of the nodes on which a task of the service may soon start.
 
-    `stands_by`: all the global tasks that might be postponed were already refused in an earlier round.
+    `are_all_refused`: all the global tasks that might be postponed were already refused in an earlier round.
     """
     group, needed = view.group_of(service), np.zeros(len(view.table), np.bool_)
     refusing = set[int]()
@@ -64,24 +66,24 @@ def _find_needed_nodes(
         if occupies_node(task) or is_excluded(task) or task.id in placed:
             continue
         place = view.nodes.index(task.node_id) if task.node_id else find_former_place(task, view)
-        if _is_undecided(task, view, stands_by=stands_by):
+        if _is_undecided(task, view, are_all_refused=are_all_refused):
             needed[filters.allowed_nodes(group, view.table) if place is None else place] = True
         elif place is not None and not has_stopped(task):
             refusing.add(place)
             if node_is_lost(view.snapshot.node(view.nodes.ids[place])):
-                needed[place] |= view.now < api.after(created_at(task), _LONGEST_OUTAGE)
+                needed[place] |= view.now < api.after(created_at(task), _MAX_OUTAGE)
     for place in sorted(refusing):
         needed[place] |= will_take(view, group, place)
     return needed
 
 
-def _is_undecided(task: api.Task, view: SchedulerView, *, stands_by: bool) -> bool:
+def _is_undecided(task: api.Task, view: SchedulerView, *, are_all_refused: bool) -> bool:
     """Return whether the orchestrator, the allocator or the scheduler has yet to handle the task."""
     if has_stopped(task):
         return task.status.state is not task.desired_state  # The completed task of a job stays as it is.
-    if task.status.err or view.now >= api.after(created_at(task), LONGEST_WAIT):
+    if task.status.err or view.now >= api.after(created_at(task), MAX_NODE_WAIT):
         return False
     if task.status.state is api.TaskState.NEW:
         return True
     # Wait for another global task only if ours are not new, or two new global tasks would wait for each other.
-    return stands_by if task.node_id else is_failover(task, view.snapshot)
+    return are_all_refused if task.node_id else is_failover(task, view.snapshot)

@@ -33,7 +33,7 @@ from swarmlab.scheduling.scheduler.rules import affinity
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: How long a task waits for its former node to have free capacity, or to reconnect.
-LONGEST_WAIT = api.MINUTE
+MAX_NODE_WAIT = api.MINUTE
 
 
 class AwaitedTask(NamedTuple):
@@ -191,7 +191,7 @@ def find_former_place(task: api.Task, view: SchedulerView) -> int | None:
 
 
 def _may_wait(task: api.Task, group: Group, place: int, view: SchedulerView) -> bool:
-    return view.now < api.after(created_at(task), LONGEST_WAIT) and will_take(view, group, place)
+    return view.now < api.after(created_at(task), MAX_NODE_WAIT) and will_take(view, group, place)
 
 
 def _refuse_others(unmet: _UnmetTerm, place: int, view: SchedulerView) -> Refusals:

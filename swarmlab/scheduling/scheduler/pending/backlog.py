@@ -32,7 +32,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 #: The backlog is used only if at least this many tasks stayed pending. With fewer, it costs more time than it saves.
 MIN_BACKLOG = 10
 #: Up to this many entries, checking each one is faster than prefiltering all sizes with numpy.
-FEW_ENTRIES = 30
+MAX_LOOPED_ENTRIES = 30
 _FIRST = attrgetter("first")
 
 
@@ -235,7 +235,7 @@ class Backlog:
 
     def _find_promising(self, first: int, table: BranchNodeTable) -> Iterator[int]:
         """Return the indexes of the entries from `first` on, skipping most that are too large for any node."""
-        if len(self._order) <= FEW_ENTRIES:
+        if len(self._order) <= MAX_LOOPED_ENTRIES:
             return iter(range(first, len(self._order)))
         fits = find_small_enough(np.array(self._cpus)[first:], np.array(self._memory)[first:], table)
         return iter(first + np.flatnonzero(fits))

@@ -41,7 +41,7 @@ from swarmlab.scheduling.scheduler.queue.job_plans import (
 )
 from swarmlab.scheduling.scheduler.queue.node_units import free_units, sum_units, total_units
 from swarmlab.scheduling.scheduler.queue.queue_places import describe_places
-from swarmlab.scheduling.scheduler.queue.turn_draft import BUDGET_WINDOW, JOB_BUDGET, TurnDraft
+from swarmlab.scheduling.scheduler.queue.turn_draft import BUDGET_WINDOW, MAX_JOB_PREEMPTIONS, TurnDraft
 from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral
 from swarmlab.scheduling.scheduler.rounds.round import SchedulingRound
 from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
@@ -51,7 +51,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 #: than this, the turn takes the actual time.
 _MAX_DELAY = api.Duration(5 * api.SECOND)
 #: Back-off until a queue plugin that has failed gets its next turn.
-_RETRY = api.Duration(10 * api.SECOND)
+_BACKOFF = api.Duration(10 * api.SECOND)
 
 
 class TurnRecord(api.Value, frozen=True, kw_only=True):
@@ -95,9 +95,9 @@ class JobQueue:
         if self._awaits_client:
             self._awaits_client = bool(index.stopping)
             if not self._awaits_client:
-                self._settle(round_changes)
+                self._resolve_reservations(round_changes)
             return
-        held = self._settle(round_changes)
+        held = self._resolve_reservations(round_changes)
         # The queue's turn must see these changes in the store, so it waits for the next round.
         self.is_due = bool(round_changes.actions)
         if held:
@@ -121,7 +121,7 @@ class JobQueue:
 
     # --- reserved capacity
 
-    def _settle(self, round_changes: RoundChanges) -> dict[str, JobPlan]:
+    def _resolve_reservations(self, round_changes: RoundChanges) -> dict[str, JobPlan]:
         """Start the jobs whose reserved capacity is now free, and cancel the reservations that no longer fit.
 
         Return {job: plan} for the jobs that still wait for their capacity.
@@ -216,7 +216,7 @@ class JobQueue:
             draft = self._place_without_queue(view, held)
         has_faults = had_faults or caller.has_faults
         if has_failed or (has_faults and draft.over_budget):
-            timers = [view.now + (_RETRY if caller.has_faults else 1), *(() if has_failed else timers)]
+            timers = [view.now + (_BACKOFF if caller.has_faults else 1), *(() if has_failed else timers)]
         elif draft.over_budget:
             ends = (at + BUDGET_WINDOW for at, _ in index.preemptions)
             timers.append(min(ends, default=None))
@@ -329,7 +329,7 @@ class _TaskChanges:
         labels = {HELD_NODE: "", STARTED: "", **({STOPPED: why} if why else {})}
         if is_preemption:
             times = sorted({self._now, *(at for task in tasks for at in preemption_times(task))})
-            labels[PREEMPTED_AT] = ",".join(map(str, times[-JOB_BUDGET:]))
+            labels[PREEMPTED_AT] = ",".join(map(str, times[-MAX_JOB_PREEMPTIONS:]))
         self._pending[job] = []
         for task in tasks:
             pending = self._successor(task) if task.node_id else task

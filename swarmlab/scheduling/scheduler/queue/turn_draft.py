@@ -51,7 +51,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: The sliding window of the preemption budgets, and how often one job may be preempted within it.
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)
-JOB_BUDGET = 5
+MAX_JOB_PREEMPTIONS = 5
 #: Size limit of the cache of what-if branches in which some running jobs have stopped.
 _MAX_BRANCHES = 64
 
@@ -178,7 +178,7 @@ class TurnDraft(ClusterPlacer):
         check_resize(job, self._index.states.get(job), size)
         self._before_resize = job, self._index.groups[job][0].count, self.starts.copy(), self.victims.copy(), self.view
         if self._runs(job):
-            if self._is_stored(job):
+            if self._started_before_turn(job):
                 self.resized.add(job)
             self.preempt(job)
         self.sizes[job] = size
@@ -270,16 +270,18 @@ class TurnDraft(ClusterPlacer):
     def _runs(self, job: str) -> bool:
         return job in self.starts or (job in self._index.running and job not in self.victims)
 
-    def _is_stored(self, job: str) -> bool:
+    def _started_before_turn(self, job: str) -> bool:
         """Return whether a running job was started in an earlier turn, not in this draft."""
         return self.starts.get(job) is self._held.get(job)
 
     def _is_in_budget(self, jobs: Sequence[str]) -> bool:
-        stored = [job for job in jobs if self._is_stored(job)]
+        stored = [job for job in jobs if self._started_before_turn(job)]
         if self._budget is None or not stored:
             return True
         used = len(self._index.preemptions) + len(self.victims)
-        return used + len(stored) <= self._budget and all(self._count_preemptions(job) < JOB_BUDGET for job in stored)
+        return used + len(stored) <= self._budget and all(
+            self._count_preemptions(job) < MAX_JOB_PREEMPTIONS for job in stored
+        )
 
     def _count_preemptions(self, job: str) -> int:
         times = {at for task in self._index.tasks[job].values() for at in preemption_times(task)}
@@ -327,7 +329,7 @@ class TurnDraft(ClusterPlacer):
         self._branches.clear()
         self._refusals.clear()
         for job in jobs:
-            if self._is_stored(job):
+            if self._started_before_turn(job):
                 self.victims[job] = by
             self.starts.pop(job, None)
 

@@ -26,7 +26,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 MAX_SCORED = 16
 #: After a removal, a smooth score rises at most this many times as much for a remaining replica as for a new task. For
 #: `1 / (1 + replicas)`, the factor is at most 3.
-_STEEPEST = 4
+_MAX_RISE_FACTOR = 4
 #: For each score function, its result for one node as a tuple; empty if the function gave no result there.
 _Results = tuple[tuple[float, ...], ...]
 
@@ -78,7 +78,7 @@ class HolderScores:
         if node not in self._states:
             return False
         rise = _sum_firsts(results) - _sum_firsts(self._results[node])
-        return rise > _STEEPEST * max(total - self._states[node][0], 0)
+        return rise > _MAX_RISE_FACTOR * max(total - self._states[node][0], 0)
 
     def _list_outdated(self, states: Mapping[int, tuple[float, int]]) -> Iterator[tuple[list[int], int]]:
         """Yield (nodes that look alike and need new scores, how many of them to actually score)."""

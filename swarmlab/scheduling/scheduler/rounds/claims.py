@@ -23,7 +23,7 @@ from swarmlab.scheduling.scheduler.views.view import SchedulerView
 ClaimKind = Literal["slot", "move", "held", "joint"]
 #: {kind of claim: the stages in which it is ignored}. "held" capacity is available to any replica that returns to its
 #: data.
-_OPEN_IN = {"slot": (), "move": (Stage.MOVES,), "held": (Stage.DATA, Stage.JOINT), "joint": (Stage.JOINT,)}
+_IGNORED_IN = {"slot": (), "move": (Stage.MOVES,), "held": (Stage.DATA, Stage.JOINT), "joint": (Stage.JOINT,)}
 #: The stages in which a new task may use the capacity of the task that it replaces.
 REPLACING = (Stage.DATA, Stage.GLOBAL, Stage.SHARING, Stage.VACATED, Stage.EVICTED, Stage.IN_PLACE, Stage.LARGER_GLOBAL)
 
@@ -44,7 +44,7 @@ class Claims:
 
     def __init__(self, changes: RoundChanges, host: Host) -> None:
         self._changes, self._stage, view = changes, Stage.DATA, changes.view
-        self._claims: dict[str, dict[api.TaskId, Claim]] = {kind: {} for kind in _OPEN_IN}
+        self._claims: dict[str, dict[api.TaskId, Claim]] = {kind: {} for kind in _IGNORED_IN}
         #: {successor in an update or a drain: the task that still runs in its slot}
         self.predecessors: dict[api.TaskId, api.Task] = {}
         for pair in {new: old for old, new in view.replaced_tasks.items()}.items():
@@ -62,12 +62,12 @@ class Claims:
     def add(self, claim: Claim) -> None:
         """Register a reservation, and count it on its node unless the current stage ignores its kind."""
         self._claims[claim.kind][claim.owner.id] = claim
-        if self._stage not in _OPEN_IN[claim.kind]:
+        if self._stage not in _IGNORED_IN[claim.kind]:
             self._count_on_nodes([claim], 1)
 
     def _enter(self, stage: Stage) -> None:
         """Switch to `stage`: lift the reservations that it ignores, and restore those that it counts."""
-        for kind, stages in _OPEN_IN.items():
+        for kind, stages in _IGNORED_IN.items():
             if (stage in stages) != (self._stage in stages):
                 self._count_on_nodes(self._claims[kind].values(), -1 if stage in stages else 1)
         self._stage = stage

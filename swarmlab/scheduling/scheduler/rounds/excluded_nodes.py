@@ -48,7 +48,7 @@ def find_excluded(
     return reasons
 
 
-def is_passed_over(task: api.Task, view: SchedulerView) -> bool:
+def is_skipped_by_update(task: api.Task, view: SchedulerView) -> bool:
     """Return whether a rolling update skipped this new task because its node was excluded.
 
     Such a task must not replace the old task later, since the update no longer monitors it.

@@ -57,7 +57,7 @@ def plan_with_gangs(
     if not units:
         return _plan_singles(groups, view, host, pause)
     waiting, attempts = dict[str, api.Shortage](), Counter[str]()
-    dropped = {(GANG, name): why for name, why in _incomplete(gangs, view, host).items()}
+    dropped = {(GANG, name): why for name, why in _find_incomplete_gangs(gangs, view, host).items()}
     for name, own in gangs.items() if pause else ():  # A gang that cannot fit must not disable the time limit.
         room = sum(min(group.count, int(resource_capacity(group, view.table).sum())) for group in own)
         if room < (size := sum(group.count for group in own)):
@@ -85,11 +85,13 @@ def _plan_singles(groups: Sequence[Group], view: SchedulerView, host: Host, paus
     finally:
         host.pause = None
     if len(groups) > 1 and host.hooks.filters:
-        return _until_retry(parts, view, pause.stopped if pause else ())
+        return _cut_before_lower_priority(parts, view, pause.stopped if pause else ())
     return GangPlan(parts, {})
 
 
-def _until_retry(parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: Container[str]) -> GangPlan:
+def _cut_before_lower_priority(
+    parts: tuple[StrategyPlan, ...], view: SchedulerView, paused: Container[str]
+) -> GangPlan:
     """Cut the plans before a lower priority, if the placements so far make a rejected higher-priority task feasible."""
     groups, placed = {group.id: group for part in parts for group in part.groups}, _count_placed(parts)
     short = [group for group in groups.values() if placed[group.id] < group.count and group.id not in paused]
@@ -174,7 +176,7 @@ def _empty_plans(groups: Iterable[Group], waiting: Mapping[str, api.Shortage], h
     return [StrategyPlan((group,), Plan(), host.registry.select(group).strategy) for group in held]
 
 
-def _incomplete(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host: Host) -> dict[str, str]:
+def _find_incomplete_gangs(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host: Host) -> dict[str, str]:
     """Return {gang: reason} for the gangs that must wait because some of their tasks are not ready to be placed.
 
     A gang that already has active tasks does not wait for replicas that are blocked by their local data.

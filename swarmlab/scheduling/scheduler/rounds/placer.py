@@ -22,7 +22,7 @@ from swarmlab.scheduling.moves import MOVE_AHEAD
 from swarmlab.scheduling.scheduler.pending.awaited_tasks import find_awaited
 from swarmlab.scheduling.scheduler.pending.pending_tasks import TaskBatch
 from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral, DeferredGroup, DeferredStep, RecordedDeferrals
-from swarmlab.scheduling.scheduler.rounds.excluded_nodes import is_passed_over
+from swarmlab.scheduling.scheduler.rounds.excluded_nodes import is_skipped_by_update
 from swarmlab.scheduling.scheduler.rounds.gangs import GangPlan, plan_with_gangs
 from swarmlab.scheduling.scheduler.rounds.rollouts import find_full_nodes, join_plans, list_outgoing, without_load
 from swarmlab.scheduling.scheduler.rounds.round_changes import RoundChanges
@@ -89,7 +89,7 @@ class StepPlacer:
         taken = Counter[int]()
         for task in batch.tasks:
             place = view.nodes.index(step.nodes[task.id])
-            if place is None or is_passed_over(task, view):
+            if place is None or is_skipped_by_update(task, view):
                 continue
             if step.stage is Stage.DATA:
                 fits = not (step.returns[task.id].needs_gang or any(each.mask[place] for each in view.refusals(group)))

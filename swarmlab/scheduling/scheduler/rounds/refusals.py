@@ -15,7 +15,7 @@ from swarmlab.scheduling.moves import MOVE_RELEASES, is_stop_first, predecessor_
 from swarmlab.scheduling.scheduler.columns.demand import is_active, list_stopping, occupies_node
 from swarmlab.scheduling.scheduler.pending import awaited_tasks
 from swarmlab.scheduling.scheduler.rounds.claims import REPLACING, Claim, is_large_enough, to_held_group
-from swarmlab.scheduling.scheduler.rounds.excluded_nodes import find_excluded, is_passed_over
+from swarmlab.scheduling.scheduler.rounds.excluded_nodes import find_excluded, is_skipped_by_update
 from swarmlab.scheduling.scheduler.rounds.gangs import GANG, job_shortage
 from swarmlab.scheduling.scheduler.rounds.placer import UnplacedTasks
 from swarmlab.scheduling.scheduler.rounds.round_changes import StaysPending
@@ -42,14 +42,14 @@ class TriesLater(NamedTuple):
     at: api.Instant | None
 
 
-class GivesUp(NamedTuple):
+class StopsWaiting(NamedTuple):
     """Outcome: the task stops waiting for its preselected node. A move is dropped, or a replica abandons its data."""
 
     task: api.Task
     why: str
 
 
-class MissedTurn(NamedTuple):
+class MissedUpdate(NamedTuple):
     """Outcome: stop a global service's new task that an update skipped, now that its node is no longer excluded.
 
     The orchestrator then updates the slot again, as a late slot of the update.
@@ -70,7 +70,7 @@ class NeedsStop(NamedTuple):
 
 
 #: What happens to an unplaced task. A `DataReturn` is retried in `Stage.JOINT`.
-RefusalOutcome = StaysPending | Claim | DataReturn | TriesLater | GivesUp | MissedTurn | NeedsStop
+RefusalOutcome = StaysPending | Claim | DataReturn | TriesLater | StopsWaiting | MissedUpdate | NeedsStop
 
 
 class RefusalRules(NamedTuple):
@@ -125,8 +125,8 @@ class RefusalRules(NamedTuple):
         by_cause: dict[str, list[tuple[api.Task, api.Reason]]] = {}
         for task, place in placed:
             cause = EXCLUDED if task.id in excluded else ""
-            if not cause and is_passed_over(task, view):
-                yield MissedTurn(task)
+            if not cause and is_skipped_by_update(task, view):
+                yield MissedUpdate(task)
                 continue
             by_cause.setdefault(cause, []).append(
                 (task, excluded[task.id] if cause else refusal_reason(refusals, place))
@@ -140,7 +140,7 @@ class RefusalRules(NamedTuple):
     def _judge_move(self, group: Group, new: api.Task) -> RefusalOutcome:
         view, to = self.view, self.step.nodes[new.id]
         if (place := view.nodes.index(to)) is None:
-            return GivesUp(new, "the node is gone")
+            return StopsWaiting(new, "the node is gone")
         if MOVE_RELEASES in new.annotations.labels:  # Other tasks must leave the target first; see `Move.releases`.
             old = view.snapshot.task(predecessor_of(new))  # None if a short task history has already dropped it.
             since = (new.meta.created_at if old is None else old.meta.updated_at) or api.Instant(0)
@@ -148,13 +148,13 @@ class RefusalRules(NamedTuple):
             is_freed = any(task.id in view.replaced_tasks or not is_active(task) for task in present)
             if is_freed or (old is not None and occupies_node(old)) or view.now < api.after(since, RELEASE_TIMEOUT):
                 return TriesLater(None)
-        return GivesUp(new, str(refusal_reason(view.refusals(group), place)))
+        return StopsWaiting(new, str(refusal_reason(view.refusals(group), place)))
 
     def _judge_return(self, group: Group, bound: DataReturn) -> Iterator[RefusalOutcome]:
         view, task, home, old = self.view, bound.task, bound.home, self.predecessors.get(bound.task.id)
         node, place = view.snapshot.node(home.node), view.nodes.index(home.node)
         if node is None or place is None:
-            yield GivesUp(task, "its data was given up")
+            yield StopsWaiting(task, "its data was given up")
             return
         refusals = [each for each in view.refusals(group) if each.mask[place]]
         will_take = awaited_tasks.will_take(self.closed, group, place)
@@ -172,7 +172,7 @@ class RefusalRules(NamedTuple):
                 yield TriesLater(end)
                 text += f", for at most {api.format_duration(longest)}"
             elif longest is not None and not will_take:
-                yield GivesUp(task, str(refusal_reason(refusals, place)))
+                yield StopsWaiting(task, str(refusal_reason(refusals, place)))
                 return
         if all(each.kind == "partner" for each in refusals) and (bound.needs_gang or old is None):
             yield bound._replace(reason=text if refusals else "")

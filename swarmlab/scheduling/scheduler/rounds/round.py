@@ -26,11 +26,11 @@ from swarmlab.scheduling.scheduler.rounds.claims import Claim, Claims
 from swarmlab.scheduling.scheduler.rounds.deferrals import Deferral
 from swarmlab.scheduling.scheduler.rounds.placer import StepPlacer, UnplacedTasks
 from swarmlab.scheduling.scheduler.rounds.refusals import (
-    GivesUp,
-    MissedTurn,
+    MissedUpdate,
     NeedsStop,
     RefusalOutcome,
     RefusalRules,
+    StopsWaiting,
     TriesLater,
     find_tasks_to_stop,
 )
@@ -188,11 +188,11 @@ class SchedulingRound:
                 claims.add(outcome)
             case DataReturn(task):
                 steps.joint[task.id] = outcome
-            case GivesUp(task, why) if task.id in steps.returns:  # It leaves its data, and takes any node.
+            case StopsWaiting(task, why) if task.id in steps.returns:  # It leaves its data, and takes any node.
                 self.changes.displaced[task.id] = steps.returns.pop(task.id).home.node, why
-            case GivesUp(task, why):
+            case StopsWaiting(task, why):
                 self.changes.drop_move(task, why)
-            case MissedTurn(task):
+            case MissedUpdate(task):
                 self.changes.stop_tasks([task])
             case NeedsStop():
                 self._blocked.append(outcome)

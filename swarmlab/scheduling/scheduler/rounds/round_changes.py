@@ -180,12 +180,12 @@ class RoundChanges:
         if total > len(places):
             places = places.repeat(placement.counts)
         if len(batch.tasks) > 1 and self.view.replaced_tasks:
-            places = self._keep_places(group, placed.tasks, places.tolist())
+            places = self._match_predecessor_nodes(group, placed.tasks, places.tolist())
         self.assign(group, placement, placed, places, self.assigned, strategy, proof, recorded=group.id in recorded)
         self.add_record("placed", group, strategy, placement, len(left.tasks))
         return left
 
-    def _keep_places(self, group: Group, tasks: Sequence[api.Task], places: Sequence[int]) -> Ints:
+    def _match_predecessor_nodes(self, group: Group, tasks: Sequence[api.Task], places: Sequence[int]) -> Ints:
         """Match the chosen node indexes to the tasks, so that each gets its predecessor's node, or one in its domain.
 
         So the service stays spread if some new tasks fail and their predecessors keep running.

@@ -102,7 +102,7 @@ def limit_capacity(
     if not any(resolved.term.hard for resolved in terms):
         return room
     limits = [
-        _spare(resolved, group, table)
+        _count_domain_allowance(resolved, group, table)
         for resolved in terms
         if resolved.term.hard and resolved.term.avoid and resolved.term.is_about_tasks and not resolved.choices
     ]
@@ -157,7 +157,7 @@ def _unmet(counts: Ints, resolved: ResolvedTerm, group: Group, table: BranchNode
     if not term.is_about_tasks:
         return np.where(node_term_mask(term, table), 0, counts)
     if term.avoid:
-        spare, codes = _spare(resolved, group, table)
+        spare, codes = _count_domain_allowance(resolved, group, table)
         # The nodes of a domain use up the domain's allowance in index order.
         order = np.argsort(codes, kind="stable")
         ordered = counts[order]
@@ -178,7 +178,7 @@ def placement_mask(resolved: ResolvedTerm, group: Group, table: BranchNodeTable)
     if not term.is_about_tasks:
         return node_term_mask(term, table)
     if term.avoid:
-        spare, codes = _spare(resolved, group, table)
+        spare, codes = _count_domain_allowance(resolved, group, table)
         return spare[codes] > 0
     there, codes = tasks_per_domain(resolved.aims, term, table)
     if not there.any() and group.service in resolved.aims:
@@ -252,7 +252,7 @@ def tasks_per_domain(
     return total, codes
 
 
-def _spare(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> tuple[Ints, Ints | Counts]:
+def _count_domain_allowance(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> tuple[Ints, Ints | Counts]:
     """Return how many more tasks of the group each domain allows under an `avoid` term, and the domain of each node."""
     there, codes = tasks_per_domain(resolved.aims, resolved.term, table)
     spare = np.full(len(there), UNLIMITED)
@@ -376,7 +376,7 @@ def _by_rank(room: Ints, resolved: ResolvedTerm, group: Group, table: BranchNode
     for number, choice in enumerate(resolved.choices):
         tier = np.where(rank == number, room, 0)
         if choice.term.avoid and choice.term.is_about_tasks:
-            spare, codes = _spare(choice, group, table)
+            spare, codes = _count_domain_allowance(choice, group, table)
             tier = cap_per_domain(tier, spare, codes, group, table)
         elif choice.term.is_about_tasks and group.service in choice.aims and group.count > 1:
             tier = _in_one_domain(tier, choice, table)
@@ -432,11 +432,11 @@ def find_violations(
         found
         for service_id in sorted(services)
         if (service := table.base.view.service(service_id)) is not None
-        for found in _of_service(service, index.own_terms(service.id), table, node_of)
+        for found in _find_service_violations(service, index.own_terms(service.id), table, node_of)
     )
 
 
-def _of_service(
+def _find_service_violations(
     service: api.Service, own_terms: Sequence[ResolvedTerm], table: BranchNodeTable, node_of: _NodeOf
 ) -> Iterator[api.Violation]:
     view = table.base.view

@@ -38,7 +38,7 @@ from swarmlab.scheduling.facts.constraint import (
 from swarmlab.scheduling.facts.network_troubles import unreached_nodes
 from swarmlab.scheduling.scheduler.columns.base_columns import BaseColumns
 from swarmlab.scheduling.scheduler.columns.demand import has_cluster_volumes
-from swarmlab.scheduling.scheduler.columns.devices import WHOLES, WIDEST
+from swarmlab.scheduling.scheduler.columns.devices import IDLE_DEVICES, LARGEST_SHARE
 from swarmlab.scheduling.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.scheduling.scheduler.pods.pod_filter import HOST_PORTS as HOST_PORTS
 from swarmlab.scheduling.scheduler.pods.pod_filter import (
@@ -252,11 +252,11 @@ def _needs(group: Group, table: BranchNodeTable) -> list[tuple[int, Ints, str]]:
     for family, amount in group.reservation.devices.items():
         width, depth = split_device_request(amount)
         if family == "gpu" and depth == WHOLE and WORKLOAD in group.labels:  # A pod of a live cluster.
-            found.append((width, table.devices(family).totals[WHOLES], "nvidia.com/gpu"))
+            found.append((width, table.devices(family).totals[IDLE_DEVICES], "nvidia.com/gpu"))
         elif width > 1:
-            found.append((width, table.devices(family).totals[WHOLES], f"whole devices of {family}"))
+            found.append((width, table.devices(family).totals[IDLE_DEVICES], f"whole devices of {family}"))
         else:
-            found.append((depth, table.devices(family).totals[WIDEST], f"thousandths of one {family}"))
+            found.append((depth, table.devices(family).totals[LARGEST_SHARE], f"thousandths of one {family}"))
     return found
 
 
@@ -279,13 +279,15 @@ def _drivers(group: Group, table: BranchNodeTable) -> list[Refusals]:
     """Return the refusals of nodes that lack a required plugin, or cannot join one of the group's networks."""
     refused = []
     for name in (DRIVER, NETWORK):
-        if drivers := tuple(driver for driver in group.drivers if _is_carrier(*driver) == (name == NETWORK)):
+        if drivers := tuple(
+            driver for driver in group.drivers if _is_managed_network_driver(*driver) == (name == NETWORK)
+        ):
             mask = _by_text(table.base, DRIVERS, drivers, partial(lacks_driver, drivers))
             refused.append(Refusals(mask, REASONS[name], plugin=name, kind="node"))
     return refused
 
 
-def _is_carrier(kind: str, name: str) -> bool:
+def _is_managed_network_driver(kind: str, name: str) -> bool:
     """Return whether this is a network driver that the managers chose, not a plugin that users install."""
     return kind == "Network" and (name == OVERLAY or name.startswith((api.OWN_OVERLAY, api.LOCAL_DRIVER)))
 
@@ -310,7 +312,9 @@ def _unreached(group: Group, table: BranchNodeTable) -> dict[str, dict[str, str]
 def _network_text(group: Group, table: BranchNodeTable, node: api.Node) -> str:
     """Return why a node cannot join the networks of the group."""
     has = attribute_text(node, DRIVERS).split("\n")
-    lacking = [name for kind, name in group.drivers if _is_carrier(kind, name) and f"{kind} {name}" not in has]
+    lacking = [
+        name for kind, name in group.drivers if _is_managed_network_driver(kind, name) and f"{kind} {name}" not in has
+    ]
     if not lacking:
         return next((one[node.id] for one in _unreached(group, table).values() if node.id in one), REASONS[NETWORK])
     if lacking[0] == OVERLAY:
@@ -417,7 +421,9 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
     if by == DRIVER:
         has = attribute_text(node, DRIVERS).split("\n")
         lacking = [(kind, name) for kind, name in group.drivers if f"{kind} {name}" not in has]
-        return "lacks " + ", ".join(f"{kind} {name}" for kind, name in lacking if not _is_carrier(kind, name))
+        return "lacks " + ", ".join(
+            f"{kind} {name}" for kind, name in lacking if not _is_managed_network_driver(kind, name)
+        )
     if by == NETWORK:
         return _network_text(group, table, node)
     if by == HOST_PORTS and group.host_ports:

@@ -19,7 +19,7 @@ class NumberedBranch(Protocol):
 
 
 #: Most branches of one view that are cached. Later branches are computed again when needed.
-LIMIT = 100_000
+MAX_CACHED_BRANCHES = 100_000
 
 
 class BranchStep[View: NumberedBranch](api.Value, frozen=True, gc=True):
@@ -61,7 +61,7 @@ class BranchCache[View: NumberedBranch]:
     def add(self, branch: int, placement: Placement) -> int:
         """Record that `placement` fits on `branch`. Return a new number for the resulting branch."""
         number = self._branches = self._branches + 1
-        if number < LIMIT:
+        if number < MAX_CACHED_BRANCHES:
             self._fitted[branch, placement] = number
         return number
 
@@ -116,5 +116,5 @@ class BranchNotes[View: NumberedBranch]:
         return self._notes.pop(branch, None)
 
     def _add_note(self, branch: int, step: BranchStep[View]) -> None:
-        if branch not in self._notes and len(self._notes) < LIMIT:
+        if branch not in self._notes and len(self._notes) < MAX_CACHED_BRANCHES:
             self._notes[branch] = self._note(step.before, step.placement)

@@ -37,9 +37,9 @@ MAX_NEXT_BEST = 3
 MAX_REFUSED_NODES = 3
 MAX_REFUSAL_COUNTS = 16
 #: Up to this many candidate nodes are sorted by all keys at once. More are first narrowed down key by key.
-FEW = 500
+MAX_SORTED_NODES = 500
 #: Sort keys are recorded for at most this many tasks on one node.
-LEVELS = 16
+MAX_KEYED_TASKS = 16
 #: Size limit of an encoded record. A longer one loses entries from its end.
 MAX_BYTES = 8_192
 #: Most records that the history keeps, and (roughly) most tasks that it maps to records.
@@ -47,9 +47,9 @@ MAX_RECORDS = 4_096
 MAX_TASKS = 200_000
 
 #: Values of `DecisionRecord.how`. BY_ORDER: each task went to the best node in the strategy's order. AS_A_WHOLE: the
-#: strategy planned all tasks together, and its node order does not reproduce the plan. TOO_DEEP: more than `LEVELS`
-#: tasks went to one node, so some sort keys are missing. BY_STEPS: the nodes were scored again for each task, and only
-#: the first task's scores are stored.
+#: strategy planned all tasks together, and its node order does not reproduce the plan. TOO_DEEP: more than
+#: `MAX_KEYED_TASKS` tasks went to one node, so some sort keys are missing. BY_STEPS: the nodes were scored again for
+#: each task, and only the first task's scores are stored.
 BY_ORDER, AS_A_WHOLE, TOO_DEEP, BY_STEPS = "order", "whole", "deep", "steps"
 
 
@@ -193,7 +193,7 @@ class LazyDecisionRecord:
             record = replace(self._record, chosen=nodes[:number], next_best=nodes[number:])
             counts = {node.node: node.placed for node in record.chosen}
             if nodes and nodes[0].order_keys and not record.how:
-                if max(counts.values()) > LEVELS:
+                if max(counts.values()) > MAX_KEYED_TASKS:
                     how = TOO_DEEP
                 else:
                     how = BY_ORDER if derive_counts(record) == counts else AS_A_WHOLE
@@ -218,14 +218,14 @@ def record_placement(
     places, is_stepwise = chosen, view.is_stepwise(placement)
     levels: list[tuple[Ints | Floats, ...]] = []
     if strategy is not None and len(counts):
-        levels = _levels(view, group, capacity, host, strategy, 1 if is_stepwise else counts.item(0))
+        levels = _list_sort_keys(view, group, capacity, host, strategy, 1 if is_stepwise else counts.item(0))
         if levels:
             deciding = view._list_keys(group, capacity) if is_stepwise else []
             zeros = table.base.zeros  # Count columns that are all 0 share this array, and cannot affect the order.
             order = [key for key in (*deciding, *levels[0]) if key is not zeros]
             wanted = host.explained_nodes or MAX_NEXT_BEST
             others = _find_untied(left, deciding[0], wanted) if deciding else None
-            places = np.concatenate((chosen, _best(left, order, wanted) if others is None else others))
+            places = np.concatenate((chosen, _find_best_nodes(left, order, wanted) if others is None else others))
             if deciding:
                 levels = [(_rank_few(deciding, places), *levels[0])]
     refused, parts = view.refusals(group), view.score_parts(group)
@@ -352,12 +352,12 @@ def truncate_record(record: DecisionRecord) -> DecisionRecord:
     return record
 
 
-def _levels(
+def _list_sort_keys(
     view: ClusterView, group: Group, capacity: Ints, host: Host, strategy: Strategy, most: int
 ) -> list[tuple[Ints | Floats, ...]]:
     """Return the strategy's sort keys of all nodes, for a node's 1st, 2nd, ... new task; empty if it has no order."""
     found: list[tuple[Ints | Floats, ...]] = []
-    for level in range(min(most, LEVELS)):
+    for level in range(min(most, MAX_KEYED_TASKS)):
         branch = view
         if level:
             branch = view.after(Placement.of(group.id, np.minimum(capacity, level)))
@@ -398,7 +398,7 @@ def _find_untied(left: Flags, key: Floats, count: int) -> Ints | None:
     return np.array(places[:count])
 
 
-def _best(left: Flags, keys: Sequence[Ints | Counts | Floats], count: int) -> Ints:
+def _find_best_nodes(left: Flags, keys: Sequence[Ints | Counts | Floats], count: int) -> Ints:
     """Return the indexes of up to `count` nodes of the mask `left` with the lowest keys, best first, ties by index."""
     for number, key in enumerate(keys):
         lowest = left & (key == key.item(key.argmin()))
@@ -410,13 +410,13 @@ def _best(left: Flags, keys: Sequence[Ints | Counts | Floats], count: int) -> In
             left = lowest
             continue
         places = left.nonzero()[0]
-        if len(places) > min(FEW + count, 10 * count):  # A partition is then faster than sorting all.
+        if len(places) > min(MAX_SORTED_NODES + count, 10 * count):  # A partition is then faster than sorting all.
             values = key[places]
             border = np.partition(values, count - 1)[count - 1]
             near = places[values <= border]
-            if len(near) > FEW:
+            if len(near) > MAX_SORTED_NODES:
                 below = _in_order(places[values < border], keys[number:])
-                rest = _best(left & (key == border), keys[number + 1 :], count - len(below))
+                rest = _find_best_nodes(left & (key == border), keys[number + 1 :], count - len(below))
                 return np.concatenate((below, rest))
             places = near
         return _in_order(places, keys[number:])[:count]

@@ -30,8 +30,8 @@ from swarmlab.scheduling.scheduler.columns.demand import occupies_node
 from swarmlab.scheduling.scheduler.columns.task_rows import RowField, RowStore, TaskRows
 from swarmlab.scheduling.scheduler.columns.task_table import to_distinct
 
-#: If no task was ever measured, one task is assumed to use 1/UNKNOWN of an average node.
-UNKNOWN = 100
+#: If no task was ever measured, a task is assumed to use the capacity of an average node divided by this.
+ASSUMED_TASKS_PER_NODE = 100
 
 
 class UsageAmount(NamedTuple):
@@ -295,7 +295,7 @@ def _average(nodes: Mapping[int, UsageAmount], table: NodeTable) -> UsageAmount:
     tasks = int(table.tasks[list(nodes)].sum()) if nodes else 0
     if tasks:
         return _mean(nodes.values(), tasks)
-    n = max(1, len(table)) * UNKNOWN
+    n = max(1, len(table)) * ASSUMED_TASKS_PER_NODE
     return UsageAmount(int(table.cpu_total.sum()) // n, int(table.memory_total.sum()) // n)
 
 

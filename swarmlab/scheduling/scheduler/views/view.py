@@ -49,7 +49,7 @@ from swarmlab.scheduling.scheduler.views.branches import BranchStep, NoteFunctio
 from swarmlab.scheduling.scheduler.views.decision_history import LazyDecisionRecord
 from swarmlab.scheduling.scheduler.views.object_views import to_reservation
 from swarmlab.scheduling.scheduler.views.usage import PlacementChain
-from swarmlab.scheduling.scheduler.views.view_reads import NOWHERE
+from swarmlab.scheduling.scheduler.views.view_reads import NO_MOVES
 from swarmlab.scheduling.scheduler.views.view_rules import PlacementRules
 from swarmlab.scheduling.scheduler.views.view_state import SharedViewState
 
@@ -62,7 +62,7 @@ class SchedulerView(PlacementRules):
         root: SharedViewState[SchedulerView],
         table: BranchNodeTable | None = None,
         branch: int = 0,
-        moved_tasks: PersistentMap[api.TaskId, api.NodeId] = NOWHERE,
+        moved_tasks: PersistentMap[api.TaskId, api.NodeId] = NO_MOVES,
         added: PlacementChain = None,
         last_step: BranchStep[SchedulerView] | None = None,
     ) -> None:

@@ -43,7 +43,7 @@ from swarmlab.scheduling.scheduler.views.usage import PlacementChain, stale_node
 from swarmlab.scheduling.scheduler.views.view_state import SharedViewState
 
 #: The empty {moved task: its node}, shared by all branches without moves.
-NOWHERE: PersistentMap[api.TaskId, api.NodeId] = PersistentMap()
+NO_MOVES: PersistentMap[api.TaskId, api.NodeId] = PersistentMap()
 #: {random generator, which identifies a scheduler or dry run: the serial number of its first view}
 _FIRST_SERIALS = WeakKeyDictionary[random.Random, int]()
 
@@ -202,7 +202,7 @@ class StoreReads(StepwiseView):
 
     def _to_task_view(self, task: api.Task) -> TaskView:
         seen, moved = self._root.task_views.get(task.id) or self._root.convert_task(task), self._moved_tasks
-        return replace(seen, node_id=moved[task.id]) if moved is not NOWHERE and task.id in moved else seen
+        return replace(seen, node_id=moved[task.id]) if moved is not NO_MOVES and task.id in moved else seen
 
     def group_of(self, service: api.ServiceId, count: int = 1) -> Group:
         groups = self._root.service_groups

@@ -328,7 +328,11 @@ class PlacementRules(StoreReads):
     def to_offered(self, group: Group) -> Group:
         """Return the group to pass to its strategy. For pods, it may have labels that enforce default spreading."""
         rules = self.rules(group)
-        return group if rules is NO_RULES else rules.to_offered(group, self.table, is_scored=self._may_decide(group))
+        return (
+            group
+            if rules is NO_RULES
+            else rules.to_offered(group, self.table, is_scored=self._may_take_precedence(group))
+        )
 
     @property
     def batched_groups(self) -> tuple[Group, ...]:
@@ -437,9 +441,13 @@ class PlacementRules(StoreReads):
 
     def list_deciders(self, group: Group) -> list[str]:
         """Return the names of the scores and soft terms that take precedence for the group."""
-        return [part.plugin for part in self.score_parts(group) if part.decides] if self._may_decide(group) else []
+        return (
+            [part.plugin for part in self.score_parts(group) if part.decides]
+            if self._may_take_precedence(group)
+            else []
+        )
 
-    def _may_decide(self, group: Group) -> bool:
+    def _may_take_precedence(self, group: Group) -> bool:
         return bool(self._root.host.hooks.scorers) or any(each.term.decides for each in self.binding_terms(group))
 
     def _list_deciding_keys(self, group: Group, room: Ints | Flags | None = None) -> list[Floats]:
@@ -452,7 +460,7 @@ class PlacementRules(StoreReads):
 
     def _sum_deciding_scores(self, group: Group) -> Floats | None:
         # Shortcut: a pod's preferences are costly scores, too, but they never take precedence.
-        return super()._sum_deciding_scores(group) if self._may_decide(group) else None
+        return super()._sum_deciding_scores(group) if self._may_take_precedence(group) else None
 
     def _surround_keys(self, group: Group, keys: list[Floats]) -> list[Floats]:
         return self._cache_of(group).rules.surround_keys(group, self.table, keys)

@@ -22,7 +22,7 @@ from swarmlab.plugin import (
     tightest,
 )
 from swarmlab.plugin_host.host import Host
-from swarmlab.scheduling.scheduler.columns.devices import FEW, WHOLES, WIDEST, DeviceTable
+from swarmlab.scheduling.scheduler.columns.devices import IDLE_DEVICES, LARGEST_SHARE, MAX_LOOPED_NODES, DeviceTable
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 TWO = "gpu_0=1000,gpu_1=1000"
@@ -145,18 +145,18 @@ def test_totals_of_a_branch_match_its_devices(seed: int) -> None:
         assert free.sum(axis=0).tolist() == (before - counts * width * depth).tolist(), seed
         assert view.nodes.devices_free("gpu").tolist() == free.tolist(), seed
         assert view.nodes.family_free("gpu").tolist() == free.sum(axis=0).tolist(), seed
-        assert view.table.devices("gpu").totals[WIDEST].tolist() == free.max(axis=0).tolist(), seed
-        assert view.table.devices("gpu").totals[WHOLES].tolist() == (free == 1000).sum(axis=0).tolist(), seed
+        assert view.table.devices("gpu").totals[LARGEST_SHARE].tolist() == free.max(axis=0).tolist(), seed
+        assert view.table.devices("gpu").totals[IDLE_DEVICES].tolist() == (free == 1000).sum(axis=0).tolist(), seed
 
 
 @pytest.mark.search(10)
 def test_many_nodes_at_once_get_the_same_devices_as_one_after_the_other(seed: int) -> None:
     """Also with ties, without enough room, and with fewer devices than a task wants."""
     rng = np.random.default_rng(seed)
-    free = rng.choice((-100, 0, 300, 500, 1000), (rng.integers(1, 5), 3 * FEW))
+    free = rng.choice((-100, 0, 300, 500, 1000), (rng.integers(1, 5), 3 * MAX_LOOPED_NODES))
     at_once = singly = DeviceTable(list(free))
     for amount in rng.choice((1, 300, 450, 1000, 2000, 3000), 4).tolist():
-        nodes = np.sort(rng.choice(3 * FEW, 2 * FEW, replace=False))
+        nodes = np.sort(rng.choice(3 * MAX_LOOPED_NODES, 2 * MAX_LOOPED_NODES, replace=False))
         counts, request = rng.integers(1, 4, len(nodes)), split_device_request(amount)
         at_once = at_once.with_claims(nodes, counts, *request, None)
         for place in range(len(nodes)):

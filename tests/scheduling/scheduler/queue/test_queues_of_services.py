@@ -9,7 +9,7 @@ from support.suite.size_limits import CUTS, SAMPLES, SHORTCUTS, with_tiny
 from swarmlab import api
 from swarmlab.plugin import Plan, Strategy
 from swarmlab.scheduling.facts.pending_causes import find_queue_place
-from swarmlab.scheduling.scheduler.queue.turn_draft import JOB_BUDGET
+from swarmlab.scheduling.scheduler.queue.turn_draft import MAX_JOB_PREEMPTIONS
 
 ON_FAILURE = api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE, delay=api.seconds(5), max_attempts=1)
 SERVICE = {"replicated": api.ReplicatedService(1)}
@@ -91,7 +91,7 @@ def test_a_job_that_can_never_start_holds_up_no_other(queue, misfit):
 def test_a_job_that_is_created_again_waits_for_the_old_task_and_has_a_new_budget():
     cluster = JobCluster("priority", 2)
     cluster.submit("low", 1000, grace=2)
-    for number in range(JOB_BUDGET):
+    for number in range(MAX_JOB_PREEMPTIONS):
         cluster.submit(f"urgent{number}", 1, cpus=2, priority=1)
         cluster.run(5)
     cluster.remove("low")
@@ -99,7 +99,7 @@ def test_a_job_that_is_created_again_waits_for_the_old_task_and_has_a_new_budget
     assert cluster.reason("low").endswith("waits until low.0 has stopped")
     cluster.run(5)
     cluster.submit("last", 10, cpus=2, priority=1)
-    assert cluster.stopped == {"low": JOB_BUDGET + 1}
+    assert cluster.stopped == {"low": MAX_JOB_PREEMPTIONS + 1}
 
 
 def test_a_job_beyond_its_request_keeps_the_reservation_near():
@@ -247,7 +247,7 @@ def test_one_job_is_not_preempted_without_end(tmp_path):
     cluster = JobCluster(a_queue(tmp_path, *lines), 1)
     cluster.submit("both", 60, tasks=2)
     cluster.run(200)
-    assert 0 < cluster.stopped["both"] <= 2 * JOB_BUDGET
+    assert 0 < cluster.stopped["both"] <= 2 * MAX_JOB_PREEMPTIONS
     assert cluster.states("both").count("COMPLETE") == 2
 
 
