@@ -1,4 +1,4 @@
-"""Chooses the replicas that a scale-down removes, by the rules that placed them. `removal_order` has the order."""
+"""Chooses the replicas that a scale-down removes, using the placement rules. `removal_order` sorts them."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -194,7 +194,7 @@ class StepPlacer:
         changes = self._changes
         if self._recorded is not None:
             batches = [self._recorded.select_decided(batch) for batch in batches]
-        # {group id: its tasks without a node}. Each assignment shortens them.
+        # {group id: its tasks without a node}. Each assignment removes tasks.
         left = {batch.id: batch for batch in batches if batch.tasks}
         groups = {name: changes.view.register_group(batch.to_group(self._snapshot)) for name, batch in left.items()}
         requested = sorted(groups.values(), key=lambda group: -group.priority)

@@ -1,4 +1,4 @@
-"""Plans the new pods of a rollout for the cluster after it.
+"""Plans the new pods of a rollout for the cluster as it will be once the old pods are gone.
 
 The old pods of a Deployment run until the new pods are ready. If the old pods counted as load, each new pod would avoid
 the nodes that are about to become free. So strategies get a branch without the old pods. The old pods still hold their

@@ -177,7 +177,7 @@ class SchedulingRound:
         if group.job and not changes.records_reasons and batch.tasks[-1].status.err:
             return False  # A job keeps its first reason: updating a long queue in each round would be slow.
         if changes.placed and strategy and not shortage and changes.view.has_refusing_plugins:
-            return not changes.view.capacity(group).any()  # If a plugin accepts it by now, the next round places it.
+            return not changes.view.capacity(group).any()  # If feasible by now, the next round places them.
         return True
 
     def _apply(self, outcome: RefusalOutcome, pending: PendingTasks, steps: StepQueue, claims: Claims) -> None:

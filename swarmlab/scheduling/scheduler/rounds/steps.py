@@ -306,7 +306,7 @@ class StepQueue:
         if old is None or node is None or node.spec.availability is api.Availability.DRAIN:
             return False
         if not is_live(old):
-            return old.spec_version != new.spec_version  # An update has stopped it to make room for this task.
+            return old.spec_version != new.spec_version  # An update stopped `old` to free capacity for `new`.
         may_stay = api.node_takes_tasks(node) and meets_constraints(new.spec, node)
         return may_stay or self._view.has_counting_rules(new.service_id)
 

@@ -112,7 +112,7 @@ class AffinityIndex:
         match = service_id if service_id in self._indexed else self._names.get(term.service)
         if match is None and owner in self._indexed:
             match = self._names.get(f"{find_stack(self._indexed[owner].spec.annotations.labels)}_{term.service}")
-        if match is None and term.owner:  # A plugin has named both services, so they may be in different stacks.
+        if match is None and term.owner:  # A plugin has named both services, so their stacks may differ.
             return tuple(sorted(self._short_names.get(term.service, ())))
         return () if match is None else (match,)
 

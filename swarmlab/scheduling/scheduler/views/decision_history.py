@@ -461,7 +461,7 @@ class DecisionHistory:
     def _index_tasks(self) -> None:
         for number, tasks in self._added:
             for task in tasks:
-                self._tasks.pop(task, None)  # So that it moves to the end.
+                self._tasks.pop(task, None)  # Reinsert the task, so that it is evicted last.
                 self._tasks[task] = number
         self._added, self._added_tasks = [], 0
         if len(self._tasks) > MAX_TASKS:
