@@ -70,7 +70,7 @@ class Allocator:
         self._tasks: dict[api.TaskId, None] = {}
         self._nodes: dict[api.NodeId, None] = {}
         #: Networks whose driver is provisional, because no node supported any driver when they were allocated.
-        self._undecided: set[api.NetworkId] = set()
+        self._provisional_networks: set[api.NetworkId] = set()
         #: {network without a subnet: reason}
         self._without_subnet: dict[api.NetworkId, str] = {}
         #: {service with an incomplete allocation: reason}. The reason is empty if it only waits for upcoming commits.
@@ -335,14 +335,14 @@ class Allocator:
                 continue
             driver = present = driver_state_name(network)
             if connects_tasks(network):
-                current = "" if network_id in self._undecided else self._misplaced.pop(network_id, present)
+                current = "" if network_id in self._provisional_networks else self._misplaced.pop(network_id, present)
                 driver = self._carriers.choose(network, current)
                 if current.startswith(api.LOCAL_DRIVER) and driver != current and self._hold_network(network_id):
                     driver = current
                 if self._carriers:
-                    self._undecided.discard(network_id)
+                    self._provisional_networks.discard(network_id)
                 elif network.driver_state is None:
-                    self._undecided.add(network_id)
+                    self._provisional_networks.add(network_id)
             if network.driver_state is not None and driver == present:
                 continue
             try:

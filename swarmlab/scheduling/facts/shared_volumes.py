@@ -69,10 +69,10 @@ def keeps_together(view: Snapshot, spec: api.ServiceSpec, volume: str) -> bool:
         return False
     others = (each.spec for each in list_volume_users(view, volume, spec.annotations.name))
     specs = [spec, *(each for each in others if each.global_ or (each.replicated and each.replicated.replicas))]
-    return len(specs) == 1 or (_fit_one_node(view, specs) and not any(map(_has_own_companions, specs)))
+    return len(specs) == 1 or (_fit_one_node(view, specs) and not any(map(_has_gang_or_hard_affinity, specs)))
 
 
-def _has_own_companions(spec: api.ServiceSpec) -> bool:
+def _has_gang_or_hard_affinity(spec: api.ServiceSpec) -> bool:
     """Return whether the service is a gang, or has a hard affinity term about another service."""
     labels = spec.annotations.labels
     try:

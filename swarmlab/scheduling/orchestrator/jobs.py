@@ -42,7 +42,7 @@ class JobsOrchestrator(Orchestrator):
         if progress is None:
             return
         if old is None or has_stopped(task) != has_stopped(old) or is_live(task) != is_live(old):
-            progress.is_stale.add(task.slot)
+            progress.stale_slots.add(task.slot)
             self._services.add(task.service_id)
 
     def _on_node_change(self, change: api.Change, node: api.Node) -> None:
@@ -73,11 +73,11 @@ class JobsOrchestrator(Orchestrator):
         if progress is None or not progress.matches(context.service, job):
             tasks = self._view.tasks_of(service_id)
             progress = self._progress[service_id] = JobProgress(context.service, job)
-            progress.is_stale.update(task.slot for task in tasks)
+            progress.stale_slots.update(task.slot for task in tasks)
             self._slots.update(slot_of(task, context.mode) for task in tasks if _needs_check(task, context))
-        for number in sorted(progress.is_stale):
+        for number in sorted(progress.stale_slots):
             progress.set_slot_state(number, _slot_state(self._tasks_at(SlotKey(service_id, number), context), context))
-        progress.is_stale.clear()
+        progress.stale_slots.clear()
         missing = progress.missing_slots()
         new = [context.new_task(self._ids, SlotKey(service_id, number)) for number in missing[:MAX_NEW_TASKS]]
         if len(missing) > len(new):
@@ -150,7 +150,7 @@ class JobProgress:
         self._fresh = 0
         self._freed: list[int] = []
         #: Slot numbers whose state must be recomputed.
-        self.is_stale: set[int] = set()
+        self.stale_slots: set[int] = set()
 
     def matches(self, service: api.Service, job: api.ReplicatedJob) -> bool:
         """Return whether this is the progress of the current run of the job."""

@@ -42,7 +42,7 @@ class OneShotEvidence:
     def find_labels(self, key: SlotKey) -> dict[str, str]:
         """Return the `ONE_SHOT` label for the slot's next task. Tasks of the slot's first spec version get no label."""
         slot = self._list_tasks(key)
-        if all(map(_is_blank, slot)):
+        if all(map(_lacks_evidence, slot)):
             return {}
         last = slot[-1]
         if self._is_dirty(last):
@@ -90,7 +90,7 @@ class OneShotEvidence:
         return False
 
 
-def _is_blank(task: api.Task) -> bool:
+def _lacks_evidence(task: api.Task) -> bool:
     """Return whether the task gives no evidence: it got no node or was rejected, and has no `ONE_SHOT` label."""
     has_not_started = not task.node_id or task.status.state is api.TaskState.REJECTED
     return has_not_started and ONE_SHOT not in task.annotations.labels

@@ -188,12 +188,12 @@ class Orchestrator(ABC):
                 self._slots.add(key)
             elif task.desired_state == api.TaskState.READY or predecessor_of(task):
                 self._slots.add(key)
-        elif self._matters(key, task, old):
+        elif self._needs_slot_check(key, task, old):
             self._slots.add(key)
             if is_live(old) and not is_live(task) and task.id not in self._sent:
                 self._on_tasks_orphaned(task, now)
 
-    def _matters(self, key: SlotKey, task: api.Task, old: api.Task) -> bool:
+    def _needs_slot_check(self, key: SlotKey, task: api.Task, old: api.Task) -> bool:
         """Return whether the change of the task requires a check of its slot."""
         state, before = task.status.state, old.status.state
         if state != before:
@@ -374,7 +374,7 @@ class Orchestrator(ABC):
         if status is not None and status.state in PAUSED:
             self._end_rollout(service_id)
             return
-        halfway = _halfway(slots, context)
+        halfway = _find_half_replaced_slots(slots, context)
         if rollout is None or not rollout.is_same_update(context):
             if not dirty and not halfway and (status is None or status.state not in IN_PROGRESS):
                 self._end_rollout(service_id)
@@ -438,7 +438,9 @@ class Orchestrator(ABC):
         return bool(tasks_at(self._view, key))
 
 
-def _halfway(slots: Mapping[SlotKey, Sequence[api.Task]], context: ServiceContext) -> dict[SlotKey, api.Task]:
+def _find_half_replaced_slots(
+    slots: Mapping[SlotKey, Sequence[api.Task]], context: ServiceContext
+) -> dict[SlotKey, api.Task]:
     """Return {slot: new task} of the slots where a new task that does not run yet replaces an old one."""
     found = {}
     for key, tasks in slots.items():

@@ -325,7 +325,7 @@ class ServiceContext:
         self.start_first = self.config.order == api.UpdateOrder.START_FIRST
 
     @cached_property
-    def _pattern(self) -> api.Task:
+    def _task_template(self) -> api.Task:
         """The template for new tasks, with the fields that all tasks of the service share."""
         service, cluster = self.service, self.view.cluster()
         log_driver = service.spec.task.log_driver
@@ -354,7 +354,7 @@ class ServiceContext:
 
     @cached_property
     def _one_shot(self) -> OneShotEvidence | None:
-        if may_finish(self._pattern) and self.prepares_first:
+        if may_finish(self._task_template) and self.prepares_first:
             return OneShotEvidence(self.service, self.view, self.now, self._check, rolls_back=self.rolling_back)
         return None
 
@@ -412,12 +412,12 @@ class ServiceContext:
         if self._one_shot is not None:
             labels = {**(labels or {}), **self._one_shot.find_labels(key)}
         task = replace(
-            self._pattern,
+            self._task_template,
             id=api.TaskId(api.new_id(ids)),
             slot=key.number,
             node_id=api.NodeId(key.node),
             desired_state=self.goal if desired is None else desired,
-            annotations=api.Annotations(labels=labels) if labels else self._pattern.annotations,
+            annotations=api.Annotations(labels=labels) if labels else self._task_template.annotations,
         )
         if desired == api.TaskState.READY and self.stores_delays:
             return replace(task, not_before=self._choose_delay_end(task, key))
@@ -449,7 +449,7 @@ class ServiceContext:
         so the old task stops first.
         """
         if self.mode.is_global:
-            needs_place = not set(host_ports(old.endpoint)).isdisjoint(host_ports(self._pattern.endpoint))
+            needs_place = not set(host_ports(old.endpoint)).isdisjoint(host_ports(self._task_template.endpoint))
         if self.start_first and not (needs_place or self.data.is_misplaced(old)):
             return self.new_task(ids, key, api.TaskState.READY if is_restart else None, {REPLACES: old.id})
         return self.new_task(ids, key, api.TaskState.READY, {REPLACES: old.id, REPLACES_ORDER: STOP_FIRST})

@@ -75,7 +75,7 @@ class Rollout:
         #: {slot under way: its new task}
         self._active: dict[SlotKey, api.TaskId] = {}
         #: {finished slot that counts against the parallelism during the update's `delay`: end of that delay}
-        self._cooling: dict[SlotKey, api.Instant] = {}
+        self._delay_ends: dict[SlotKey, api.Instant] = {}
         #: {new task: since when it runs; None if it has not started}
         self._running_since: dict[api.TaskId, api.Instant | None] = {}
         #: All slots of this update. The failure ratio refers to their number.
@@ -84,7 +84,7 @@ class Rollout:
         self._failures: dict[api.TaskId, str] = {}
         #: Heap of (deadline, slot, task): start timeouts, and ends of delays, whose task is empty. An entry is stale if
         #: the slot has moved on.
-        self._limits: list[tuple[api.Instant, SlotKey, api.TaskId]] = []
+        self._deadline_heap: list[tuple[api.Instant, SlotKey, api.TaskId]] = []
         self._deadlines: dict[SlotKey, api.Instant] = {}
         self._last_done: api.Instant | None = None
 
@@ -95,7 +95,7 @@ class Rollout:
         self._monitor = monitor_time(config)
         self._timeout = api.Duration(self._monitor + start_timeout(context.service.spec.annotations.labels))
         self._rollback = context.rolling_back
-        self._passes_waiting = context.prepares_first
+        self._skips_pending_tasks = context.prepares_first
 
     def is_same_update(self, context: ServiceContext) -> bool:
         """Return whether the service still requests this rollout's spec and direction. Its update config may differ."""
@@ -122,7 +122,7 @@ class Rollout:
         """
         self._configure(context)
         self._waiting = dict.fromkeys(sorted(dirty))
-        if self._passes_waiting:
+        if self._skips_pending_tasks:
             self._unplaced = [key for key in self._waiting if _is_unplaced(kept[key])]
             running = (task for slot in kept.values() for task in slot if task.status.state is api.TaskState.RUNNING)
             self._has_clean_task = any(is_live(task) and not context.is_dirty(task) for task in running)
@@ -174,7 +174,7 @@ class Rollout:
         """Return whether the rollout may go on without this new task: it is pending, and stopped no running task."""
         if is_excluded(task):
             return True
-        if not (self._passes_waiting and is_unschedulable(task)) or sum(map(is_live, slot)) > 1:
+        if not (self._skips_pending_tasks and is_unschedulable(task)) or sum(map(is_live, slot)) > 1:
             return False
         old = view.task(predecessor_of(task))
         return old is None or must_leave_node(view, old)
@@ -275,41 +275,41 @@ class Rollout:
         self._slots.add(key)
         start = since or max(created_at(task), self._begun_at)
         self._deadlines[key] = api.after(start, self._timeout)
-        heapq.heappush(self._limits, (self._deadlines[key], key, task.id))
+        heapq.heappush(self._deadline_heap, (self._deadlines[key], key, task.id))
 
     def _end(self, key: SlotKey, at: api.Instant) -> None:
         self._active.pop(key, None)
         self._last_done = at if self._last_done is None else max(at, self._last_done)
         if self._config.delay > 0:
-            self._cooling[key] = api.after(at, self._config.delay)
-            heapq.heappush(self._limits, (self._cooling[key], key, api.TaskId("")))
+            self._delay_ends[key] = api.after(at, self._config.delay)
+            heapq.heappush(self._deadline_heap, (self._delay_ends[key], key, api.TaskId("")))
 
     def _fail(self, task: api.TaskId, why: str = "failure or early termination of task") -> None:
         self._failures.setdefault(task, f"{why} {task}")
 
     def tick(self, now: api.Instant) -> None:
         """Release slots whose delay is over, and mark tasks that did not start in time as failed."""
-        while self._limits and self._limits[0][0] <= now:
-            at, key, task = heapq.heappop(self._limits)
+        while self._deadline_heap and self._deadline_heap[0][0] <= now:
+            at, key, task = heapq.heappop(self._deadline_heap)
             if not task:
-                if self._cooling.get(key, now + 1) <= now:
-                    del self._cooling[key]
+                if self._delay_ends.get(key, now + 1) <= now:
+                    del self._delay_ends[key]
             elif self._is_due(at, key, task):
                 self._fail(task, f"no start within {api.format_duration(self._timeout)} of task")
                 self._end(key, now)
 
     def next_deadline(self) -> api.Instant | None:
         """Return when `tick` is next due, or when the monitor time of the last new task ends."""
-        while self._limits and not self._is_due(*self._limits[0]):
-            heapq.heappop(self._limits)
-        first = self._limits[0][0] if self._limits else None
+        while self._deadline_heap and not self._is_due(*self._deadline_heap[0]):
+            heapq.heappop(self._deadline_heap)
+        first = self._deadline_heap[0][0] if self._deadline_heap else None
         if self.is_active or self._last_done is None:
             return first
         end = api.after(self._last_done, self._monitor)
         return end if first is None else min(first, end)
 
     def _is_due(self, at: api.Instant, key: SlotKey, task: api.TaskId) -> bool:
-        return self._deadlines[key] == at and self._awaits(key, task) if task else self._cooling.get(key) == at
+        return self._deadlines[key] == at and self._awaits(key, task) if task else self._delay_ends.get(key) == at
 
     def _awaits(self, key: SlotKey, task: api.TaskId) -> bool:
         """Return whether the start timeout still applies to this new task.
@@ -324,7 +324,7 @@ class Rollout:
         """Return the slots to begin now, in order."""
         if self._config.parallelism == 0:
             return list(self._waiting)
-        room = self._config.parallelism - len(self._active) - len(self._cooling)
+        room = self._config.parallelism - len(self._active) - len(self._delay_ends)
         self._unplaced = [key for key in self._unplaced if key in self._waiting]
         return self._unplaced or list(islice(self._waiting, max(0, room)))
 

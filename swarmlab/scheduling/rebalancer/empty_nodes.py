@@ -34,10 +34,10 @@ from swarmlab.scheduling.scheduler.columns.demand import is_active, occupies_nod
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: Work budget, in `TargetSearch.steps`, for the thorough search, which chooses all targets anew for each set of nodes.
-THOROUGH_STEPS = 3_000
+MAX_THOROUGH_STEPS = 3_000
 #: With more candidate nodes, the thorough search is skipped: its budget would end before the last nodes, where it
 #: helps.
-THOROUGH_NODES = 30
+MAX_THOROUGH_NODES = 30
 _CONTROL_PLANE = to_label_key("node-role.kubernetes.io/control-plane")
 
 
@@ -91,13 +91,15 @@ def plan_spare(context: VettingContext, host: Host, scope: PlanScope) -> VettedP
     wanted = {node.id: _to_moves(node, filter(is_active, find_guests(snapshot, node)), checks) for node in nodes}
     targets = TargetSearch(view, checks.rules)
     wanted = {node: [*map(targets.check_alone, moves)] for node, moves in wanted.items()}
-    candidates = [node for node in nodes if not _find_duty(node) and not any(move.why for move in wanted[node.id])]
+    candidates = [
+        node for node in nodes if not _explain_needed_node(node) and not any(move.why for move in wanted[node.id])
+    ]
     search = _SpareSearch(view, targets, candidates, wanted)
     obstacles = search.run()
     opting = {each for each in view.services if load_promise(snapshot, each).if_opted_in is not None}
     results = []
     for node in nodes:
-        result = _to_result(node, wanted[node.id], _find_duty(node), obstacles.get(node.id))
+        result = _to_result(node, wanted[node.id], _explain_needed_node(node), obstacles.get(node.id))
         services = opting.intersection(move.service for move in wanted[node.id] if result.can_go)
         results.append(replace(result, needs_opt_in=tuple(sorted(services))))
     notes = [*_write_spare_notes(results, view), *write_shared_note(snapshot, checks.rules)]
@@ -116,8 +118,8 @@ def plan_spare(context: VettingContext, host: Host, scope: PlanScope) -> VettedP
 class _SpareSearch:
     """Searches a large set of nodes whose tasks fit on the remaining nodes.
 
-    1. Within `THOROUGH_STEPS`, it adds one node at a time, checks each set as `plan_emptying` would, and then tries all
-       larger sets.
+    1. Within `MAX_THOROUGH_STEPS`, it adds one node at a time, checks each set as `plan_emptying` would, and then
+       tries all larger sets.
     2. A local search by moves and swaps may find a larger set.
     3. It tries the remaining nodes one by one. Earlier moves keep their targets, so each task costs about one step.
     """
@@ -137,7 +139,7 @@ class _SpareSearch:
 
     def run(self) -> dict[api.NodeId, Move]:
         """Run the search, and return {candidate node that cannot be emptied: a move that would have no target}."""
-        found = self._search_thoroughly() if len(self._order) <= THOROUGH_NODES else ((), TargetChoice(self._view))
+        found = self._search_thoroughly() if len(self._order) <= MAX_THOROUGH_NODES else ((), TargetChoice(self._view))
         spare, choice = self._search_by_swaps(len(found[0])) or found
         self._targets.hints = {}
         view, emptied = choice.view, _to_mask(self._view, spare)
@@ -202,12 +204,12 @@ class _SpareSearch:
     def _search_thoroughly(self) -> tuple[Sequence[api.NodeId], TargetChoice]:
         spare, best = tuple[api.NodeId, ...](), TargetChoice(self._view)
         for node in self._order:
-            if self._targets.steps >= THOROUGH_STEPS:
+            if self._targets.steps >= MAX_THOROUGH_STEPS:
                 return spare, best
             if choice := self._try((*spare, node)):
                 spare, best = (*spare, node), choice
         larger = combinations(self._order, len(spare) + 1)
-        while self._targets.steps < THOROUGH_STEPS and (nodes := next(larger, None)):
+        while self._targets.steps < MAX_THOROUGH_STEPS and (nodes := next(larger, None)):
             if choice := self._try(nodes):
                 spare, best, larger = nodes, choice, combinations(self._order, len(nodes) + 1)
         self.is_cut_short = next(larger, None) is not None
@@ -269,7 +271,7 @@ def _write_spare_notes(results: Sequence[api.RebalanceNode], view: SchedulerView
         yield f"no capacity is reserved for the pending tasks: {names}"
 
 
-def _find_duty(node: api.Node) -> str:
+def _explain_needed_node(node: api.Node) -> str:
     """Return why the cluster needs the node even without tasks; empty if it does not."""
     if node.role == api.NodeRole.MANAGER:
         return "it is a manager"

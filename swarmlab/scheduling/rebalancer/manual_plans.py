@@ -40,7 +40,7 @@ from swarmlab.scheduling.scheduler.views.object_views import to_service_view, to
 #: Maximum number of check indices (store versions) for which the shown plans are kept.
 MAX_SHOWN_PLANS = 32
 #: Maximum number of differences that the error about a stale plan lists.
-NAMED = 5
+MAX_LISTED_DIFFERENCES = 5
 
 
 class _ShownPlan(NamedTuple):
@@ -346,8 +346,8 @@ def _differences(wanted: Sequence[tuple[api.TaskId, api.NodeId]], plan: VettedPl
     found += [f"{_name(task, view)} now goes to {_node(to, view)}" for task, to in planned if task not in requested]
     if not found:
         found = ["the order of its moves is different"]
-    more = len(found) - NAMED
-    return [*found[:NAMED], *([f"and {more} more differences"] if more > 0 else [])]
+    more = len(found) - MAX_LISTED_DIFFERENCES
+    return [*found[:MAX_LISTED_DIFFERENCES], *([f"and {more} more differences"] if more > 0 else [])]
 
 
 def _name(task_id: api.TaskId, view: Snapshot) -> str:

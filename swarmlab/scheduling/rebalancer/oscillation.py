@@ -28,7 +28,7 @@ from swarmlab.scheduling.rebalancer.plan_execution import BEGUN, MOVED, PlanExec
 from swarmlab.scheduling.rebalancer.vetted_plan import VettedPlan
 
 #: A move within this time after the end of `cooldown` or `no-return` counts as made at the first opportunity.
-AT_ONCE = api.MINUTE
+FIRST_OPPORTUNITY_SLACK = api.MINUTE
 BUSY_FACTOR = 4
 #: Maximum number of a chain's placements that are kept for comparison. Sign 3 finds longer cycles.
 MAX_PLACEMENTS = 32
@@ -43,7 +43,7 @@ class OscillationDetector:
     def __init__(self) -> None:
         #: {(service, slot): its consecutive moves at the first opportunity}. A repeated move within one chain adds
         #: `BUSY_FACTOR`, and any other adds 1.
-        self._restless: Counter[tuple[api.ServiceId, int]] = Counter()
+        self._repeated_moves: Counter[tuple[api.ServiceId, int]] = Counter()
         #: Whether the last checked plan would undo the whole plan before it. That halts regardless of `halt-after`.
         self.is_reversal = False
         self.end_chain()
@@ -77,7 +77,7 @@ class OscillationDetector:
         self.is_reversal = False
         self._is_timed |= is_timed or context.trigger.kind == "schedule"
         sign = "" if self._is_timed else self._find_repetition(plan, context.state.settings.halt_after)
-        sign = sign or self._find_restless_slot(plan, context)
+        sign = sign or self._find_oscillating_slot(plan, context)
         self._was_whole = bool(plan.moves) and not plan.refused
         return sign and f"oscillation: {plan.strategy} {sign}"
 
@@ -93,7 +93,7 @@ class OscillationDetector:
             for move in (
                 move for move in execution.moves if not (execution.is_set_aside and move.outcome in (MOVED, BEGUN))
             ):
-                del self._restless[move.service, move.slot]
+                del self._repeated_moves[move.service, move.slot]
             return
         self._moved.update((move.service, move.slot) for move in execution.moves)
         self._expected = self._expected[0], _after(self._expected[1], execution.moves)
@@ -109,24 +109,24 @@ class OscillationDetector:
         self._repeats += bool(plan.moves) and _after(self._changes[-1], plan.moves) in self._changes
         return f"has returned to an earlier placement in {halt_after} plans" if self._repeats >= halt_after else ""
 
-    def _find_restless_slot(self, plan: VettedPlan, context: VettingContext) -> str:
+    def _find_oscillating_slot(self, plan: VettedPlan, context: VettingContext) -> str:
         for move in plan.moves:
             slot = move.service, move.slot
-            count = self._restless.pop(slot, 0) + (BUSY_FACTOR if slot in self._moved else 1)
-            if not _has_only_waited(move, context):
+            count = self._repeated_moves.pop(slot, 0) + (BUSY_FACTOR if slot in self._moved else 1)
+            if not _is_at_first_opportunity(move, context):
                 continue
-            self._restless[slot], service = count, context.snapshot.service(move.service)
+            self._repeated_moves[slot], service = count, context.snapshot.service(move.service)
             if count >= BUSY_FACTOR * context.state.settings.halt_after and service:
                 return f"moves {api.name_of(service)}.{move.slot} again as soon as cooldown and no-return allow it"
         return ""
 
 
-def _has_only_waited(move: Move, context: VettingContext) -> bool:
-    """Return whether `cooldown`, `min-age` or `no-return` blocked this move until at most `AT_ONCE` ago."""
+def _is_at_first_opportunity(move: Move, context: VettingContext) -> bool:
+    """Return whether `cooldown`, `min-age` or `no-return` blocked this move until just now, within a minute."""
     settings = context.state.settings
     rest = max(settings.cooldown, settings.min_age)
     return any(
-        context.now <= each.at + max(rest, settings.no_return * (each.source == move.to)) + AT_ONCE
+        context.now <= each.at + max(rest, settings.no_return * (each.source == move.to)) + FIRST_OPPORTUNITY_SLACK
         for each in context.state.made
         if (each.service, each.slot) == (move.service, move.slot) and not (each.undone or each.may_return)
     )

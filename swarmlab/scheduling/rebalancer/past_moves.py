@@ -29,12 +29,12 @@ class PastMoves:
         for move in self._term.state.made:
             if not move.is_superseded and has_new_spec(move, self._term.view):
                 self._term.save(partial(RebalancerState.with_new_spec, service=move.service))
-        self._note_missed_turn(now)
+        self._note_missed_losses(now)
         yield from self._check_lost_replicas(now)
 
     def on_change(self, change: api.Change, now: api.Instant) -> None:
         if isinstance(change.object, api.Node):
-            self._note_turn(change, change.object, now)
+            self._note_rolling_restart(change, change.object, now)
             self._undo_moves(change, change.object)
         if isinstance(change.object, api.Node | api.Service):
             self._forget_failures(change)
@@ -60,7 +60,7 @@ class PastMoves:
             if held := find_held_moves(task, context):
                 yield from self._term.executor.on_late_failure(task, held, context)
 
-    def _note_turn(self, change: api.Change, node: api.Node, now: api.Instant) -> None:
+    def _note_rolling_restart(self, change: api.Change, node: api.Node, now: api.Instant) -> None:
         """Store that a node has left or returned, to detect a rolling restart. Only if single replicas may move."""
         old, term = change.old, self._term
         if change.kind != api.ChangeKind.UPDATED or not isinstance(old, api.Node) or not term.is_automatic:
@@ -69,7 +69,7 @@ class PastMoves:
         if is_there != api.hosts_tasks(old) and old.description is not None and _may_move_single_replicas(term):
             term.save(partial(RebalancerState.with_turn, node=node.id, now=now, returns=is_there))
 
-    def _note_missed_turn(self, now: api.Instant) -> None:
+    def _note_missed_losses(self, now: api.Instant) -> None:
         """Store recent node losses that no rebalancer saw, since the earlier leader may have been on that node."""
         state = self._term.state
         for node in self._term.view.nodes() if state.returned and self._term.is_automatic else ():

@@ -163,13 +163,13 @@ class PlanExecutor:
         tasks = {task.id for service in picked for task in view.tasks_of(service) if is_live(task)}
         self.execution = PlanExecution(record=record, scope=plan.scope, moves=list(plan.moves), planned_tasks=tasks)
         self.state_writer.enqueue(lambda state: replace(state.with_plan(record), parted=plan.parted))
-        yield from self._release(context)
+        yield from self._start_ready_moves(context)
 
     def continue_plan(self, context: VettingContext) -> Iterator[Effect]:
         """End the monitors that are over, and start the moves that may begin now."""
         yield from self._check_monitored(context)
         if self.state_writer.is_empty:
-            yield from self._release(context)
+            yield from self._start_ready_moves(context)
         yield from self._close_if_ended()
         yield from self._set_pace_timer(context)
 
@@ -233,7 +233,7 @@ class PlanExecutor:
 
     # --- which moves begin
 
-    def _release(self, context: VettingContext) -> Iterator[Effect]:
+    def _start_ready_moves(self, context: VettingContext) -> Iterator[Effect]:
         """Start the waiting moves that may begin now, and skip those that can never begin."""
         execution, now = self.execution, context.now
         if execution is None or not execution.waiting:
@@ -252,7 +252,7 @@ class PlanExecutor:
             self.state_writer.enqueue(
                 lambda state: state.with_moves(made, now), lambda: self._saved_moves.extend(begun)
             )
-        elif not (self._at_mover or self._monitored or self._find_rests(context) or _find_recoveries(context)):
+        elif not (self._at_mover or self._monitored or self._find_delaying_moves(context) or _find_recoveries(context)):
             budget = MoveBudget(context.state.made, context.state.settings, now)
             for place in execution.waiting:
                 # No other move is under way, so this move would wait forever.
@@ -281,7 +281,7 @@ class PlanExecutor:
         # The store shows a failed new task before the mover reports the failure. Start no more moves of its service.
         failing = {each.move.service for each in under_way if (new := view.task(each.new)) and has_stopped(new)}
         moving = Counter(each.move.service for each in under_way)
-        resting = Counter(record.service for record in self._find_rests(context))
+        resting = Counter(record.service for record in self._find_delaying_moves(context))
         rounds = [move.round for move in execution.moves if move.outcome == WAITS]
         rounds += (each.move.round for each in under_way if not (each.move.releases and _has_left(each.move, view)))
         rounds += (each.move.round for each in self._monitored if not _has_left(each.move, view))
@@ -323,7 +323,7 @@ class PlanExecutor:
             budget.count_move(move.service, move.source, move.to)
             yield place, None
 
-    def _find_rests(self, context: VettingContext) -> list[MoveRecord]:
+    def _find_delaying_moves(self, context: VettingContext) -> list[MoveRecord]:
         """Return the past moves, of any plan, whose `delay` or `monitor` still holds up a waiting move's service."""
         execution = self.execution
         services = {execution.moves[place].service for place in execution.waiting} if execution is not None else set()
@@ -332,7 +332,7 @@ class PlanExecutor:
     def _find_next_step(self, context: VettingContext) -> api.Instant | None:
         """Return when the next monitor, delay or recovery wait ends; None if there is none."""
         ends = [each.monitored_until or context.now for each in self._monitored]
-        ends += (record.rests_until for record in self._find_rests(context))
+        ends += (record.rests_until for record in self._find_delaying_moves(context))
         ends += _find_recoveries(context) if self.execution is not None else ()
         return min((end for end in ends if end > context.now), default=None)
 

@@ -27,7 +27,7 @@ from swarmlab.scheduling.scheduler.scheduler import fault_records
 #: Name of the built-in strategy that plans make-room moves.
 MAKE_ROOM = "make-room"
 #: Maximum planning attempts for the same pending tasks. Each attempt excludes the tasks of earlier refused moves.
-ATTEMPTS = 8
+MAX_ATTEMPTS = 8
 
 
 class RoomRequest(NamedTuple):
@@ -68,7 +68,7 @@ def plan_room(
     # Plan for at most as many pending tasks as the budget has moves left. A later plan handles the rest.
     counts = waiting.counts if waiting.gang else {each: min(count, left) for each, count in waiting.counts.items()}
     excluded: dict[api.TaskId, api.Reason] = {}
-    for _ in range(ATTEMPTS):
+    for _ in range(MAX_ATTEMPTS):
         context = context._replace(trigger=replace(context.trigger, waiting=counts))
         plan = plan_moves(context, host, proposers, scope, excluded)
         if not plan.refused:
@@ -92,7 +92,7 @@ class RoomPlans:
         #: Services whose pending tasks have had a make-room plan in the current pass over all services.
         self._tried: set[api.ServiceId] = set()
         #: When the next make-room attempt is due; None if none is scheduled.
-        self._next_turn: api.Instant | None = None
+        self._next_attempt_at: api.Instant | None = None
         #: Whether the last attempt was put off because another plan was under way.
         self.is_held_up = False
         #: The times at which tasks become movable that were blocked in the current pass.
@@ -113,13 +113,13 @@ class RoomPlans:
 
     def _set_timer(self, at: api.Instant) -> Iterator[Effect]:
         """Schedule the next make-room attempt at `at`, unless an earlier one is scheduled."""
-        if self._makes_room and (self._next_turn is None or at < self._next_turn):
-            self._next_turn = at
+        if self._makes_room and (self._next_attempt_at is None or at < self._next_attempt_at):
+            self._next_attempt_at = at
             yield RebalancerTimer.ROOM.set_at(at)
 
     def on_timer(self, now: api.Instant) -> Iterator[Effect]:
         """Make room for the next service or gang with pending tasks. After the last one, schedule a new pass."""
-        term, self._next_turn, self.is_held_up = self._term, None, False
+        term, self._next_attempt_at, self.is_held_up = self._term, None, False
         settings, soon = term.state.settings, api.Instant(now + MAX_SETTLE_PERIODS * self._settle)
         if not self._makes_room or term.state.blocking_reason:
             return

@@ -32,12 +32,12 @@ from swarmlab.scheduling.scheduler.views.object_views import to_service_view
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
 
 #: A node counts as underloaded ("short") if its load is at most this fraction of its target load.
-SHORT = 0.75
+MAX_LOAD_FRACTION = 0.75
 #: Changes of settings are tried only in clusters with at most this many tasks, since each needs a whole plan.
 MAX_TASKS = 500
 #: A directory is suggested as shared only if it holds the data of at least this fraction of as many services as the
 #: most used directory.
-COMMON = 0.75
+MIN_SERVICE_FRACTION = 0.75
 #: Directories that are never suggested as shared. `_PARENTS` hold mount points of different storage, and `_SYSTEM`
 #: directories are always local to their node.
 _PARENTS = ("/", "/home", "/media", "/mnt", "/var", "/var/lib")
@@ -93,7 +93,9 @@ def find_shortfalls(view: SchedulerView, proposers: Sequence[MoveProposer]) -> d
 
 def _find_shortfalls(view: SchedulerView, source: object) -> dict[int, Shortfall]:
     nodes, rebalance = view.nodes, _load_rebalance()
-    underloaded = rebalance.find_underloaded(source if isinstance(source, rebalance) else rebalance(), view, SHORT)
+    underloaded = rebalance.find_underloaded(
+        source if isinstance(source, rebalance) else rebalance(), view, MAX_LOAD_FRACTION
+    )
     empty = np.flatnonzero(nodes.ready & (nodes.guests == 0) & (nodes.guests > 1).any()).tolist()
     return {at: Shortfall(*underloaded.get(at, ())) for at in sorted({*empty, *underloaded})}
 
@@ -148,7 +150,7 @@ def find_short_nodes(
     gains = {step: int((try_step(step).view.nodes.guests - has)[places].sum()) for step in steps}
     first = max((step for step in steps if len(step.allow + step.shared) == 1), key=gains.__getitem__)
     # Suggest the best single change. If that is not enough, add the smallest combination with the full gain.
-    stays_short = (try_step(first).view.nodes.guests < SHORT * best + 0.5)[places].any()
+    stays_short = (try_step(first).view.nodes.guests < MAX_LOAD_FRACTION * best + 0.5)[places].any()
     chosen = [first] if gains[first] > 0 else []
     if (stays_short and gains[steps[-1]] > gains[first]) or not chosen:
         chosen.append(next(step for step in steps if gains[step] >= gains[steps[-1]]))
@@ -172,7 +174,7 @@ def _list_steps(context: VettingContext) -> list[_Remedy]:
             folders.update(set.intersection(*map(_list_folders, sources)) if sources else ())
     steps = [_Remedy(allow=(ONE_REPLICA,))] if has_single else []
     # Prefer a deep directory: a parent that covers a few more services may hold node-local data, too.
-    least = max(2, COMMON * max(folders.values(), default=0))
+    least = max(2, MIN_SERVICE_FRACTION * max(folders.values(), default=0))
     if common := sorted(folder for folder, services in folders.items() if services >= least):
         steps.append(_Remedy(shared=(max(common, key=lambda folder: (folder.count("/"), folders[folder])),)))
     if has_unknown:

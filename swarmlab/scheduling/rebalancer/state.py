@@ -25,11 +25,11 @@ from swarmlab.scheduling.rebalancer.settings import RebalancerSettings, format_s
 KIND = "swarmlab.rebalancer"
 EXTENSION_ID = api.ExtensionId("swarmlabrebalancer0000000")
 #: Maximum number of plans in the stored state.
-PLANS = 10
+MAX_STORED_PLANS = 10
 #: Maximum number of moves in the stored state, however long the budget window is.
-MOVES = 2000
+MAX_STORED_MOVES = 2000
 #: Maximum number of failed moves in the stored state.
-FAILURES = 200
+MAX_STORED_FAILURES = 200
 #: A failed move may be tried again after this time, unless it has failed `halt-after` times within `RETRY_WINDOW`.
 RETRY_BACKOFF = api.HOUR
 RETRY_WINDOW = api.Duration(3 * 24 * api.HOUR)
@@ -125,7 +125,7 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         settings = self.settings
         reach = api.Duration(max(settings.window, settings.cooldown, settings.no_return))
         kept = tuple(move for move in self.made if move.at > now - reach or move.rests_until > now)
-        return replace(self, made=(*kept, *moves)[-MOVES:])
+        return replace(self, made=(*kept, *moves)[-MAX_STORED_MOVES:])
 
     def with_last_move(self, of: api.TaskId, /, **changes: Any) -> RebalancerState:
         """Return the state with `changes` applied to the latest move record of the task `of`."""
@@ -137,7 +137,7 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     def with_failure(self, failure: api.FailedMove) -> RebalancerState:
         """Return the state with this failure, which replaces an earlier one of the same service and target."""
         others = (each for each in self.failures if (each.service, each.target) != (failure.service, failure.target))
-        return replace(self, failures=(*others, failure)[-FAILURES:])
+        return replace(self, failures=(*others, failure)[-MAX_STORED_FAILURES:])
 
     def without_failures(self, key: str) -> RebalancerState:
         """Return the state without the failures of this service or node."""
@@ -161,7 +161,7 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     def with_retries(self, now: api.Instant) -> RebalancerState:
         """Return the state in which the failures whose back-off is over have moved from `failures` to `retried`."""
         over = [each for each in self.failures if (at := self.retry_time(each)) is not None and at <= now]
-        retried = (*self.retried, *(replace(each, why="") for each in over))[-FAILURES:]
+        retried = (*self.retried, *(replace(each, why="") for each in over))[-MAX_STORED_FAILURES:]
         return replace(self, failures=tuple(each for each in self.failures if each not in over), retried=retried)
 
     def with_new_spec(self, service: str) -> RebalancerState:
@@ -203,7 +203,7 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     def with_plan(self, plan: PlanRecord) -> RebalancerState:
         """Return the state with this plan record added. It replaces an earlier record with the same number."""
         others = tuple(each for each in self.plans if each.number != plan.number)
-        return replace(self, plans=tuple(sorted((*others, plan), key=lambda each: each.number))[-PLANS:])
+        return replace(self, plans=tuple(sorted((*others, plan), key=lambda each: each.number))[-MAX_STORED_PLANS:])
 
     def with_corrected_plan(self, plan: PlanRecord) -> RebalancerState:
         """Return the state with the record of this plan replaced; unchanged if the plan is no longer stored."""

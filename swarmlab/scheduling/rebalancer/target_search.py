@@ -54,7 +54,7 @@ class TargetSearch:
         #: Whether a backtracking search has failed at a limit, so that a solution may still exist.
         self.is_cut_short = False
         #: Whether the search has skipped feasible targets of a task because of `MAX_TARGETS`.
-        self._has_left_out = False
+        self._has_skipped_targets = False
         #: {task: index of the target to try first}. Ignored while tasks are being spread.
         self.hints: dict[api.TaskId, int] = {}
 
@@ -89,7 +89,7 @@ class TargetSearch:
     def check_alone(self, move: Move) -> Move:
         """Return the move, with `why` set if no other node can take its task even when nothing else moves."""
         # `LEAVES_GAP` is replaced, too: the remedy that it suggests would not help a task without a target.
-        if move.why not in ("", LEAVES_GAP) or self._count_targets(move.service) > 1 or self._follows(move):
+        if move.why not in ("", LEAVES_GAP) or self._count_targets(move.service) > 1 or self._has_hard_affinity(move):
             return move
         source = np.arange(len(self._is_open)) == self._view.nodes.index(move.source)
         targets = self._find_targets(self._view.with_replaced(move.task), self._group_of(move.service), source)
@@ -101,7 +101,7 @@ class TargetSearch:
         cpu, memory = (int(each[nodes.ready & ~emptied].clip(0).sum()) for each in (nodes.cpu_free, nodes.memory_free))
         return sum(each.nano_cpus for each in needs) <= cpu and sum(each.memory_bytes for each in needs) <= memory
 
-    def _follows(self, move: Move) -> bool:
+    def _has_hard_affinity(self, move: Move) -> bool:
         """Return whether the task has a hard affinity to other services, whose moves must get their targets first."""
         return any(each.aims and not each.term.avoid for each in self._view.hard_choices(move.service))
 
@@ -110,7 +110,7 @@ class TargetSearch:
         need = group.reservation
         size = need.nano_cpus / self._cpu + need.memory_bytes / self._memory
         units = sum(need.generic.values()) + sum(need.devices.values())
-        return self._follows(move), -units, -size, move.service, move.slot, move.task
+        return self._has_hard_affinity(move), -units, -size, move.service, move.slot, move.task
 
     def _pack(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice | None:
         """Search depth first for targets of all moves, fullest node first; None if the search fails.
@@ -119,11 +119,11 @@ class TargetSearch:
         """
         self.hints = propose_targets(self._view, moves, emptied)[1]
         options = cache(lambda service: int(self._view.move_capacity(self._group_of(service))[~emptied].sum()))
-        moves = sorted(moves, key=lambda move: (self._follows(move), options(move.service)))
+        moves = sorted(moves, key=lambda move: (self._has_hard_affinity(move), options(move.service)))
         made: list[Move] = []
         # Each entry holds a branch of the view. To save memory, entries beyond the backtracking limit are dropped.
         stack = deque([self._find_steps(self._view, moves[0], emptied)], MAX_BACKTRACKS)
-        backtracks, self._has_left_out = 0, False
+        backtracks, self._has_skipped_targets = 0, False
         while stack and backtracks < MAX_BACKTRACKS:
             if step := next(stack[-1], None):
                 made += step.moves
@@ -133,7 +133,7 @@ class TargetSearch:
             else:
                 del stack[-1], made[-1:]
                 backtracks += 1
-        self.is_cut_short |= backtracks >= MAX_BACKTRACKS or self._has_left_out
+        self.is_cut_short |= backtracks >= MAX_BACKTRACKS or self._has_skipped_targets
         return None
 
     def _find_steps(
@@ -163,7 +163,7 @@ class TargetSearch:
             made = replace(move, to=nodes.ids[place])
             if not find_broken_rule(view, made, may_part=(move.source,)):
                 yield TargetChoice(view.after(Moves(moves=(made,))), (made,))
-        self._has_left_out |= len(places) > MAX_TARGETS
+        self._has_skipped_targets |= len(places) > MAX_TARGETS
 
     def _find_targets(self, view: SchedulerView, group: Group, emptied: Flags) -> Ints:
         allowed = (view.move_capacity(group) > 0) & ~emptied

@@ -89,12 +89,12 @@ def test_a_pod_stays_that_another_one_needs_beside_it() -> None:
     assert "it would break a rule of" in reasons_of(harness.plan(empty=("a1",)))
 
 
-@pytest.mark.parametrize("steps", [0, 10, empty_nodes.THOROUGH_STEPS])
+@pytest.mark.parametrize("steps", [0, 10, empty_nodes.MAX_THOROUGH_STEPS])
 @pytest.mark.parametrize("has_daemons", [False, True])
 def test_three_of_six_nodes_could_go_without_gates(
     monkeypatch: pytest.MonkeyPatch, has_daemons: bool, steps: int
 ) -> None:
-    monkeypatch.setattr(empty_nodes, "THOROUGH_STEPS", steps)
+    monkeypatch.setattr(empty_nodes, "MAX_THOROUGH_STEPS", steps)
     names = ("a1", "a2", "b1", "b2", "c1", "c2")
     nodes = [node(name, 4 + has_daemons, labels={ZONE: name[0]}) for name in names]
     harness = started(*nodes, *map(daemon, names * has_daemons), deployment("web", 12, cpu=1))

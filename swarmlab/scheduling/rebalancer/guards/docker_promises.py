@@ -17,7 +17,7 @@ from swarmlab.scheduling.moves import ORDER, START_FIRST, STOP_FIRST, MovePromis
 UNPINNED_LABEL = "swarmlab.unpinned-image"
 #: Longest stop grace period that allows a stop-first move. SwarmKit starts a new task a minute after its creation, even
 #: if the old task is still stopping, and the old task gets its signal some seconds after that creation.
-LONGEST_GRACE = api.Duration(55 * api.SECOND)
+MAX_STOP_GRACE = api.Duration(55 * api.SECOND)
 _DEFAULT_GRACE = 10 * api.SECOND
 #: Docker's default interval before the first health check; and the shortest interval about which a plan warns.
 _DEFAULT_CHECK, _LONG_CHECK = 30 * api.SECOND, 10 * api.SECOND
@@ -47,7 +47,7 @@ def make_spec_promise(spec: Mapping[str, Any], *, is_unpinned: bool, recent: str
     """
     refused = {START_FIRST: _USES_SLOT} if _uses_slot(spec) else {}
     grace = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("StopGracePeriod")
-    if (_DEFAULT_GRACE if grace is None else grace) > LONGEST_GRACE:
+    if (_DEFAULT_GRACE if grace is None else grace) > MAX_STOP_GRACE:
         refused[STOP_FIRST] = _LONG_GRACE
     copies_order = _has_safer_updates(spec)
     container, labels = spec["TaskTemplate"].get("ContainerSpec") or {}, spec.get("Labels") or {}

@@ -54,7 +54,7 @@ class _PassedTasks(NamedTuple):
     #: When the entry expires, because a refused task may pass from then on; None if no refusal expires.
     until: api.Instant | None
     tasks: MovableTasks
-    #: The service's entries in `_read_tasks`, `_passed` and `_alike` of `ProposerRules`.
+    #: The service's entries in `_read_tasks`, `_passed` and `_interchangeable` of `ProposerRules`.
     read: set[api.TaskId]
     passed: set[api.TaskId]
     alike: dict[api.TaskId, api.NodeId]
@@ -80,7 +80,7 @@ class ProposerRules(SlotRules):
         self._read_targets: set[api.ServiceId] = set()
         #: {service: {task: its node}} of interchangeable tasks: movable, with the current spec, and with no node
         #: blocked by `no-return`.
-        self._alike: defaultdict[api.ServiceId, dict[api.TaskId, api.NodeId]] = defaultdict(dict)
+        self._interchangeable: defaultdict[api.ServiceId, dict[api.TaskId, api.NodeId]] = defaultdict(dict)
         #: By (service, source node): the targets of refused moves. If the proposer reads no targets, `_staying` instead
         #: holds the reason for hiding those tasks.
         self._refused: dict[tuple[api.ServiceId, api.NodeId], list[api.NodeId]] = {}
@@ -95,7 +95,7 @@ class ProposerRules(SlotRules):
         self._read_tasks.add(task.id)
         why = super().check_task(task, service) or self._staying.get((task.service, task.node_id))
         if not why and task.spec_version == service.spec_version and (task.service, task.slot) not in self._last_from:
-            self._alike[task.service][task.id] = task.node_id
+            self._interchangeable[task.service][task.id] = task.node_id
         return why
 
     def _recall_movable(self, service: ServiceView, check: Callable[[], MovableTasks]) -> MovableTasks:
@@ -110,23 +110,23 @@ class ProposerRules(SlotRules):
             found = self._passed_tasks[service.id] = self._find_passed(service.id, inputs, check)
         self._read_tasks |= found.read
         self._passed |= found.passed
-        self._alike[service.id] |= found.alike
+        self._interchangeable[service.id] |= found.alike
         if found.until is not None:
             self._postpone(found.until)
         return found.tasks
 
     def _find_passed(self, service: api.ServiceId, inputs: object, check: Callable[[], MovableTasks]) -> _PassedTasks:
         """Run `check`, and return its result and its side effects as a cache entry. The rules' state is restored."""
-        apart = self.next_movable, self._read_tasks, self._alike
-        self.next_movable, self._read_tasks, self._alike = None, set(), defaultdict(dict)
+        apart = self.next_movable, self._read_tasks, self._interchangeable
+        self.next_movable, self._read_tasks, self._interchangeable = None, set(), defaultdict(dict)
         try:
             tasks = check()
             passed = {task for _, task in tasks}
             return _PassedTasks(
-                inputs, self._now, self.next_movable, tasks, self._read_tasks, passed, self._alike[service]
+                inputs, self._now, self.next_movable, tasks, self._read_tasks, passed, self._interchangeable[service]
             )
         finally:
-            self.next_movable, self._read_tasks, self._alike = apart
+            self.next_movable, self._read_tasks, self._interchangeable = apart
 
     def find_targets(self, view: SchedulerView, task: TaskView) -> EqualTargets:
         """Return the mask of the task's feasible targets on this branch, and the tasks with the same targets."""
@@ -142,7 +142,7 @@ class ProposerRules(SlotRules):
         found: dict[api.ServiceId, EqualTargets | None] = {}
         for stored in filter(None, map(self._snapshot.task, tasks if view.has_quiet_rules else ())):
             service = stored.service_id
-            if service not in found and stored.id in self._alike[service] and (task := view.task(stored.id)):
+            if service not in found and stored.id in self._interchangeable[service] and (task := view.task(stored.id)):
                 # With affinity terms, the strategy's score may be called.
                 has_terms = view.binding_terms(view.group_of(service))
                 has_effect = has_terms or self.may_postpone_move(service) or self._reads_source(view, service)
@@ -184,7 +184,7 @@ class ProposerRules(SlotRules):
 
     def _find_equal_tasks(self, view: SchedulerView, task: TaskView, source: str) -> tuple[api.TaskId, ...]:
         """Return the tasks with the same feasible targets as `task`: on its node if `source` is set, else anywhere."""
-        alike, moved = self._alike[task.service], view.moved_tasks
+        alike, moved = self._interchangeable[task.service], view.moved_tasks
 
         def is_usual(each: api.TaskId) -> bool:
             return each in alike and not (moved and each in moved) and (task.service, alike[each]) not in self._refused

@@ -98,7 +98,7 @@ _LABELS = {
     MAX_UNAVAILABLE: (),
     f"{MoveRules.POLICY}.return": (),
 }
-_JOB_WAY_OUT = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
+_JOB_REMEDY = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 
 #: An automatic plan waits at most so long for the `delay` or `monitor` of one service while others could move.
 LONG_WAIT = api.Duration(10 * api.SECOND)
@@ -194,12 +194,12 @@ class SlotRules(MoveRules):
         #: The last move of each (service, slot); and its last move away from each node.
         self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
         self._last_from: dict[tuple[api.ServiceId, int], dict[api.NodeId, MoveRecord]] = {}
-        self._rests: dict[api.ServiceId, list[api.Instant]] = {}
+        self._delay_ends: dict[api.ServiceId, list[api.Instant]] = {}
         self._made: dict[api.ServiceId, list[MoveRecord]] = {}
         for move in () if context.is_emptying else state.made:
             self._made.setdefault(move.service, []).append(move)
             if move.rests_until > context.now + LONG_WAIT:
-                self._rests.setdefault(move.service, []).append(move.rests_until)
+                self._delay_ends.setdefault(move.service, []).append(move.rests_until)
             self._last[move.service, move.slot] = move
             if not (move.undone or move.may_return):
                 self._last_from.setdefault((move.service, move.slot), {})[move.source] = move
@@ -286,7 +286,7 @@ class SlotRules(MoveRules):
         if mistake := _find_label_mistake(found):
             return api.Reason("policy", "{}", (mistake,))
         if not self.allows(service, JOBS) and (sign := _find_job_sign(found)):
-            return api.Reason("policy", "it is a job: {}; {}", (sign, _JOB_WAY_OUT))
+            return api.Reason("policy", "it is a job: {}; {}", (sign, _JOB_REMEDY))
         if promise.objection:
             return api.Reason("policy", "{}", (promise.objection,))
         refusal = promise.refused_orders.get(self.order_of(found)) if promise.refused_orders else None
@@ -305,7 +305,7 @@ class SlotRules(MoveRules):
 
     def check_pace(self, service: api.Service) -> api.Reason | None:
         """Return `RESTING` if an automatic plan would wait over `LONG_WAIT` for the service's `delay` or `monitor`."""
-        ends = () if self._is_requested else sorted(self._rests.get(service.id, ()))
+        ends = () if self._is_requested else sorted(self._delay_ends.get(service.id, ()))
         if not (ends and 0 < (most := move_parallelism(service, self._snapshot)) <= len(ends)):
             return None
         self._postpone(ends[-most])
@@ -313,7 +313,7 @@ class SlotRules(MoveRules):
 
     def may_postpone_move(self, service: api.ServiceId) -> bool:
         """Return whether checking the service's moves may set `next_movable`, due to a delay or a failing node."""
-        return service in self._rests or service in self._faulty
+        return service in self._delay_ends or service in self._faulty
 
     def check_parting(self, service_id: api.ServiceId, earlier: int) -> api.Reason | None:
         """Return a refusal if one more move of a service with affinity partners would separate them for too long.
@@ -445,7 +445,7 @@ class SlotRules(MoveRules):
         if is_young and not _has_served(task, self._snapshot):
             self._postpone(api.Instant(self._now + SERVER_AGE - view.run_time))
             text = "it may be a job: it is restarted only after a failure, and has no port or health check; {}"
-            return api.Reason("policy", text, (_JOB_WAY_OUT,))
+            return api.Reason("policy", text, (_JOB_REMEDY,))
         if not self.allows(service, NODE_ADDRESS) and (address := _find_node_address(owner, task)):
             text = "its address belongs to its node: {}; {}={} moves it to another address"
             return api.Reason("policy", text, (address, self.ALLOW, NODE_ADDRESS))
