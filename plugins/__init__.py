@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from swarmlab.plugin import hookimpl
 
-#: {name: its module, or an object there}, imported at first use.
+#: {plugin name: "module" or "module:object"}. Each module is imported at first use.
 PLUGINS = {
     "affinity": "affinity",
     "calls": "calls:Calls",

@@ -1,14 +1,15 @@
 """Plugin `affinity`: affinity terms from the labels of services.
 
 Each label `swarmlab.affinity.NAME` holds one term: "service!=db domain=rack", "node.labels.dc==1 else
-node.labels.dc==2". A term to keep apart applies to both services, whichever is placed later.
-'swarmlab help affinity' explains the terms.
+node.labels.dc==2". An anti-affinity term applies to both services, whichever is placed later. 'swarmlab help affinity'
+explains the terms.
 """
 
 from swarmlab.plugin import AFFINITY_LABEL, Group, InvalidSpec, Term, Terms, affinity_terms, hookimpl
 
 is_stateless = True
-#: The host need not call it for a group without affinity labels. In a copy of this file, that has no effect.
+#: Lets the host skip this plugin for task groups without affinity labels. Only the built-in plugin can use this flag:
+#: it has no effect in a copy of this file.
 needs_labels = True
 
 
@@ -21,6 +22,6 @@ def swarmlab_affinity(group: Group) -> Terms | None:
             try:
                 terms += affinity_terms({label: group.labels[label]}).values()
             except InvalidSpec:
-                # Requests with invalid terms are rejected. If one is stored all the same, it has no effect.
+                # The API rejects invalid terms. Ignore a term that was stored anyway.
                 continue
     return Terms(tuple(terms)) if terms else None

@@ -32,11 +32,11 @@ OPTIONS = (
 )
 _TALKS = "talks."
 _MISSPELLED = re.compile(r"talk\..+|talks([-_].*)?|work[-.]?ms|request")
-#: Terms of Erlang's formula. Later ones are negligible below 40,000 cores.
+#: Maximum number of terms summed in Erlang's formula. Later terms are negligible below 40,000 cores.
 _MAX_TERMS = 1024
-#: Stands for 0 in divisions and logarithms.
+#: Replaces 0 in divisions and logarithms.
 _TINY = 1e-12
-#: For so long a new service may wait for its first scheduling round, and is left out.
+#: How long a new service without tasks is left out of the model, so that it can wait for its first scheduling round.
 _GRACE = SECOND // 4
 
 
@@ -44,8 +44,8 @@ class CallModel:
     """An open queueing network in which calls are sequential, and the tasks of a node share its cores.
 
     Args:
-        view: The services and nodes, with the options of the plugin if that is loaded.
-        options: Values of `OPTIONS` that replace those, such as `routing="local"`.
+        view: The services and nodes, with the options of the plugin if it is loaded.
+        options: Values of `OPTIONS` that override the plugin's options, such as `routing="local"`.
 
     Raises:
         ValueError: A label or an option is invalid, or a round-trip time is missing.
@@ -60,11 +60,12 @@ class CallModel:
         self._is_local = given["routing"] == "local"
         self._timeout = _to_number(given["timeout_ms"], "calls.timeout_ms", is_positive=True)
         services, nodes = list(view.services.values()), view.nodes
-        #: {id of a service: its row of `counts`}
+        #: {service id: its row in `counts`}
         self.rows = {service.id: row for row, service in enumerate(services)}
-        #: The current placement: tasks, with a row for each service and a column for each node.
+        #: The current placement: the number of tasks, with a row for each service and a column for each node.
         self.counts: Ints = np.array([*map(nodes.tasks_of, self.rows)], np.int64).reshape(len(services), len(nodes))
-        #: {(caller, its label `talks.NAME`): the full names that NAME may mean}. Calls to no service are left out.
+        #: {(caller's name, key of its label `talks.NAME`): the full service names that NAME may refer to}. A call to a
+        #: missing service is listed here, but causes no traffic.
         self.callees: dict[tuple[str, str], tuple[str, ...]] = {}
 
         flows = np.array([*self._list_flows(view)]).reshape(-1, 3)
@@ -89,7 +90,8 @@ class CallModel:
         default_rtt = _to_number(given["rtt_ms"], "calls.rtt_ms")
         self._zones, self._rtt = _read_zones(used if len(flows) else {}, len(machines), default_rtt)
         self._rtt_in_zone = (self._rtt * self._zones).sum(1)
-        #: Network time of the users' requests in each second, if a node has all tasks of a service.
+        #: [service, node]: total network time of the users' requests per second, in ms, if the node ran all tasks of
+        #: the service.
         self._access = np.zeros(self.counts.shape)
         for row, service in enumerate(services):
             if zone := _read_labels(service).get("from"):
@@ -104,7 +106,10 @@ class CallModel:
             self._log_factors = np.log(np.maximum(self._cores[:, None] + 1 - self._terms, 0)).cumsum(1)
 
     def _list_flows(self, view: ClusterView) -> Iterator[tuple[int, int, float]]:
-        """Yield the rows of caller and callee, and the rate. A name means a service of the caller's stack first."""
+        """Yield (caller's row, callee's row, calls per second) for each `talks.NAME` label, and fill `callees`.
+
+        NAME is looked up in the caller's stack first.
+        """
         by_name = {service.name: service for service in view.services.values()}
         for caller in view.services.values():
             labels = _read_labels(caller)
@@ -115,7 +120,7 @@ class CallModel:
                 name, rate = key.removeprefix(_TALKS), _read_label(caller, key)
                 in_stack = caller.name.removesuffix(short) + name
                 callee = by_name.get(in_stack)
-                # While a stack is deployed, its short names must not mean the services of another one.
+                # While a stack is being deployed, its short names must not resolve to services of another stack.
                 callee = callee or (by_name if len(short) < len(caller.name) else view.services).get(cast("Any", name))
                 self.callees[caller.name, key] = (in_stack, name) if callee is None else (callee.name,)
                 if callee is not None:
@@ -132,7 +137,7 @@ class CallModel:
         lost = self._arrivals.dot(replicas == 0)
         loads = self._arrivals[:, None] * shares
         waiting = np.vdot(loads, np.minimum(times, self._timeout)) + lost * self._timeout
-        # By Little's law, the time that all calls spend in a second, divided by the requests of a second.
+        # Little's law: mean response time = total time spent in calls per second / requests per second.
         requests = self._request_rate or self._call_rate or 1.0
         return {
             "response_ms": float(network + waiting) / requests,
@@ -143,9 +148,12 @@ class CallModel:
         }
 
     def _route_calls(self, shares: Floats) -> tuple[float, float]:
-        """Return the calls of a second that stay on their node, and the network time of all calls and requests."""
+        """Return (node-local calls per second, total network time per second of all calls and requests, in ms).
+
+        `shares` is [service, node]: the fraction of the service's replicas on the node.
+        """
         sent, received, rates = shares.take(self._callers, 0), shares.take(self._receivers, 0), self._rates
-        if self._is_local:  # Replicas keep equal loads, so the rest goes to those with spare capacity.
+        if self._is_local:  # Replicas stay equally loaded, so excess calls go to replicas with spare capacity.
             kept = np.minimum(sent, received)
             sent, received = sent - kept, received - kept
             received /= np.maximum(received.sum(1), _TINY)[:, None]
@@ -157,7 +165,7 @@ class CallModel:
         return min(float(local.sum()), self._call_rate), float(max(between - saved, 0) + np.vdot(self._access, shares))
 
     def _compute_slowdown(self, busy: Floats) -> Floats:
-        """Return the time that 1 ms of work takes on each node with so many busy cores, by Erlang's C formula."""
+        """Return the ms that 1 ms of work takes on each node, by Erlang's C formula. `busy`: busy cores per node."""
         exponents = self._log_factors - np.log(busy + _TINY)[:, None] * self._terms
         inverse_b = 1 + np.exp(np.minimum(exponents, 100)).sum(1)
         idle = np.maximum(self._cores - busy, _TINY)
@@ -178,12 +186,15 @@ def _to_number(given: Any, what: str, *, is_positive: bool = False) -> float:
 
 
 def _read_labels(owner: ServiceView | NodeView) -> dict[str, str]:
-    """Return the labels without the prefix that pods need. Reading an absent key of this copy causes no note."""
+    """Return a copy of the labels without the key prefix `swarmlab.`, which pods need.
+
+    Unlike the original mapping, the copy triggers no "unknown label" note when a missing key is read.
+    """
     return {key.removeprefix("swarmlab."): value for key, value in owner.labels.items()}
 
 
 def _read_label(owner: ServiceView | NodeView, key: str, default: float = 0) -> float:
-    """Return a number, which must be positive if its default is."""
+    """Return the value of a label as a number. If `default` is positive, the value must be positive too."""
     return _to_number(
         _read_labels(owner).get(key, default), f"the label {key} of {owner.name}", is_positive=default > 0
     )
@@ -196,7 +207,7 @@ def _read_rtt(node: NodeView, zone: str, why: str) -> float:
 
 
 def _read_zones(nodes: Mapping[int, NodeView], count: int, default_rtt: float) -> tuple[Floats, Floats]:
-    """Return two tables of nodes by zones: 1 for a node's own zone, and its round-trip times."""
+    """Return two [node, zone] matrices: 1 where the node is in the zone, and its round-trip time to the zone in ms."""
     zones = {at: _read_labels(node).get("zone", "") for at, node in nodes.items()}
     sizes = Counter(zones.values())
     if not any(sizes):
@@ -218,11 +229,11 @@ class Calls:
     def __init__(self) -> None:
         self._state: object = None
         self._metrics: dict[str, Any] = {}
-        #: The names of all services so far, also of those that have ended.
+        #: The names of all services seen so far, including those that have ended.
         self._seen = set[str]()
-        #: The keys of `CallModel.callees` whose service has existed, and the others.
+        #: The keys of `CallModel.callees` whose called service has existed at some time, and the keys whose has not.
         self._found, self._missing = set[tuple[str, str]](), list[tuple[str, str]]()
-        #: {service: the instant from which it counts even without a task}
+        #: {service id: the instant from which the model includes the service even if it has no task}
         self._deadlines: dict[str, int] = {}
         self._next_deadline, self._has_begun = math.inf, False
 
@@ -233,7 +244,7 @@ class Calls:
 
     @hookimpl
     def swarmlab_measure(self, view: ClusterView) -> dict[str, Any]:
-        """Return the metrics of the model. Only the response time has a direction, which makes it the objective."""
+        """Return the model's metrics. Only `response_ms` has a direction (lower), so it is the objective."""
         state = view.version, view.nodes.tasks.tobytes(), dict(view.options)
         if state != self._state or view.now >= self._next_deadline:
             model = CallModel(view, self._find_new_services(view))
@@ -244,7 +255,7 @@ class Calls:
         return self._metrics
 
     def _check_callees(self, view: ClusterView, model: CallModel) -> None:
-        """Raise MetricUnavailable while a called service has never existed, and ValueError if the caller ends."""
+        """Raise MetricUnavailable while a called service has never existed, and ValueError if its caller ends first."""
         present = {service.name for service in view.services.values()}
         self._seen |= present
         self._found.update(pair for pair, names in model.callees.items() if not self._seen.isdisjoint(names))
@@ -257,7 +268,10 @@ class Calls:
             raise error(f"the label {key} of {caller} names no service, wanted: one such as {near}")
 
     def _find_new_services(self, view: ClusterView) -> Collection[str]:
-        """Return those without a task that have just arrived. Samples begin after the round of the first ones."""
+        """Return the ids of the services that arrived less than `_GRACE` ago and have no task yet.
+
+        The first services of a run get no grace period, because sampling begins after their scheduling round.
+        """
         now = view.now
         deadline = now if not self._has_begun else now + _GRACE
         self._has_begun |= bool(view.nodes.tasks.any())

@@ -1,7 +1,7 @@
 """Plugin `cost`: prefers cheaper nodes, by a node label that holds the price.
 
 The cheapest ready node scores 1, the most expensive one 0, the others in proportion. A node without a valid price
-counts as the most expensive one. Prices may have any unit, but all nodes the same one.
+counts as the most expensive. Any unit of price works, as long as all nodes use the same unit.
 """
 
 import math
@@ -18,7 +18,7 @@ is_static = True
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the options: the key of the price, and how much it counts."""
+    """Return the options: the node attribute with the price, and the weight and precedence of the score."""
     return (
         Option("key", "node.labels.price", "node attribute that holds the price"),
         Option("weight", 1.0, "weight relative to other scores, >= 0"),
@@ -28,7 +28,7 @@ def swarmlab_add_options() -> Sequence[Option]:
 
 @hookimpl
 def swarmlab_score(nodes: NodeTable, options: Mapping[str, Any]) -> Scores | None:
-    """Return the score of each node by its price; None if no ready node has one."""
+    """Return the score of each node by its price; None if no ready node has a valid price."""
     places, texts = nodes.domain(options["cost.key"])
     prices = np.array([price(text) for text in texts])[places]
     known = prices[nodes.ready & np.isfinite(prices)]

@@ -15,7 +15,7 @@ import msgspec
 
 from swarmlab.plugin import Decision, Option, hookimpl
 
-#: Suffixes of compressed files. Lines are appended one by one, which would not compress them.
+#: Suffixes of compressed files. Such paths are rejected, because the lines are appended as plain text.
 _COMPRESSED = (".gz", ".zst", ".bz2", ".xz")
 
 
@@ -37,7 +37,7 @@ class Decisions:
 
     @hookimpl
     def swarmlab_observe(self, decision: Decision, options: Mapping[str, Any]) -> None:
-        """Append a line to the file."""
+        """Queue the decision to be appended to the file as one line of JSON."""
         path = options["decisions.path"]
         if path.lower().endswith(_COMPRESSED):
             raise ValueError(

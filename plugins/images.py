@@ -10,22 +10,22 @@ from typing import Any, NamedTuple
 
 from swarmlab.plugin import Option, TaskStart, decode_text, hookimpl
 
-#: The image of a task whose workload names none, as `TaskStart` and as other hooks have it.
+#: The image names of a task whose workload specifies no image: "" in `TaskStart`, "workload" in other hooks.
 NO_IMAGES = ("", "workload")
-#: Docker omits it from the names of images.
+#: The registry prefix of Docker Hub, which Docker omits from image names.
 _DOCKER_HUB = re.compile(r"^((index\.)?docker\.io/)?(library/(?=[^/]+$))?")
 
 
 class CachedLayer(NamedTuple):
-    """A layer that a node has, or is pulling."""
+    """An image layer that a node has cached, or is pulling."""
 
     megabytes: float
-    #: End of its pull, in seconds since the start of the run.
+    #: When the pull of the layer ends, in seconds since the start of the run.
     ready_at: float
 
 
 class ImageCaches:
-    """The layers on each node. A node pulls one layer at a time, and drops those that were used least recently.
+    """The image layers cached on each node. A node pulls one layer at a time, and evicts the least recently used.
 
     Args:
         options: The options of the plugin `images`, as hooks receive them.
@@ -40,9 +40,9 @@ class ImageCaches:
             raise ValueError("images.megabytes_per_second is 0, wanted: more")
         self._path = options["images.table"]
         self._table = _read_table(self._path) if self._path else None
-        #: {node: {layer: its state}}, the least recently used first.
+        #: {node: {layer name: the cached layer}}, least recently used first.
         self._cached: dict[str, dict[str, CachedLayer]] = {}
-        #: {node: the end of its last pull}
+        #: {node: when its last pull ends, in seconds since the start of the run}
         self._busy_until: dict[str, float] = {}
 
     def count_missing(self, node: str, image: str) -> float:
@@ -51,7 +51,7 @@ class ImageCaches:
         return sum(megabytes for layer, megabytes in self._find_layers(image).items() if layer not in cached)
 
     def pull(self, node: str, image: str, seconds: float = 0.0) -> float:
-        """Let the node pull the image from this time on. Return the seconds until it has all layers."""
+        """Start pulling the image on the node at the time `seconds`. Return the seconds until all layers are there."""
         cached, layers = self._cached.setdefault(node, {}), self._find_layers(image)
         if not layers:
             return 0.0
@@ -64,7 +64,7 @@ class ImageCaches:
             cached[layer] = known
 
         excess = sum(each.megabytes for each in cached.values()) - self._cache_size
-        while excess > 0 and len(cached) > len(layers):  # The layers of this image are the last ones, and stay.
+        while excess > 0 and len(cached) > len(layers):  # This image's layers are last, and are never evicted.
             excess -= cached.pop(next(iter(cached))).megabytes
         return max(seconds, *(cached[layer].ready_at for layer in layers)) - seconds
 
@@ -80,7 +80,7 @@ class ImageCaches:
 
 
 def _read_table(path: str) -> dict[str, dict[str, float]]:
-    """Return {image: {layer: megabytes}}. Without a column `layer`, each image is one layer of its own."""
+    """Read the CSV file as {image: {layer: megabytes}}. Without a column `layer`, each image is a single layer."""
     try:
         data = Path(path).expanduser().read_bytes()
     except OSError as error:
@@ -108,7 +108,7 @@ def _read_table(path: str) -> dict[str, dict[str, float]]:
 
 
 def _to_short_name(image: str) -> str:
-    """Return the one name of an image: without Docker Hub and a digest, and with the tag `latest` if it has none."""
+    """Normalize an image name: drop the Docker Hub prefix and the digest, and add `:latest` if there is no tag."""
     name = _DOCKER_HUB.sub("", image.partition("@")[0])
     return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
 
@@ -131,7 +131,7 @@ class Images:
 
     @hookimpl
     def swarmlab_add_options(self) -> Sequence[Option]:
-        """Return the options: the sizes of the images, and what each node can pull and keep."""
+        """Return the options: the image sizes, and the bandwidth and cache size of each node."""
         return (
             Option("table", "", "CSV file with the columns image and megabytes, and layer if images share layers"),
             Option("megabytes", 500.0, "size of each image if there is no table"),
@@ -141,6 +141,6 @@ class Images:
 
     @hookimpl
     def swarmlab_start_delay(self, start: TaskStart, options: Mapping[str, Any]) -> float:
-        """Return the seconds until the node has the image. A task without one starts at once."""
+        """Return the seconds until the node has pulled the task's image; 0 for a task without an image."""
         self._caches = self._caches or ImageCaches(options)
         return self._caches.pull(start.node.name, start.image, start.seconds)

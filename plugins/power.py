@@ -8,7 +8,7 @@ from swarmlab.plugin import JobPeriod, NodePeriod, Option, hookimpl
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the options: the power of resources, and the tariff."""
+    """Return the options: the power draw of CPUs and GPUs, and the tariff."""
     return (
         Option("cpu_watts", 10.0, "watts per used CPU, or per reserved CPU without usage data"),
         Option("gpu_watts", 300.0, "watts per reserved GPU"),
@@ -23,7 +23,7 @@ def swarmlab_add_options() -> Sequence[Option]:
 def swarmlab_metrics(
     periods: Sequence[JobPeriod], options: Mapping[str, Any], node_periods: Sequence[NodePeriod]
 ) -> dict[str, float]:
-    """Return `energy_kwh` and `power_cost`. Machines without labels for their watts draw only what their tasks do."""
+    """Return `energy_kwh` and `power_cost`. A node without watt labels draws only the power of its tasks."""
     night, night_price, day_price = (options[f"power.{name}"] for name in ("night_hours", "night_price", "day_price"))
     for name in ("power.night_hours", "power.start_hour"):
         if not 0 <= options[name] <= 24:

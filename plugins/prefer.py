@@ -1,7 +1,7 @@
 """Plugin `prefer`: preferred nodes, by a label of the service.
 
 The label `swarmlab.prefer` holds expressions, best first: "node.labels.dc == 1, node.labels.dc == 2". The first
-expression that holds gives a node's score. Nodes where none holds score 0, and are used when the others are full.
+expression that a node matches sets its score. Nodes that match none score 0, and are used when the others are full.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +19,7 @@ is_static = True
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the options: how much the preference counts."""
+    """Return the options: the weight of the score, and whether it takes precedence."""
     return (
         Option("weight", 1.0, "weight relative to other scores, >= 0"),
         Option("decides", False, "the score takes precedence, and the strategy only breaks ties"),
@@ -28,7 +28,7 @@ def swarmlab_add_options() -> Sequence[Option]:
 
 @hookimpl
 def swarmlab_score(group: Group, nodes: NodeTable, options: Mapping[str, Any]) -> Scores | None:
-    """Return 1 for the first expression, less for each later one, 0 if none holds."""
+    """Score each node by the first expression that it matches: 1, 2/3 and 1/3 for three expressions, else 0."""
     expressions = [item for item in group.labels.get(LABEL, "").split(",") if "==" in item]
     if not expressions:
         return None

@@ -1,8 +1,8 @@
 """Plugin `quota`: limits tasks, reserved CPUs and reserved memory for each team, that is each value of a service label.
 
-The option `quota.limits` holds the limits: "research tasks=40 cpus=16 memory=64g, web cpus=8". `*` stands for all
-values without limits of their own. Active tasks on nodes count, with the current reservations of their services.
-Services without the label have no limit.
+The option `quota.limits` holds the limits: "research tasks=40 cpus=16 memory=64g, web cpus=8". `*` stands for every
+team without limits of its own. A team's usage is that of its active tasks on nodes, computed from the current
+reservations of their services. Services without the label have no limit.
 """
 
 import re
@@ -13,7 +13,7 @@ import numpy as np
 
 from swarmlab.plugin import ClusterView, Group, InvalidSpec, Limit, NodeTable, Option, Reservation, hookimpl
 
-#: {resource: (its unit in refusals, units for each 1 in the option)}
+#: {resource: (name of its internal unit, shown in refusals; internal units per unit of the option)}
 KINDS = {"tasks": ("tasks", 1), "cpus": ("nano-CPUs", 10**9), "memory": ("bytes", 1)}
 BINARY = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 
@@ -36,7 +36,8 @@ def swarmlab_limit(
     """Return how many tasks of this group the team's remaining quota allows."""
     label, text = options["quota.label"], options["quota.limits"]
     team = group.labels.get(label, "")
-    # An error keeps the service pending. So in a live cluster, a typo stops only the teams that it is about.
+    # An exception leaves the service pending. So a live cluster parses only this team's entries, and a typo blocks no
+    # other team.
     limits = _parse_for_team(text, team) if view.real_time else parse_limits(text)
     quota = limits.get(team, limits.get("*")) if team else None
     if not quota:
@@ -59,11 +60,11 @@ def swarmlab_limit(
 
 
 def _parse_for_team(text: str, team: str) -> dict[str, dict[str, int]]:
-    """Return `parse_limits` of the entries that mention the team; if it has none of its own, of those with `*`."""
-    # A limit after a stray comma belongs to the entry before it.
+    """Parse only the entries of `quota.limits` that mention the team, or else those that mention `*`."""
+    # Split only at commas that a team name follows: "web cpus=8, tasks=4" stays one (invalid) entry.
     entries = re.split(r",(?!\s*[^\s,]*=)", text)
     for name in (team, "*") if team else ():
-        # After a missing comma, the name is in the middle of another entry.
+        # Search the whole entry: if a comma is missing, the team's name is in the middle of another entry.
         mention = re.compile(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])")
         limits = parse_limits(",".join(filter(mention.search, entries)))
         if name in limits:
@@ -72,7 +73,7 @@ def _parse_for_team(text: str, team: str) -> dict[str, dict[str, int]]:
 
 
 def parse_limits(text: str) -> dict[str, dict[str, int]]:
-    """Return {value of the label: {resource: limit in tasks, nano-CPUs or bytes}}. Raises InvalidSpec."""
+    """Parse `quota.limits` into {team: {resource: limit in tasks, nano-CPUs or bytes}}. Raises InvalidSpec."""
     found: dict[str, dict[str, int]] = {}
     for entry in filter(None, map(str.split, text.split(","))):
         if "=" in entry[0]:

@@ -11,7 +11,7 @@ def swarmlab_add_options() -> list[Option]:
 
 @hookimpl
 def swarmlab_power(power: NodePower, options: dict[str, float]) -> PowerPlan:
-    """Return the machines to switch, with a timer for the next one whose idle time ends."""
+    """Return which machines to switch on and off, and when the next idle timeout expires."""
     seconds = options["sleep.idle_seconds"]
     if not 0 <= seconds <= 1e8:
         raise ValueError(f"sleep.idle_seconds is {seconds:g}, wanted: 0 to 1e8")

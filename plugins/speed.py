@@ -8,7 +8,7 @@ from swarmlab.plugin import Option, PlacedJob, hookimpl
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the options: the labels that it reads, and the speeds across racks and at other sizes."""
+    """Return the options: the node labels to read, the speed across racks, and the scaling of elastic jobs."""
     return (
         Option("domain", "rack", "node label whose value is the rack"),
         Option("across", 0.5, "speed of a job whose nodes are in several racks"),
@@ -19,7 +19,7 @@ def swarmlab_add_options() -> Sequence[Option]:
 
 @hookimpl
 def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float:
-    """Return the speed of the slowest node, reduced if the job has several racks. A node without the label has 1."""
+    """Return the job's speed: that of its slowest node (default 1), scaled for several racks and for its size."""
     domain, label = (str(options[f"speed.{name}"]).removeprefix("node.labels.") for name in ("domain", "label"))
     racks = {node.labels.get(domain) for node in job.nodes}
     if racks == {None} and domain != "rack":

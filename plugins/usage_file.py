@@ -19,7 +19,7 @@ import msgspec
 from swarmlab.plugin import MINUTE, SECOND, Duration, Instant, Option, Sample, Samples, hookimpl
 
 _log = logging.getLogger(__name__)
-#: Latest time of a line after now. Later ones are in milliseconds, or typing errors.
+#: How far in the future a line's time may be. A later time is a typo, or is in milliseconds.
 LATEST = Duration(365 * 24 * 60 * MINUTE)
 
 
@@ -46,7 +46,7 @@ def swarmlab_add_options() -> Sequence[Option]:
 
 @hookimpl
 def swarmlab_usage(now: Instant, options: Mapping[str, Any]) -> Samples:
-    """Return the samples of the last minutes."""
+    """Return the samples of the last `usage_file.minutes`."""
     path = Path(options["usage_file.path"])
     begin = now - round(options["usage_file.minutes"] * MINUTE)
     size = round(options["usage_file.megabytes"] * 2**20)
@@ -63,7 +63,7 @@ def swarmlab_usage(now: Instant, options: Mapping[str, Any]) -> Samples:
             samples.append(_sample(line, now))
         except ValueError as error:
             errors.append(f"{path}: {line[:80].decode(errors='replace')!r}: {error}")
-    with suppress(ValueError):  # It may still be being written.
+    with suppress(ValueError):  # The last line may still be being written.
         samples.append(_sample(last, now))
     if errors and not samples:
         raise ValueError(errors[0])

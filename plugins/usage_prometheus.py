@@ -19,24 +19,24 @@ from urllib.request import Request, urlopen
 from swarmlab.plugin import MINUTE, SECOND, Duration, Instant, Option, Sample, Samples, create_tls_context, hookimpl
 
 _NODE, _SERVICE = "container_label_com_docker_swarm_node_id", "container_label_com_docker_swarm_service_name"
-#: A rate needs two scrapes in its range. With one scrape a minute, Prometheus' default, only the longer range has them.
+#: A rate needs two scrapes in its range. With Prometheus' default of one scrape a minute, only the 5m range has two.
 _RATE = "(rate({0}[1m]) or rate({0}[5m]))"
 #: Usage of each container. With cgroup v1, cAdvisor has a series of processor time for each core.
 _CPU = "sum without (cpu) " + _RATE.format("container_cpu_usage_seconds_total{{{0}!=''}}")
 _MEMORY = "container_memory_working_set_bytes{{{0}!=''}}"
-#: Usage of whole machines by node-exporter, by `instance`.
+#: Usage of whole machines from node-exporter, grouped by `instance`.
 _MACHINE_CPU = "sum by (instance) " + _RATE.format("node_cpu_seconds_total{mode!~'idle|iowait'}")
 _MACHINE_MEMORY = "max by (instance) (node_memory_MemTotal_bytes - node_memory_MemAvailable_bytes)"
 #: Timeout of a query, in seconds.
 TIMEOUT = 10.0
-#: A source that was not read for so many intervals stops its thread.
+#: A source stops its thread after this many intervals without a request for samples.
 IDLE = 20
-#: Samples older than so many intervals are stale; then the last error is raised.
+#: Samples older than this many intervals are stale. The hook then raises the source's last error.
 FRESH = 3
 
 
 def _node_query(machines: str, containers: str) -> str:
-    """Return a query of the usage by node: of node-exporter, else of cAdvisor.
+    """Return a PromQL query for the usage of each node: from node-exporter, or else from cAdvisor.
 
     The series `node_meta` has the node's id in the usual monitoring stacks. Without it, `node_uname_info` has the name.
     """
@@ -53,19 +53,22 @@ def _node_query(machines: str, containers: str) -> str:
 class Settings(NamedTuple):
     """Server and queries of a source."""
 
-    #: Without the login, so that no error can repeat it.
+    #: The server's URL without credentials, so that no error message can leak them.
     url: str
-    #: USER:PASSWORD in base64, for HTTP basic authentication; empty without one.
+    #: USER:PASSWORD in base64, for HTTP basic authentication; empty if the URL has no credentials.
     login: str
-    #: Seconds.
+    #: The time between two samples, and how long samples are kept. Both are in seconds.
     interval: float
     window: float
-    #: (cores, bytes) of nodes, and of services.
+    #: The PromQL queries: ((node CPU, node memory), (service CPU, service memory)).
     queries: tuple[tuple[str, str], tuple[str, str]]
 
 
 def _split_login(url: str) -> tuple[str, str]:
-    """Return `Settings.url` and `Settings.login`. The login ends at the last @: a password may have a slash."""
+    """Split a URL into (URL without credentials, USER:PASSWORD in base64 or "").
+
+    The credentials end at the last @, because a password may contain a slash.
+    """
     start, sign, place = url.rpartition("@")
     if not sign:
         return url, ""
@@ -77,13 +80,13 @@ def _split_login(url: str) -> tuple[str, str]:
 
 
 class Source:
-    """Reads one server in a thread, as long as samples are requested."""
+    """Polls one Prometheus server in a thread, for as long as samples are requested."""
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         #: Latest samples, oldest first. Each update replaces the tuple.
         self.samples: tuple[Sample, ...] = ()
-        #: Error of the last round, if it failed.
+        #: The error of the last poll; None if it succeeded.
         self.error: Exception | None = None
         self._tls = create_tls_context()
         self._last_request = time.monotonic()
@@ -91,7 +94,7 @@ class Source:
         self._thread.start()
 
     def serves(self, settings: Settings) -> bool:
-        """Return whether the source has these settings and runs. Each call keeps it running."""
+        """Return whether the source has these settings and its thread is alive. Each call resets the idle timeout."""
         self._last_request = time.monotonic()
         return self.settings == settings and self._thread.is_alive()
 
@@ -100,11 +103,11 @@ class Source:
         last = 0.0
         while time.monotonic() - self._last_request < IDLE * interval:
             began = time.monotonic()
-            # Align to whole intervals, so that cores and bytes have the same timestamps.
+            # Align to whole intervals, so that the CPU and memory series have the same timestamps.
             end = time.time() // interval * interval
             try:
                 self._read(max(last + interval, end - self.settings.window), end)
-            except Exception as error:  # The server may return; the next round requests the missed time too.
+            except Exception as error:  # The server may recover; the next poll requests the missed time too.
                 self.error = error
             else:
                 self.error, last = None, end
@@ -139,7 +142,7 @@ class Source:
         self.samples = (*(sample for sample in self.samples if sample.at >= oldest), *found)
 
     def _series(self, query: str, start: float, end: float) -> dict[tuple[str, float], float]:
-        """Return {(value of the label, Unix time): amount}."""
+        """Run a range query. Return {(value of the series' only label, Unix time): sample value}."""
         url = self.settings.url
         query_string = urlencode({"query": query, "start": start, "end": end, "step": self.settings.interval})
         request = Request(f"{url}/api/v1/query_range?{query_string}")  # noqa: S310
@@ -149,7 +152,7 @@ class Source:
             with urlopen(request, timeout=TIMEOUT, context=self._tls) as response:  # noqa: S310
                 body = json.load(response)
         except HTTPError as error:
-            with error:  # Its body explains what is wrong with the query.
+            with error:  # The response body explains what is wrong with the query.
                 raise ValueError(f"{url}: {error}: {error.read(500).decode(errors='replace')}") from error
         except OSError as error:
             raise ConnectionError(f"{url}: {error}") from error
@@ -195,7 +198,7 @@ class UsagePrometheus:
 
     @hookimpl
     def swarmlab_usage(self, now: Instant, options: Mapping[str, Any]) -> Samples:
-        """Return the latest samples. Raises the last error if they are stale."""
+        """Return the latest samples. If they are stale and the last poll failed, raise its error."""
         get = {name.partition(".")[2]: value for name, value in options.items() if name.startswith("usage_prometheus.")}
         url, login = _split_login(get["url"].rstrip("/"))
         if urlsplit(url).scheme not in ("http", "https") or get["interval"] <= 0:

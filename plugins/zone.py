@@ -28,7 +28,7 @@ def swarmlab_add_options() -> Sequence[Option]:
 
 @hookimpl
 def swarmlab_limit(group: Group, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]) -> Limit | None:
-    """Return how many more tasks each domain may have."""
+    """Return how many more tasks of the service each failure domain may take."""
     value = parse_switch(group.labels.get(LABEL, "true" if options["zone.every"] else ""))
     service = view.services.get(group.service)
     if value is False or service is None or service.mode != "replicated":

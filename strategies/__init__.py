@@ -6,7 +6,7 @@ from swarmlab.plugin import QUEUE_PREFIX, hookimpl
 
 from .queues import QUEUES
 
-#: {name: its module and class}, imported at first use.
+#: {strategy name: "module:class"}. Each module is imported at first use.
 STRATEGIES = {
     "balanced": "balanced:Balanced",
     "best-fit": "best_fit:BestFit",

@@ -1,4 +1,4 @@
-"""Strategy `balanced`: equal used shares of CPU and memory."""
+"""Strategy `balanced`: reserves equal shares of a node's CPU and memory."""
 
 import numpy as np
 from swarmlab_strategies.score_columns import build_scores
@@ -33,7 +33,7 @@ class Balanced(Strategy):
         self._free = free_weight
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return how close the two shares are with one task of the group in place."""
+        """Score each node by how close its reserved CPU and memory shares are after adding one task of the group."""
         used = [share(total - free + need, total) for _, total, free, need in resource_columns(group, nodes)][:2]
         near = 1.0 - np.abs(used[0] - used[1])
         left = 1.0 - (used[0] + used[1]) / 2.0

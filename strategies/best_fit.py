@@ -18,24 +18,24 @@ from swarmlab.plugin import (
     split_device_request,
 )
 
-#: Up to so many changed nodes are updated one by one; with more it is faster to compute all nodes at once.
+#: Up to this many changed nodes are updated one by one. With more, it is faster to recompute all nodes at once.
 FEW = 16
 #: Maximum score. An array, because numpy would convert a plain number at each use.
 _MAX_SCORE = np.array(1.0)
 
 
 class _Weights(NamedTuple):
-    """Weight of one unit of each resource: its share of the score, divided by the largest total of any node."""
+    """Weight of one unit of each resource: the resource's share of the score / its largest total on any node."""
 
     cpu: float
     memory: float
-    #: (kind, weight)
+    #: (generic resource kind, weight) pairs.
     generic: tuple[tuple[str, float], ...]
-    #: (family, weight)
+    #: (device family, weight) pairs.
     devices: tuple[tuple[str, float], ...]
 
     def left(self, nodes: NodeTable, of: Callable[[Ints], Any]) -> Any:
-        """Return the weighted sum of the free columns. `of` converts each column, or selects one node of it."""
+        """Return the weighted sum of the free resources. `of` converts each column to floats, or picks one node."""
         found = of(nodes.cpu_free) * self.cpu
         if self.memory:
             found += of(nodes.memory_free) * self.memory
@@ -76,13 +76,14 @@ class BestFit(Strategy):
         check_weights(self.name, cpu_weight, memory_weight, generic_weight)
         self._cpu, self._memory, self._generic = cpu_weight, memory_weight, generic_weight
         self._steps = as_steps_array(steps, self.name)
-        #: Cache of the weights, {generic kinds of a group: weights}, for the branches of one view.
+        #: (`serial` of a view, {generic kinds that a group requests: weights}). All branches of that view share this
+        #: cache.
         self._weights_cache: tuple[int | None, dict[tuple[str, ...], _Weights]] = (None, {})
-        #: Last result of `_left`: its weights, its branch, its values.
+        #: Cache for incremental updates of the free resources: (weights, `NodeTable.mark`, value of each node).
         self._last_left: tuple[_Weights, object, Floats] | None = None
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return 1 minus the weighted mean of the free resources."""
+        """Score each node with 1 minus the weighted mean of its free resources after placement."""
         wanted, weights = group.reservation, self._weights(tuple(group.reservation.generic), nodes, view.serial)
         taken = wanted.nano_cpus * weights.cpu + wanted.memory_bytes * weights.memory
         for kind, weight in weights.generic:
@@ -98,7 +99,7 @@ class BestFit(Strategy):
         last = self._last_left
         changed = nodes.changed_since(last[1]) if last is not None and last[0] is weights else None
         if last is None or changed is None or len(changed) > FEW:
-            # Convert to floats first: numpy takes twice the time if it converts during the multiplication.
+            # Convert to floats first: numpy takes twice as long if it converts during the multiplication.
             left: Floats = weights.left(nodes, methodcaller("astype", np.float64))
             np.minimum(left, 1.0, out=left)
         else:

@@ -40,7 +40,7 @@ class DotProduct(Strategy):
         self._steps = as_steps_array(steps, self.name)
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return the dot product without the task in place."""
+        """Score each node by the dot product of the task's request and the node's free resources before placement."""
         product, resources = np.zeros(len(nodes)), 0
         for kind, total, free, need in resource_columns(group, nodes, every_device=True):
             if kind == "memory" and not self._memory:

@@ -34,7 +34,7 @@ class LeastAllocated(Strategy):
         self._generic = generic_weight
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return the weighted mean of the free shares with one task of the group in place."""
+        """Score each node by the weighted mean of its free resource shares after adding one task of the group."""
         values, weights = np.zeros(len(nodes)), 0.0
         for kind, total, free, need in resource_columns(group, nodes):
             weight = self._weights.get(kind, self._generic)

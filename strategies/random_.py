@@ -36,7 +36,7 @@ class Random(Strategy):
 
 
 def _place_randomly(group: Group, view: ClusterView) -> Placement | None:
-    """Return a placement on random nodes and devices; None if no node has room."""
+    """Return a placement on random feasible nodes and devices; None if no node has capacity."""
     nodes, capacity = view.nodes, view.capacity(group)
     draw = partial(_draw_nodes, capacity, view.rng)
     counts = spread_over(group.preferences, nodes, nodes.tasks_of(group.service), capacity, group.count, draw)
@@ -44,7 +44,7 @@ def _place_randomly(group: Group, view: ClusterView) -> Placement | None:
 
 
 def _draw_nodes(capacity: Ints, rng: random.Random, inside: Ints, count: int) -> Ints:
-    """Return how many of the tasks each node of `inside` gets."""
+    """Draw a random node with capacity for each of `count` tasks. Return the task count of each node in `inside`."""
     left = capacity[inside]
     counts = np.zeros(len(left), np.int64)
     usable = np.flatnonzero(left > 0).tolist()
@@ -63,7 +63,7 @@ def _draw_nodes(capacity: Ints, rng: random.Random, inside: Ints, count: int) ->
 
 
 def _draw_devices(group: Group, counts: Ints, view: ClusterView) -> dict[str, tuple[tuple[int, ...], ...]]:
-    """Return random sufficient devices for each task, node by node."""
+    """Return {device family: the randomly drawn devices of each task, in node order}. Each device has capacity."""
     found = {}
     for family, amount in group.reservation.devices.items():
         width, depth = split_device_request(amount)

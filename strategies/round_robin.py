@@ -19,17 +19,18 @@ from swarmlab.plugin import (
     spread_over,
 )
 
-#: The values of a group's spread preferences that a node has; empty without preferences.
+#: A topology domain, as (label key, value) for each spread preference; empty without preferences.
 _Domain = tuple[tuple[str, str], ...]
 
 
 class _NodeCycle:
-    """The position in the cycle. Each domain of spread preferences has its own, or its first node would get all."""
+    """The position in the cycle of nodes, kept per topology domain. Otherwise a domain's first node would get all."""
 
     def __init__(self) -> None:
-        #: {domain: id of the node that got its last task}
+        #: {domain: id of the node that received the domain's last task}
         self._last: dict[_Domain, str] = {}
-        #: {tasks in a view of this version: `_last` at that point}, so that the same view gives the same plan.
+        #: For one cluster version: {total number of tasks: `_last` at that point}, so that the same view gives the same
+        #: plan.
         self._version, self._starts = -1, dict[int, dict[_Domain, str]]()
 
     def place(self, group: Group, view: ClusterView) -> Placement | None:
@@ -63,7 +64,7 @@ class RoundRobin(Strategy):
     places_singly = True
 
     def __init__(self) -> None:
-        #: Each dry run has its own cycle, and so does not advance that of the scheduler.
+        #: One cycle per scheduler, so that a dry run does not advance the live scheduler's position.
         self._cycle_of = lru_cache(maxsize=10_000)(lambda _: _NodeCycle())
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:

@@ -34,7 +34,7 @@ class UsageAware(Strategy):
         self._window = Duration(round(window_seconds * SECOND))
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return the unused share of CPU or memory, whichever is less."""
+        """Score each node by its unused share of CPU or memory after placement, whichever is smaller."""
         usage = view.usage(group, self._percentile, self._window)
         cpu = share(usage.nano_cpus + usage.need_nano_cpus, nodes.cpu_total)
         memory = share(usage.memory_bytes + usage.need_memory_bytes, nodes.memory_total)

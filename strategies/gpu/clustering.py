@@ -11,7 +11,7 @@ from swarmlab.plugin import WHOLE, ClusterView, Counts, Flags, Group, Ints, Node
 class _ServiceState(NamedTuple):
     """Cached state of a service."""
 
-    #: Tasks on each node. The node table returns the same object as long as they do not change.
+    #: The service's task count on each node. The node table returns the same array until a count changes.
     tasks: Counts
     spec_version: int
     kind: int
@@ -41,12 +41,12 @@ class GpuClustering(Strategy):
 
     def __init__(self, family: str = "gpu") -> None:
         self._family = family
-        #: Last state of each service, and the sum of their tasks by class and node.
+        #: The cached state of each service, and {request class: task count on each node}, summed over the services.
         self._services: dict[ServiceId, _ServiceState] = {}
         self._tasks: dict[int, Ints] = {}
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return the score of each node, by the classes that run there."""
+        """Score each node by the classes of GPU request that already run there."""
         own = _class_of(group.reservation.devices.get(self._family, 0))
         if not own:
             return build_scores(np.zeros(len(nodes)), group, view, 100)
@@ -56,11 +56,11 @@ class GpuClustering(Strategy):
         base = np.where(same, np.where(kinds == 1, 75, 50), np.where(kinds == 0, 25, 0))
         most = max(1, int(nodes.family_total(self._family).max(initial=0)))
         full = 25 * (most - nodes.family_free(self._family)) // most
-        # The half keeps the score on its step when `build_scores` rounds the product down.
+        # Add 0.5, so that a float error cannot lose a hundredth when `build_scores` rounds down.
         return build_scores(np.clip((base + full + 0.5) / 100.0, 0.0, 1.0), group, view, 100)
 
     def _find_classes(self, view: ClusterView) -> dict[int, Flags]:
-        """Return the nodes that run tasks of each class. Only services whose tasks changed are counted again."""
+        """Return {request class: mask of the nodes that run such tasks}. Only changed services are recounted."""
         if any(len(tasks) != len(view.nodes) for tasks in self._tasks.values()):
             self._services.clear()
             self._tasks.clear()
@@ -93,5 +93,5 @@ class GpuClustering(Strategy):
 
 
 def _class_of(amount: int) -> int:
-    """Return the class: 0: no devices; 1: a share of one; n + 1: n whole devices."""
+    """Return the class of a request in thousandths: 0 for no device, 1 for a fraction, n + 1 for n whole devices."""
     return 0 if amount <= 0 else 1 if amount < WHOLE else 1 + -(-amount // WHOLE)

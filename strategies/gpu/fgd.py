@@ -19,22 +19,22 @@ from swarmlab.plugin import WHOLE, ClusterView, Flags, Floats, Group, Ints, Node
 
 __all__ = ["NO_TASK", "Fgd", "TypicalTask", "TypicalWorkload", "Weights", "parse_typical_tasks"]
 
-#: Maximum number of kinds of tasks in the cache.
+#: Maximum number of distinct task requests whose results are cached.
 MEMORY = 512
 
 
 class TypicalWorkload:
-    """A distribution of typical tasks, and the measure of fragmentation for it.
+    """A distribution of typical tasks, and the GPU fragmentation F of a node under that distribution.
 
     F(node) = sum over tasks m of p(m) x F(node, m). F(node, m) is the sum of all idle devices if m requests no device,
-    does not fit on the node, or may not run there; else it is the idle part of the devices that have less room than m
-    needs on one.
+    does not fit on the node, or may not run there; else it is the idle part of the devices that have less free capacity
+    than m needs per device.
 
     Source: Weng et al., "Beware of Fragmentation", USENIX ATC 2023, section 3.2.
 
     Args:
         weights: The distribution.
-        allowed: For each set of constraints in it, the kinds of nodes that meet them; missing: all nodes do.
+        allowed: {set of constraints: mask of the node kinds that meet it}. All nodes meet a set that is missing.
     """
 
     def __init__(self, weights: Weights, allowed: Mapping[tuple[str, ...], Flags] | None = None) -> None:
@@ -43,11 +43,11 @@ class TypicalWorkload:
             (split_device_request(task.amount), task, weight) for task, weight in weights.items() if task.amount
         ]
         shapes = sorted({shape for shape, _, _ in requests})
-        #: Amounts of CPU that the tasks need, ascending.
+        #: The distinct CPU requests of the typical tasks with devices, in nano-CPUs, ascending.
         self._steps = np.array(sorted({task.nano_cpus for _, task, _ in requests}), np.int64)
         kinds = max((len(flags) for flags in (allowed or {}).values()), default=1)
-        #: [shape, kind of node, number of reached steps]: weight of the tasks of that shape that may run on such a node
-        #: and whose CPU request is met.
+        #: [device request, node kind, number of `_steps` that the node's free CPU covers]: the probability that a
+        #: typical task has that device request, may run on that kind of node, and has enough CPU there.
         self._reached = np.zeros((len(shapes), kinds, len(self._steps) + 1))
         for shape, task, weight in sorted(requests):
             reached = self._reached[shapes.index(shape), :, int(np.searchsorted(self._steps, task.nano_cpus)) + 1 :]
@@ -56,7 +56,13 @@ class TypicalWorkload:
         self._depth = np.array([depth for _, depth in shapes], np.int64)[:, None, None]
 
     def fragments(self, cpu_free: Ints, free: Ints, kind: Ints | int = 0) -> Floats:
-        """Return F of nodes with these free nano-CPUs, free thousandths (a row for each device), and kinds."""
+        """Return the fragmentation F of each node, in thousandths of a device.
+
+        Args:
+            cpu_free: Free nano-CPUs of each node.
+            free: [device, node]: free thousandths.
+            kind: Kind of each node. Nodes of one kind meet the same sets of constraints.
+        """
         idle = np.maximum(free, 0)
         enough = idle[None] >= self._depth
         usable = np.where(enough, idle[None], 0).sum(axis=1)
@@ -67,12 +73,12 @@ class TypicalWorkload:
 
 
 class _GrowthCache(NamedTuple):
-    """Cached result for one kind of task, and the columns that it depends on."""
+    """Cached fragmentation growth for one task request, with the node columns that it was computed from."""
 
     columns: tuple[Ints, ...]
-    #: Growth of F with the task in place; infinite if it does not fit.
+    #: For each node, how much its fragmentation F grows if it takes the task; infinite if the task does not fit.
     growth: Floats
-    #: Device with the smallest growth, for tasks that take a share of one.
+    #: For each node, the device with the smallest growth. Used only for tasks that request a fraction of a device.
     device: Ints
 
 
@@ -107,13 +113,13 @@ class Fgd(TypicalTaskStrategy):
         super().__init__(family, typical)
         self._steps = as_steps_array(steps, self.name)
         self._typical = TypicalWorkload({NO_TASK: 1.0})
-        #: Kind of each node: those of one kind meet the same sets of constraints.
+        #: The kind of each node, as an index. Nodes of one kind meet the same sets of constraints.
         self._kinds = np.zeros(0, np.int64)
-        #: {needs of a task: result}
+        #: LRU cache: {resource requests of a task: fragmentation growth on each node}.
         self._cache: OrderedDict[tuple[int, ...], _GrowthCache] = OrderedDict()
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return a score that is higher the less F grows with one task of the group in place."""
+        """Score each node: the less one task of the group increases its fragmentation F, the higher the score."""
         self._prepare(group, view)
         # For larger growth the score is 0 or 1 in floats anyway, and the exponential would overflow.
         growth = np.clip(self._find_growth(group, nodes).growth / WHOLE, -700.0, 700.0)
@@ -135,7 +141,7 @@ class Fgd(TypicalTaskStrategy):
         return int(self._find_growth(group, view.nodes).device[node])
 
     def _read_inputs(self, group: Group, nodes: NodeTable) -> tuple[tuple[int, ...], tuple[Ints, ...]]:
-        """Return the needs of a task and the columns that the growth depends on."""
+        """Return the inputs of the fragmentation growth: (the task's requests, the node columns)."""
         wanted = group.reservation
         return (wanted.nano_cpus, wanted.devices.get(self._family, 0)), (
             nodes.cpu_free,
@@ -143,7 +149,7 @@ class Fgd(TypicalTaskStrategy):
         )
 
     def _find_growth(self, group: Group, nodes: NodeTable) -> _GrowthCache:
-        """Return the growth and the device for each node. Only nodes that changed are computed again."""
+        """Return the fragmentation growth and the best device of each node. Only changed nodes are recomputed."""
         needs, columns = self._read_inputs(group, nodes)
         before = self._cache.get(needs)
         if before is not None and before.columns[1].shape == columns[1].shape:
@@ -183,12 +189,12 @@ class Fgd(TypicalTaskStrategy):
         if not 0 < amount < WHOLE:
             after = free.copy()
             if amount:
-                # Whole devices: the first ones with the least room that are still whole.
+                # A request for whole devices takes the first `width` idle devices.
                 whole = after >= depth
                 after -= depth * (whole & (whole.cumsum(axis=0) <= width))
             growth[fits] = self._typical.fragments(cpu - cpus, after, kinds) - start
             return growth, device
-        # A share: every device with enough room is a candidate; of devices with equal room only the first.
+        # A fractional request: try each device that has enough free capacity, skipping equally full devices.
         choice = free >= depth
         choice[1:] &= free[1:] != free[:-1]
         rows, places = np.nonzero(choice)
@@ -196,7 +202,7 @@ class Fgd(TypicalTaskStrategy):
         after[rows, np.arange(len(rows))] -= depth
         grown = self._typical.fragments(cpu[places] - cpus, after, kinds[places]) - start[places]
         if self._steps:
-            # Differences below one step of the score are ties here too.
+            # Round as the node scores are rounded, so that devices within one rounding step tie.
             grown = -np.floor(self._steps / (1.0 + np.exp(np.clip(grown / WHOLE, -700.0, 700.0))))
         best = np.lexsort((order[rows, places] if self._steps else rows, grown, places))
         first = best[np.searchsorted(places[best], np.arange(len(fits)))]

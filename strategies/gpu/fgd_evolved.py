@@ -6,7 +6,8 @@ from swarmlab_strategies.score_columns import build_scores
 
 from swarmlab.plugin import WHOLE, ClusterView, Floats, Group, Ints, NodeTable, Scores, split_device_request
 
-#: Published weights. Rows: tasks without a device, with a share, with one device, with several. Columns: the features.
+#: The published weights, with a column for each feature. The rows are for tasks that request no device, a fraction of a
+#: device, one device, and several devices.
 WEIGHTS = np.array(
     [
         [1.3503, -0.2620, 0.1773, 0.1428, 1.1850, 2.0285, -1.3856, 3.7946, -1.7452, 0.5623, 3.8764, 0.9034],
@@ -15,9 +16,9 @@ WEIGHTS = np.array(
         [2.8743, 0.8877, -1.8978, 0.7081, 0.1776, 1.1480, 2.0565, -3.0344, -2.2111, -1.3267, -1.8346, 0.0312],
     ]
 )
-#: Units of the features: devices of a large node, and nano-CPUs for one device.
+#: Normalize the features: the number of devices of a large node, and the nano-CPUs per device.
 LARGE_NODE, CPUS_PER_DEVICE = 8, 64e9
-#: Scores are compared in so many steps. Then the lower id wins.
+#: Scores are rounded down to multiples of 1 / SCORE_STEPS. The lower node id wins a tie.
 SCORE_STEPS = 10**12
 
 
@@ -41,7 +42,7 @@ class FgdEvolved(Fgd):
         super().__init__(family, typical)
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return a score that is higher the higher the sum is with one task of the group in place."""
+        """Score each node by the weighted sum of its features after adding one task of the group; higher is better."""
         self._prepare(group, view)
         growth = np.clip(self._find_growth(group, nodes).growth / 10, -700.0, 700.0)
         return build_scores(1.0 / (1.0 + np.exp(growth)), group, view, SCORE_STEPS)
@@ -55,7 +56,7 @@ class FgdEvolved(Fgd):
         return (*needs, group.reservation.memory_bytes), (*columns, nodes.memory_free, *totals)
 
     def _compute_growth(self, needs: tuple[int, ...], columns: list[Ints], kinds: Ints) -> tuple[Floats, Ints]:
-        """Return the negated sum of each node, and its device with the highest sum."""
+        """Return for each node its negated feature sum, and the device that gives the highest sum."""
         cpus, amount, memory = needs
         cpu_free, free, memory_free, *totals = columns
         width, depth = split_device_request(amount) if amount else (0, WHOLE)
@@ -95,7 +96,7 @@ class FgdEvolved(Fgd):
         return growth.min(axis=0), growth.argmin(axis=0)
 
     def _find_cpu_need(self) -> float:
-        """Return the nano-CPUs that the typical tasks with devices need for a thousandth of one."""
+        """Return the mean nano-CPUs per thousandth of a device, over the typical tasks that request devices."""
         tasks = [(task, weight) for task, weight in self._weights.items() if task.amount]
         return sum(task.nano_cpus * weight for task, weight in tasks) / max(
             sum(task.amount * weight for task, weight in tasks), 1e-9

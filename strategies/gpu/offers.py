@@ -1,11 +1,11 @@
-"""Strategy `offers`: a place costs what its room could still have offered to the typical tasks.
+"""Strategy `offers`: places a task where it takes the least usable capacity away from typical future tasks.
 
 **The problem.** Tasks need a share of one device or several whole ones, and also CPU, memory and certain nodes. They
 arrive one at a time and stay where they are placed. A cluster is full long before its devices are: gaps are too small
 for any share, no node has enough idle devices for a wide task, or idle devices have no CPU or memory beside them.
 
-**The idea.** Future tasks are unknown, but resemble the typical ones. So room is worth what typical tasks could still
-fill of it, and a task goes where it destroys the least worth:
+**The idea.** Future tasks are unknown, but resemble the typical ones. So free capacity is worth as much of it as
+typical tasks could still fill, and a task goes where it destroys the least worth:
 
     cost = worth of the gap that a share takes - worth of the gap that it leaves      (`price_gaps`)
          + sum over shapes of price * (offer of the node before - offer after)        (`find_offers`)
@@ -14,13 +14,14 @@ fill of it, and a task goes where it destroys the least worth:
 | term | meaning |
 |---|---|
 | width, depth | the number of devices of a task, and its thousandths of each; narrow: one device, wide: several |
+| share | a request for a fraction of one device |
 | gap | the free thousandths of one device |
 | worth | the part of a gap that the best packing of all typical shares would use (`price_room`) |
 | shape | typical tasks with one width and similar needs of CPU and memory, merged into their mean |
 | offer | the worth that tasks of one shape could fill on one node, until its devices, CPU or memory run out |
 | price | the share of a shape in the demand, times a power of its scarcity: all worth / the sum of its offers |
 
-`TypicalDemand` has the tables that depend only on the typical tasks. `NodeOffers` has those of the nodes.
+`TypicalDemand` holds the tables that depend only on the typical tasks. `NodeOffers` holds the tables of the nodes.
 
 **Why it works.** The first term packs shares as their best packing does. The second keeps the last node that fits a
 wide or constrained task free for it, since the price rises as the offers shrink. The third sends tasks that need much
@@ -28,7 +29,7 @@ CPU or memory to nodes that can spare it. It is a heuristic without a bound; `sw
 
 **Invariants.** Only changed nodes are computed again. The supply is a sum of rounded offers, which floats add exactly,
 so it does not depend on the order of the updates. Costs are rounded before they are compared, so equal nodes tie and
-the lower id wins. Costs only rank nodes: no task stays pending in order to keep room for another.
+the lower id wins. Costs only rank nodes: no task stays pending in order to keep capacity free for another.
 
 All amounts are thousandths of a device. The weights, powers and `HORIZON` were chosen on openb's lists `default` and
 `cpu*` and on variations of `default`, with other seeds than those of `swarmlab reproduce`.
@@ -56,35 +57,39 @@ from swarmlab.plugin import (
     split_device_request,
 )
 
-#: Weight of the room that typical tasks with one device lose, and of the room that those with several lose.
+#: Weight in the cost of the capacity lost to typical tasks with one device (narrow), and with several (wide).
 NARROW_WEIGHT, WIDE_WEIGHT = 0.2, 0.05
-#: The price of room for a task is its scarcity to this power: all room of the cluster, divided by the room for it.
+#: Exponent of the scarcity in a price. Scarcity = the cluster's usable capacity / the capacity usable for one shape.
 SCARCITY_POWER = 1.5
-#: Weight of stranded devices: those without the CPU or memory that typical tasks need.
+#: Weight in the cost of stranded devices, which are free but lack the CPU or memory that typical tasks need.
 STRANDED_WEIGHT = 1.5
-#: A gap has lost half its worth if the cluster has as many equal ones as this number of typical tasks would fit.
+#: The number of future tasks to plan for. A gap loses half its worth if the cluster has as many gaps of its size as
+#: there are tasks among them that would fit into it.
 HORIZON = 250.0
-#: Added to both sides of a scarcity, so that the last room for a task has a finite price.
+#: Added to the numerator and denominator of a scarcity, so that the last capacity for a task has a finite price.
 RESERVE = 2.0 * WHOLE
-#: Maximum number of shapes with one device, and with several; the rarer ones are left out.
+#: Maximum number of task shapes with one device, and separately with several devices. Rarer shapes are ignored.
 MAX_SHAPES = 16
-#: Maximum number of sets of constraints; tasks with rarer ones are left out.
+#: Maximum number of distinct sets of constraints. Typical tasks with rarer sets are ignored.
 MAX_CONSTRAINTS = 64
-#: Maximum number of nodes whose tasks without a service are read for one plan.
+#: Maximum number of nodes that one plan samples to estimate the tasks without a service.
 SAMPLED_NODES = 64
-#: Costs are compared with so many digits, and scores in so many steps. Then the lower id wins.
+#: Costs are rounded to DIGITS decimals, and scores to multiples of 1 / SCORE_STEPS. The lower node id wins a tie.
 DIGITS, SCORE_STEPS = 2, 10**9
-#: Every amount of room on a device.
+#: Every possible free capacity of a device: 0 to 1000 thousandths.
 GAPS = np.arange(WHOLE + 1)
-#: A share is worth at least this part of its size: one that is free in the best packing still needs CPU and memory.
+#: Minimum worth of a fractional request, relative to its size. Even a request that costs no device capacity in the best
+#: packing needs CPU and memory.
 MIN_WORTH = 0.5
-#: Shapes for each doubling of a need of CPU or memory. Wide tasks fit on few nodes, so their steps are finer.
+#: Number of shape buckets per doubling of the CPU or memory request. Tasks with several devices (wide) fit on few
+#: nodes, so their buckets are finer.
 NARROW_STEPS, WIDE_STEPS = 1, 4
-#: Width and both steps form one key of 64 bits. A need is below 2**64, so a step is below `WIDE_STEPS` * 64.
+#: Limits that pack a shape's width, CPU bucket and memory bucket into one 64-bit key. A request is below 2**64, so a
+#: bucket number is below `WIDE_STEPS` * 64.
 _MAX_WIDTH, _STEP_RANGE = 1 << 20, 256
-#: Slightly more than 1, so that rounding errors do not take a task from a node that it fits exactly.
+#: Slightly more than 1, so that a task that fits a node exactly still fits despite rounding errors.
 ROUNDING_MARGIN = 1 + 1e-12
-#: Smallest divisor. It turns 0 / 0 into 0, for a node without worth and for a gap without takers.
+#: Smallest divisor. It turns 0 / 0 into 0 for a node without usable capacity, and for a gap that no task fits.
 _TINY = 1e-9
 
 
@@ -96,22 +101,22 @@ class _TaskColumns(NamedTuple):
     memory: Floats
     width: Ints
     depth: Ints
-    #: Index of its set of constraints.
+    #: Index of the task's set of constraints.
     constraint_set: Ints
 
 
 class _ShapeColumns(NamedTuple):
-    """The shapes of the typical tasks; the last axis of every array has one entry per shape."""
+    """The shapes (clusters of similar typical tasks) as arrays, whose last axis has one entry per shape."""
 
-    #: Weighted means of its tasks.
+    #: Weighted means over the tasks of each shape.
     cpu: Floats
     memory: Floats
     worth: Floats
     width: Floats
     is_wide: Flags
-    #: [CPU or memory, shape]: the smallest need of its tasks.
+    #: [CPU or memory, shape]: the smallest request among the shape's tasks.
     least: Floats
-    #: [set of constraints, shape]: share of the worth that all typical tasks need.
+    #: [set of constraints, shape]: the fraction of the typical tasks' total demand, measured in worth.
     demand: Floats
 
 
@@ -120,49 +125,52 @@ class TypicalDemand:
 
     Args:
         weights: The typical tasks.
-        constraints: Their sets of constraints.
-        met: For each set, the nodes that meet it.
+        constraints: The distinct sets of constraints of the typical tasks.
+        met: [set of constraints, node]: whether the node meets the set.
     """
 
     def __init__(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:
         tasks = _to_columns(weights, constraints)
         by_depth = np.bincount(tasks.depth, tasks.weight, WHOLE + 1)
-        #: Worth of each amount of room on a device.
+        #: For each gap size from 0 to 1000: its worth, the thousandths that typical tasks could use.
         self.worth = price_room({int(share): by_depth[share] for share in np.flatnonzero(by_depth[:WHOLE])})
-        #: For each amount of room, how many of the next `HORIZON` tasks would fit.
+        #: For each gap size from 0 to 1000: how many of the next `HORIZON` tasks are expected to fit into it.
         self.takers = HORIZON * np.cumsum(by_depth) / tasks.weight.sum()
         shapes = _merge_into_shapes(tasks, self.worth, len(constraints))
         narrow, wide, sets = _choose_most_demanded(shapes)
         self._store_needs(shapes, narrow, wide)
         self._store_weights(shapes, narrow, wide, sets)
-        #: [set of constraints, node]: 1 if the node meets them.
+        #: [set of constraints, node]: 1 if the node meets the set, else 0.
         self.met = met[sets].astype(np.float64)
-        #: The different columns of `met`, and which one each node has.
+        #: The distinct columns of `met`, and for each node the index of its column.
         self.patterns, self.kinds = find_patterns(met[sets])
 
     def _store_needs(self, shapes: _ShapeColumns, narrow: Ints, wide: Ints) -> None:
-        """Store what `find_offers` reads: a row for each chosen shape, the narrow ones first."""
+        """Store the requests of the chosen shapes for `find_offers`, one row per shape, single-device shapes first."""
         chosen = np.concatenate([narrow, wide])
         self._narrow = len(narrow)
-        #: [CPU or memory, shape]: the smallest need of its tasks.
+        #: [CPU or memory, shape]: the smallest request among the shape's tasks.
         self._least = shapes.least[:, chosen, None]
-        #: Tasks that fit into one nano-CPU, and into one byte. Those that need none count as if they needed one.
+        #: Tasks per nano-CPU and tasks per byte, for each shape. A request of 0 counts as 1, to avoid dividing by zero.
         self._per_cpu = ROUNDING_MARGIN / np.maximum(shapes.cpu[chosen, None], 1)
         self._per_memory = ROUNDING_MARGIN / np.maximum(shapes.memory[chosen, None], 1)
         self._task_worth, self._width = shapes.worth[chosen, None], np.round(shapes.width[wide, None])
 
     def _store_weights(self, shapes: _ShapeColumns, narrow: Ints, wide: Ints, sets: Ints) -> None:
-        """Store how much each chosen shape counts."""
+        """Store the weight of each chosen shape in the cost function."""
         chosen = np.concatenate([narrow, wide])
-        #: [set of constraints, shape]: share of all demand, times the weight of the shape.
+        #: [set of constraints, shape]: the fraction of the total demand, times `NARROW_WEIGHT` or `WIDE_WEIGHT`.
         self.weight = shapes.demand[sets][:, chosen] * np.where(shapes.is_wide[chosen], WIDE_WEIGHT, NARROW_WEIGHT)
         narrow_demand = shapes.demand.sum(axis=0)[narrow]
-        #: Share of each narrow shape in the demand of all narrow ones.
+        #: Each single-device shape's fraction of the demand of all single-device shapes.
         self._narrow_mix = narrow_demand / narrow_demand.sum() if len(narrow) else narrow_demand
 
     def find_offers(self, cpu: Ints, memory: Ints, worth: Floats, idle: Ints) -> Floats:
-        """Return [shape, node]: what tasks of one shape could fill, on nodes with this free CPU, memory and devices."""
-        # Convert once: numpy would do it for each shape.
+        """Return [shape, node]: the device capacity (worth) that tasks of that shape alone could fill on the node.
+
+        The arguments give each node's free nano-CPUs, free bytes, total worth of its gaps, and number of idle devices.
+        """
+        # Convert to floats once. Otherwise numpy would convert again for each shape.
         cpus, size, whole = cpu.astype(np.float64), memory.astype(np.float64), idle.astype(np.float64)
         offers: Floats = self._per_cpu * cpus
         np.minimum(offers, self._per_memory * size, out=offers)
@@ -174,15 +182,15 @@ class TypicalDemand:
         return offers
 
     def find_stranded(self, offers: Floats, worth: Floats) -> Floats:
-        """Return the stranded worth of each node. It is near 0 until most tasks lack CPU or memory there."""
+        """Return each node's stranded device capacity. It is near 0 unless most tasks lack CPU or memory there."""
         lacking = self._narrow_mix.sum() - self._narrow_mix @ offers[: self._narrow] / np.maximum(worth, _TINY)
-        # The eighth power: if half of the worth cannot be filled, 0.4 % counts as stranded; if nine tenths, 43 %.
+        # Eighth power: if 50 % of the worth cannot be filled, 0.4 % counts as stranded; if 90 % cannot, 43 % does.
         stranded: Floats = worth * np.square(np.square(np.square(lacking)))
         return stranded
 
 
 def _to_columns(weights: Weights, constraints: Sequence[tuple[str, ...]]) -> _TaskColumns:
-    """Return the typical tasks that use devices. If there is none, one that needs a whole device stands in."""
+    """Return the typical tasks that use devices, as arrays. If there are none, assume a task with one whole device."""
     tasks = sorted(task for task in weights if task.amount) or [TypicalTask(0, WHOLE)]
     cpu, memory = np.array([(task.nano_cpus, task.memory_bytes) for task in tasks], np.float64).T
     width, depth = np.array([split_device_request(task.amount) for task in tasks]).T
@@ -192,7 +200,7 @@ def _to_columns(weights: Weights, constraints: Sequence[tuple[str, ...]]) -> _Ta
 
 
 def _merge_into_shapes(tasks: _TaskColumns, gap_worth: Floats, set_count: int) -> _ShapeColumns:
-    """Return the shapes of the tasks. `gap_worth`: the worth of each amount of room on a device."""
+    """Merge tasks with similar requests into shapes. `gap_worth`: the worth of each gap size from 0 to 1000."""
     worth = tasks.width * np.maximum(gap_worth[tasks.depth], tasks.depth * MIN_WORTH)
     shape = _number_shapes(tasks.cpu / worth, tasks.memory / worth, tasks.width)
     shape_count = int(shape.max()) + 1
@@ -212,7 +220,7 @@ def _merge_into_shapes(tasks: _TaskColumns, gap_worth: Floats, set_count: int) -
 
 
 def _number_shapes(cpu: Floats, memory: Floats, width: Ints) -> Ints:
-    """Return the number of each task's shape, from its width and its needs for a thousandth of worth."""
+    """Return each task's shape index, from its device count and its CPU and memory per thousandth of worth."""
     steps = np.where(width > 1, WIDE_STEPS, NARROW_STEPS)
     cpu_step, memory_step = ((steps * np.log2(1 + need)).astype(np.int64) for need in (cpu, memory))
     keys = (np.minimum(width, _MAX_WIDTH) * _STEP_RANGE + cpu_step) * _STEP_RANGE + memory_step
@@ -220,7 +228,7 @@ def _number_shapes(cpu: Floats, memory: Floats, width: Ints) -> Ints:
 
 
 def _choose_most_demanded(shapes: _ShapeColumns) -> tuple[Ints, Ints, Ints]:
-    """Return the narrow shapes, the wide shapes and the sets of constraints that have the most demand."""
+    """Return the indices with the most demand: of single-device shapes, multi-device shapes and constraint sets."""
     by_shape = shapes.demand.sum(axis=0)
     return (
         _find_largest(by_shape * ~shapes.is_wide, MAX_SHAPES),
@@ -235,25 +243,28 @@ def _find_largest(values: Floats, count: int) -> Ints:
 
 
 class NodeOffers:
-    """What each node offers to a typical demand. `update` computes only the nodes that changed."""
+    """The capacity that each node offers to the typical tasks. `update` recomputes only the changed nodes."""
 
     def __init__(self, demand: TypicalDemand, devices: int) -> None:
         self.demand = demand
         nodes = demand.met.shape[1]
-        #: Free amounts that the other fields were computed from. Nodes that accept no tasks have no free devices.
+        #: The free resources that the other fields were computed from. A node that accepts no tasks has no free
+        #: devices.
         self._cpu, self._memory = np.zeros(nodes, np.int64), np.zeros(nodes, np.int64)
         self.free = np.zeros((devices, nodes), np.int64)
         self._worth, self._idle, self._stranded = np.zeros(nodes), np.zeros(nodes, np.int64), np.zeros(nodes)
         self._offers = np.zeros((demand.weight.shape[1], nodes))
-        #: [set of constraints, shape]: sum of the offers. They are rounded, so that the order of updates has no effect.
+        #: [set of constraints, shape]: the sum of the nodes' offers. Offers are rounded, so the order of updates has no
+        #: effect.
         self._supply = np.zeros(demand.weight.shape)
-        #: Number of devices with each amount of room.
+        #: Histogram: the number of devices with each gap size from 0 to 1000.
         self._gaps = np.bincount(self.free.ravel(), minlength=WHOLE + 1)
-        #: Nodes with the same number are equal, so one of them is priced. Most large clusters have many idle ones.
+        #: The equivalence class of each node. Only one node per class is priced, which saves time because most large
+        #: clusters have many identical idle nodes.
         self._class = np.arange(nodes)
 
     def update(self, cpu: Ints, memory: Ints, free: Ints) -> None:
-        """Take the free amounts of all nodes; those of devices are between 0 and 1000."""
+        """Update the tables from the free resources of all nodes. `free` is [device, node], from 0 to 1000."""
         changed = ((cpu != self._cpu) | (memory != self._memory) | (free != self.free).any(axis=0)).nonzero()[0]
         gaps = free[:, changed]
         self._gaps += np.bincount(gaps.ravel(), minlength=WHOLE + 1)
@@ -266,21 +277,21 @@ class NodeOffers:
         self._offers[:, changed] = offers
         self._stranded[changed] = self.demand.find_stranded(offers, worth)
         self._class[changed] = changed
-        if 2 * len(changed) > len(cpu):  # A sort of all nodes pays only if most of them were computed anyway.
+        if 2 * len(changed) > len(cpu):  # Sorting all nodes pays off only if most were recomputed anyway.
             self._classify_nodes()
 
     def _classify_nodes(self) -> None:
-        """Give equal nodes one class. These numbers lie above the indices, which are the classes of changed nodes."""
+        """Put identical nodes into one class. Class numbers start above the node indices, which changed nodes use."""
         keys = np.vstack([self._cpu, self._memory, self.demand.kinds, self.free])
         order = np.lexsort(keys)
         differs = np.diff(keys[:, order], prepend=-1).any(axis=0)
         self._class[order] = len(self._cpu) + differs.cumsum()
 
     def price_gaps(self, share: int) -> Floats:
-        """Return the cost of a share on a device with each amount of room; infinite if it does not fit.
+        """Return the cost of placing `share` thousandths on a device, for each gap size; infinite if it does not fit.
 
-        It is the worth of the gap that the share takes, minus that of the gap that it leaves. A gap is worth less if
-        many equal ones wait for the same tasks.
+        The cost is the worth of the gap before the placement, minus the worth of the remaining gap. A gap is worth less
+        if many gaps of the same size compete for the same tasks.
         """
         worth, takers = self.demand.worth, self.demand.takers
         taken = worth * takers / np.maximum(takers + self._gaps, _TINY)
@@ -291,7 +302,7 @@ class NodeOffers:
         return cost
 
     def price_nodes(self, task: TypicalTask | SizedTask) -> tuple[Ints, Floats]:
-        """Return the nodes that have room for a task, and the cost of each."""
+        """Return the indices of the nodes where the task fits, and the cost of placing it on each."""
         demand = self.demand
         width, depth = split_device_request(task.amount) if task.amount else (0, WHOLE)
         fits = (self._cpu >= task.nano_cpus) & (self._memory >= task.memory_bytes)
@@ -317,8 +328,8 @@ class NodeOffers:
         return fitting, cost.round(DIGITS)[same]
 
     def _find_cheapest_gaps(self, costs: Floats) -> Ints:
-        """Return the cheapest gap of each node, and of equal ones the tightest; 0 if the cluster has no devices."""
-        # With the rank of each gap by cost, one minimum does this for all nodes.
+        """Return the size of each node's cheapest gap, the smallest if costs tie; 0 if the cluster has no devices."""
+        # Rank the gap sizes by cost, so that a single `min` finds the cheapest gap of every node.
         order = np.append(np.argsort(costs, kind="stable"), 0)
         rank = np.empty(WHOLE + 1, np.int64)
         rank[order[:-1]] = GAPS
@@ -326,7 +337,7 @@ class NodeOffers:
         return gaps
 
     def _choose_distinct(self, nodes: Ints) -> tuple[Ints, Ints]:
-        """Return one of the nodes for each class, and for each node the place of its class among them."""
+        """Return one representative node per class, and for each of `nodes` the position of its representative."""
         classes = self._class[nodes]
         table = np.empty(2 * len(self._class) + 1, np.int64)
         table[classes] = nodes
@@ -336,7 +347,7 @@ class NodeOffers:
 
 
 def _sample_tasks_without_service(view: ClusterView) -> list[tuple[Reservation, int]]:
-    """Return the reservations of such tasks on up to `SAMPLED_NODES` nodes, each with its number of tasks."""
+    """Return (reservation, task count) pairs for the tasks without a service on up to `SAMPLED_NODES` nodes."""
     tasks = view.stored_tasks
     used = np.flatnonzero(view.nodes.tasks)
     is_sampled = np.zeros(len(view.nodes), np.bool_)
@@ -349,7 +360,7 @@ def _sample_tasks_without_service(view: ClusterView) -> list[tuple[Reservation, 
 class OffersStrategy(TypicalTaskStrategy):
     """Places tasks on shared GPUs so that the most capacity remains usable for typical tasks.
 
-    The cost of a place has three parts:
+    The cost of a placement has three parts:
 
     * Device: the worth of the gap that a share takes, minus that of the gap that it leaves. The worth comes from the
       best packing of all typical shares (`price_room`).
@@ -374,11 +385,11 @@ class OffersStrategy(TypicalTaskStrategy):
     def __init__(self, family: str = "gpu", typical: str = "") -> None:
         super().__init__(family, typical)
         self._offers = NodeOffers(TypicalDemand({}, [()], np.ones((1, 0), np.bool_)), 0)
-        #: Columns of the nodes that `_offers` was updated with.
+        #: The node columns of the last `_offers.update`, kept to detect changes.
         self._columns: tuple[Ints | Flags, ...] = ()
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return a score that is higher the less room the typical tasks lose with one task of the group in place."""
+        """Score each node: the less capacity one task of the group takes from typical tasks, the higher the score."""
         self._prepare(group, view)
         fitting, cost = self._find_offers(nodes).price_nodes(self._task_of(group, view))
         scores = np.zeros(len(nodes))
@@ -393,7 +404,7 @@ class OffersStrategy(TypicalTaskStrategy):
         )
 
     def _weights_of(self, groups: Sequence[Group], view: ClusterView) -> Weights:
-        """Add the running tasks without a service, estimated from those of some nodes."""
+        """Return the typical tasks, including running tasks without a service, estimated from a sample of nodes."""
         weights = super()._weights_of(groups, view)
         if self._typical_parameter is not None:
             return weights

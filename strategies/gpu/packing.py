@@ -30,7 +30,7 @@ class GpuPacking(Strategy):
         self._family = family
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return the score of each node, by the state of its devices."""
+        """Score each node by how full its devices are."""
         amount = group.reservation.devices.get(self._family, 0)
         hundredths = self._hundredths(nodes, amount) if amount > 0 else np.zeros(len(nodes))
         return build_scores(hundredths / 100.0, group, view, 100)
@@ -46,7 +46,7 @@ class GpuPacking(Strategy):
         shared = np.maximum(100 - tightest * 100 // WHOLE // 10, 50)
         fresh = np.maximum(50 - width, 33)
         found = np.where(tightest < WHOLE, shared, fresh)
-        # The half keeps the score on its step when `build_scores` rounds the product down.
+        # Add 0.5, so that a float error cannot lose a hundredth when `build_scores` rounds down.
         scores: Floats = np.where(idle == has.sum(axis=0), np.maximum(33 - idle, idle), found) + 0.5
         return np.minimum(scores, 100.0)
 

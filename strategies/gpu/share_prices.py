@@ -1,7 +1,7 @@
-"""Prices of the shares of a device: how much of a device each one takes in the best packing of all.
+"""Prices of fractional device requests (shares): how much of a device each share costs in the best packing.
 
-A share of 810 thousandths takes a whole device if no task fits beside it, and one of 160 is free if it fits there. The
-prices are the dual solution of the cutting-stock problem.
+A share of 810 thousandths costs a whole device if no task fits beside it. A share of 160 costs nothing if it can fill
+the gaps that those shares leave. The prices are the dual solution of the cutting-stock problem.
 
 Source: Gilmore and Gomory, "A linear programming approach to the cutting-stock problem", Operations Research 1961.
 """
@@ -14,21 +14,21 @@ import numpy as np
 
 from swarmlab.plugin import WHOLE, Floats, Ints
 
-#: Weights are rounded to so many levels for each doubling, so that prices are computed again only after a change of
-#: about 4 %.
+#: Weights are rounded to this many levels per doubling, so that prices are recomputed only after a change of about 4 %.
 LEVELS = 16
-#: Above this number of different shares, they are rounded up to hundredths of a device.
+#: If there are more distinct share sizes than this, the sizes are rounded up to hundredths of a device.
 MAX_SHARES = 100
-#: Limit on the steps of the simplex method, for each share. The prices that it has then are used.
+#: Maximum simplex iterations per distinct share size. At the limit, the prices found so far are used.
 STEPS = 30
-#: Prices and amounts that differ by less are equal.
+#: Tolerance for comparing prices and amounts.
 EPSILON = 1e-9
 
 
 def price_room(shares: Mapping[int, float]) -> Floats:
-    """Return the worth of 0 to 1000 free thousandths of a device, in thousandths, for a mix of {share: weight}.
+    """Return the worth of each gap (free part of a device) from 0 to 1000, given {request size: weight}.
 
-    The worth of some room is the highest sum of prices of shares that fit into it. That of an idle device is 1000.
+    A gap's worth is the highest total price of the requests that fit into it. An idle device is worth 1000. All sizes
+    and results are in thousandths of a device.
     """
     step = 1 if len(shares) <= MAX_SHARES else WHOLE // MAX_SHARES
     total = sum(shares.values())
@@ -41,9 +41,10 @@ def price_room(shares: Mapping[int, float]) -> Floats:
 
 @lru_cache(maxsize=32)
 def _solve(mix: tuple[tuple[int, int], ...]) -> Floats:
-    """Return the worth of room for (share, level of its weight), by the revised simplex method.
+    """Return the worth of each gap size by the revised simplex method. `mix`: (share size, weight level) pairs.
 
-    The basis has one content of a device for each share. Each step adds the content with the highest sum of prices.
+    The basis has one packing pattern of a device per share size. Each iteration brings in the pattern with the highest
+    total price.
     """
     shares = [share for share, _ in mix]
     inverse = np.diag([1.0 / (WHOLE // share) for share in shares])
@@ -68,10 +69,10 @@ def _solve(mix: tuple[tuple[int, int], ...]) -> Floats:
 
 
 def _fill(shares: list[int], prices: Floats) -> Floats:
-    """Return the highest sum of prices that fits into 0 to 1000 thousandths: an unbounded knapsack."""
+    """Return the highest total price that fits into each capacity from 0 to 1000: an unbounded knapsack."""
     worth = np.zeros(WHOLE + 1)
     for share, price in zip(shares, prices.tolist(), strict=True):
-        # 1, 2, 4 ... tasks of a share add up to any number of them.
+        # Bundles of 1, 2, 4 ... equal shares can be combined into any number of shares.
         size, gain = share, price
         while gain > EPSILON and size <= WHOLE:
             np.maximum(worth[size:], worth[:-size] + gain, out=worth[size:])
@@ -80,7 +81,7 @@ def _fill(shares: list[int], prices: Floats) -> Floats:
 
 
 def _find_content(shares: Ints, prices: Floats, worth: Floats) -> Floats:
-    """Return the number of each share in the most valuable content of a device."""
+    """Return how many shares of each size the most valuable packing of one device contains."""
     content, room = np.zeros(len(shares)), WHOLE
     while worth[room] > EPSILON:
         fits = (shares <= room) & (prices > EPSILON)

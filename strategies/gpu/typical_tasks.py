@@ -27,17 +27,17 @@ from swarmlab.plugin import (
     spread_over,
 )
 
-#: Bytes in the unit of memory of the parameter `typical`.
+#: Bytes in a MiB, the unit of memory in the parameter `typical`.
 MIB = 1 << 20
 
 
 class TypicalTask(NamedTuple):
-    """What a typical task needs."""
+    """The resource requests and constraints of a typical task."""
 
     nano_cpus: int
-    #: Thousandths of devices.
+    #: The device request, in thousandths of a device.
     amount: int
-    #: As from `ClusterView.node_conditions`; all must hold on its node.
+    #: Node constraints, as `ClusterView.node_conditions` returns them. The task's node must meet all of them.
     constraints: tuple[str, ...] = ()
 
     @property
@@ -46,7 +46,7 @@ class TypicalTask(NamedTuple):
 
 
 class SizedTask(NamedTuple):
-    """A `TypicalTask` with its memory, for strategies that count it."""
+    """A `TypicalTask` plus its memory request, for strategies that consider memory."""
 
     nano_cpus: int
     amount: int
@@ -54,20 +54,21 @@ class SizedTask(NamedTuple):
     memory_bytes: int
 
 
-#: Needs nothing.
+#: A placeholder task that requests no resources.
 NO_TASK = TypicalTask(0, 0)
 #: {typical task: weight}
 Weights = Mapping[TypicalTask | SizedTask, float]
 
 
 class TypicalTaskStrategy(Strategy, ABC):
-    """Places one task after the other by its scores, each with its device, and keeps the typical tasks up to date.
+    """Places tasks one by one on the best-scoring node and device, and keeps the typical tasks up to date.
 
-    The typical tasks are a parameter, or else the running tasks of all services and the pending tasks. A subclass
-    defines `score`, which begins with `_prepare`, and `_on_typical` and `_choose_device`.
+    The typical tasks model the future workload. They are a parameter, or else the running tasks of all services and the
+    pending tasks. A subclass defines `score`, `_on_typical` and `_choose_device`. Its `score` must call `_prepare`
+    first.
     """
 
-    #: Whether typical tasks that differ only in their memory are different ones.
+    #: Whether tasks that differ only in their memory request count as different typical tasks.
     counts_memory: ClassVar[bool] = False
 
     def __init__(self, family: str, typical: str) -> None:
@@ -77,33 +78,33 @@ class TypicalTaskStrategy(Strategy, ABC):
         )
         self._weights: Weights = {}
         self._batched: tuple[Group, ...] = ()
-        #: Version of the cluster that the typical tasks were compared with, and its nodes.
+        #: The cluster version and the node ids for which the typical tasks were last checked.
         self._version = -1
         self._ids: Sequence[NodeId] = ()
-        #: [set of constraints, node]: whether the node meets them.
+        #: [set of constraints, node]: whether the node meets the set.
         self._met = np.ones((0, 0), np.bool_)
-        #: {(service, spec version): one task} of the running services. It never changes for one version.
+        #: Cache for the running services: {(service id, spec version): the requests of one task}.
         self._requests: dict[tuple[ServiceId, int], TypicalTask | SizedTask] = {}
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        """Return a plan that places one task after the other, each with its device."""
+        """Return a plan that places the tasks one by one, and chooses a device for each fractional request."""
         batched = view.batched_groups
         if not batched or batched is not self._batched:
-            # All batches of a round have the same typical tasks.
+            # Update the typical tasks once per scheduling round, not for each of its batches.
             self._update_typical(self._weights_of(batched or groups, view), view)
         self._batched = batched
         return place_in_turn(groups, view, self._place_group)
 
     @abstractmethod
     def _on_typical(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:
-        """Take new typical tasks. `met` has a row for each of their sets of `constraints`: the nodes that meet it."""
+        """Handle a change of the typical tasks. `met` is [set in `constraints`, node]: whether the node meets it."""
 
     @abstractmethod
     def _choose_device(self, group: Group, view: ClusterView, node: int) -> int:
-        """Return the row of the device that a task with a share gets on a node where it fits."""
+        """Return the index of the device for a fractional request, on a node where the task fits."""
 
     def _prepare(self, group: Group, view: ClusterView) -> None:
-        """Make the typical tasks valid for the nodes of a view. They are those of the latest plan, if there is one."""
+        """Refresh the tables for the view's nodes. Reuse the typical tasks of the latest plan, if there was one."""
         self._update_typical(self._weights or self._weights_of([group], view), view)
 
     def _place_group(self, group: Group, view: ClusterView) -> Placement | None:
@@ -140,7 +141,7 @@ class TypicalTaskStrategy(Strategy, ABC):
         return Placement.of(group.id, counts, {self._family: chosen} if shared else {})
 
     def _update_typical(self, weights: Weights, view: ClusterView) -> None:
-        """Call `_on_typical` if the typical tasks changed, or the nodes on which they may run."""
+        """Call `_on_typical` if the typical tasks have changed, or the set of nodes on which they may run."""
         ids = view.nodes.ids
         same = weights is self._weights or weights == self._weights
         if same and view.version == self._version and ids is self._ids:
@@ -154,7 +155,7 @@ class TypicalTaskStrategy(Strategy, ABC):
         self._on_typical(weights, constraints, met)
 
     def _weights_of(self, groups: Sequence[Group], view: ClusterView) -> Weights:
-        """Return the typical tasks: the parameter, or the number of running and pending tasks of each kind."""
+        """Return {typical task: weight}: the parameter `typical`, or else the counts of running and pending tasks."""
         if self._typical_parameter is not None:
             return self._typical_parameter
         found: dict[TypicalTask | SizedTask, float] = {}
@@ -174,20 +175,20 @@ class TypicalTaskStrategy(Strategy, ABC):
     def _task_of(self, group: Group, view: ClusterView) -> TypicalTask | SizedTask:
         wanted = group.reservation
         amount = wanted.devices.get(self._family, 0)
-        # No node has capacity for a task without devices, wherever it may run.
+        # Drop the constraints of a task without devices: it can use no device on any node.
         task = TypicalTask(wanted.nano_cpus, amount, view.node_conditions(group) if amount else ())
         return SizedTask(*task, wanted.memory_bytes) if self.counts_memory else task
 
 
 def find_patterns(met: Flags) -> tuple[Flags, Ints]:
-    """Return the different columns of [set of constraints, node], and the number of each node's column."""
+    """Return the distinct columns of `met` ([set of constraints, node]), and the index of each node's column."""
     packed = np.ascontiguousarray(np.packbits(met, axis=0).T)
     _, first, kinds = np.unique(packed.view(f"V{packed.shape[1]}").ravel(), return_index=True, return_inverse=True)
     return met[:, first], kinds
 
 
 def _nodes_with(constraints: tuple[str, ...], view: ClusterView) -> Flags:
-    """Return the nodes that meet all constraints."""
+    """Return a mask of the nodes that meet all constraints."""
     found = np.ones(len(view.nodes), np.bool_)
     for constraint in constraints:
         found &= view.holds(Term(node=constraint, avoid=False))
@@ -224,7 +225,7 @@ def parse_typical_tasks(text: str, strategy: str = "fgd", *, with_memory: bool =
 def _parse_constraint(text: str, strategy: str) -> str:
     try:
         found = parse_term(text)
-        affinity_labels([text], {})  # It also refuses an invalid constraint, which all nodes would meet.
+        affinity_labels([text], {})  # Raises for an invalid constraint, which all nodes would otherwise meet.
     except InvalidSpec as error:
         raise PluginError(strategy, "", f"typical: {error}") from error
     if not found.node or found.otherwise:

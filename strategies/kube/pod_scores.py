@@ -6,8 +6,8 @@ The preferences of a pod come from `ClusterView.pod_preferences`. These labels a
     swarmlab.kube.spread     soft spread constraints, KEY=MAX_SKEW,... with the key `node` for single nodes; or none
     swarmlab.kube.images     the image of each container, separated by commas
 
-A node label `image.NAME` has the size of an image that the node has. A weighted affinity term about a node label
-`taint.NAME` is a taint that the task should avoid.
+A node label `image.NAME` gives the size of an image that is cached on the node. A weighted affinity term about a node
+label `taint.NAME` is a taint that the task should avoid.
 """
 
 from collections.abc import Callable
@@ -36,28 +36,29 @@ REQUESTS, SPREAD, IMAGES = "swarmlab.kube.requests", "swarmlab.kube.spread", "sw
 #: Label of the services whose tasks are pods.
 POD = "swarmlab.kube.pod"
 IMAGE, TAINT = "node.labels.image.", "node.labels.taint."
-#: Key whose domains are single nodes.
+#: The topology key that makes each node its own domain.
 HOST = "node.id"
 #: Nano-CPUs in a thousandth of a core.
 MILLI = 10**6
 
-#: Thousandths of a core, and bytes.
+#: (CPU in thousandths of a core, memory in bytes)
 type Requests = tuple[int, int]
 #: Requests that NodeResourcesFit assumes where a task has none.
 DEFAULT_REQUESTS: Requests = (100, 200 * MIB)
-#: Returns the scores for (requested, allocatable), each with a row for CPU and one for memory.
+#: A scoring strategy of NodeResourcesFit: (requested, allocatable) -> score of each node. Each argument has a row for
+#: CPU and a row for memory.
 type FitFunction = Callable[[Ints, Ints], Ints]
 
 
 class PodScores:
-    """Scores of the nodes for the next task of a group. They change as its tasks are placed.
+    """Scores of the nodes for the next task of a group. `add_task` updates them after each placement.
 
     Args:
         group: The group.
         view: The cluster.
-        additions: What NodeResourcesFit adds to the reservations on each node, a row for CPU and one for memory.
+        additions: [CPU or memory, node]: the requests that NodeResourcesFit assumes on top of the reservations.
         fit: The scoring strategy of NodeResourcesFit.
-        zone: Key of the zones.
+        zone: The node attribute whose values are the zones.
         scores_change: Whether NodeResourcesBalancedAllocation scores the change that the task makes.
     """
 
@@ -68,7 +69,8 @@ class PodScores:
         self._fit_function, self._scores_change = fit, scores_change
         pod, scored = view.pod_preferences(group), scored_requests(group)
         needs = [real_requests(group), scored, scored if pod is None else pod.placed_requests or scored]
-        #: The reservations of a task; what NodeResourcesFit scores for the next one, and for each that is placed.
+        #: Three (CPU, memory) requests of a task: its real reservations, what NodeResourcesFit assumes while the task
+        #: is scored, and what it assumes once the task is placed.
         self._need, self._assumed_need, self._placed_need = np.array(needs, np.int64)[:, :, None]
         cpu_used = -((nodes.cpu_free - nodes.cpu_total) // MILLI)
         self._requested = np.stack((cpu_used, nodes.memory_total - nodes.memory_free))
@@ -76,13 +78,14 @@ class PodScores:
         self._allocatable = np.stack((nodes.cpu_total // MILLI, nodes.memory_total))
         #: Number of tasks that `add_task` placed on each node.
         self._placed = [0] * len(nodes)
-        #: For each such number: the scores of NodeResourcesFit and NodeResourcesBalancedAllocation.
+        #: Entry k: the scores of NodeResourcesFit and NodeResourcesBalancedAllocation on each node after k added tasks.
         self._levels = [self._score_resources(0)]
         self._fit, self._balance = self._levels[0].copy()
 
         self._tasks: Counts | Ints = nodes.tasks_of(group.service).copy()
         self._selected = _selected_nodes(group, view)
-        #: Columns that count each placed task, and (domains, weight) of the terms by which it attracts the next ones.
+        #: `_counting`: the per-node counts that each placed task increments. `_own_attraction`: (domain of each node,
+        #: weight) for each affinity term by which a placed task attracts the group's next tasks.
         self._counting: list[Counts | Ints] = [self._tasks]
         self._own_attraction: tuple[tuple[Ints, int], ...] = ()
         images = [image for image in group.labels.get(IMAGES, "").split(",") if image]
@@ -97,7 +100,10 @@ class PodScores:
             self._read_pod(pod, nodes, zone)
 
     def by_plugin(self, feasible: Flags) -> dict[str, Ints]:
-        """Return {plugin: score of each node}. `feasible`: nodes with room. Plugins that skip the task are missing."""
+        """Return {score plugin: score of each node}, without the plugins that skip the task.
+
+        `feasible` marks the nodes that can take the task.
+        """
         found = {"NodeResourcesFit": self._fit}
         found["TaintToleration"] = MAX_SCORE - kube_scores.share_of_highest(self._taints, feasible)
         if self._preferred is not None:
@@ -115,9 +121,9 @@ class PodScores:
         return found
 
     def add_task(self, node: int) -> None:
-        """Place a task on the node. Scores for swarmlab's affinity terms about tasks do not change."""
+        """Update the scores for a task placed on the node, except those of swarmlab's inter-task affinity terms."""
         if self._optional or all(constraint.labelled[node] for constraint in self._constraints):
-            # Tasks on a node that lacks one of the labels do not count.
+            # A task does not count for spreading if its node lacks a required topology label.
             for column in self._counting:
                 column[node] += 1
         for domains, weight in self._own_attraction:
@@ -130,7 +136,7 @@ class PodScores:
         self._fit[node], self._balance[node] = self._levels[level][:, node]
 
     def _score_resources(self, placed: int) -> Ints:
-        """Return the scores that depend only on the requests on a node, if `placed` tasks are already on each."""
+        """Return the resource fit and balance scores of each node, as if it already had `placed` tasks of the group."""
         assumed = self._assumed_requested + placed * self._placed_need + self._assumed_need
         fit = self._fit_function(assumed, self._allocatable)
         before, after = (self._requested + number * self._need for number in (placed, placed + 1))
@@ -140,7 +146,7 @@ class PodScores:
         return np.stack((fit, balance))
 
     def _read_pod(self, pod: PodPreferences, nodes: NodeTable, zone: str) -> None:
-        """Add the preferences of a pod."""
+        """Add a Kubernetes pod's taint, affinity and topology spread preferences to the score inputs."""
         self._taints += pod.taints
         self._selected &= pod.selected
         self._preferred = _add(self._preferred, pod.preferred)
@@ -157,7 +163,7 @@ class PodScores:
                 self._counting.append(pods)
 
     def _read_terms(self, group: Group, view: ClusterView) -> None:
-        """Add up the weighted affinity terms. Of a term with several choices, the first one counts."""
+        """Sum the weighted affinity terms for each node. Only the first alternative of a term with `else` counts."""
         self._taints = np.zeros(len(view.nodes), np.int64)
         preferred: list[Floats] = []
         attraction: list[Floats] = []
@@ -182,12 +188,12 @@ def _add(own: Floats | None, more: Ints | None) -> Floats | None:
 
 
 def real_requests(group: Group) -> Requests:
-    """Return the reservations of a task."""
+    """Return a task's reservations as (thousandths of a core, rounded up; bytes)."""
     return -(-group.reservation.nano_cpus // MILLI), group.reservation.memory_bytes
 
 
 def scored_requests(group: Group) -> Requests:
-    """Return the requests of a task that NodeResourcesFit scores: it assumes some where a task has none."""
+    """Return the requests that NodeResourcesFit scores: the label's, or the reservations with defaults for zeros."""
     text = group.labels.get(REQUESTS, "")
     if text:
         cpu, _, memory = text.partition("/")
@@ -197,20 +203,20 @@ def scored_requests(group: Group) -> Requests:
 
 
 def _attraction(resolved: ResolvedTerm, group: Group, nodes: NodeTable) -> list[Floats]:
-    """Return what a term about tasks adds to each node, for the running tasks in the domain of the node."""
+    """Return the per-node scores that an inter-task affinity term gives for the running tasks in each domain."""
     term = resolved.term
     weight = -term.weight if term.avoid else term.weight
     parts: list[tuple[ServiceId, float]] = []
     if resolved.owner == group.service and not term.hard:
         parts += [(service, weight) for service in resolved.aims]
     if group.service in resolved.aims and not (term.hard and term.avoid):
-        # Running tasks also attract the new one by their own terms. A hard one counts 1.
+        # The terms of running tasks also apply to the new task. A hard affinity term has the weight 1.
         parts.append((resolved.owner, 1.0 if term.hard else weight))
     return [weight * _tasks_in_domain(service, term.domain, nodes) for service, weight in parts]
 
 
 def _tasks_in_domain(service: ServiceId, key: str, nodes: NodeTable) -> Floats:
-    """Return the tasks of the service in the domain of each node; 0 for nodes without the label."""
+    """Return for each node the number of the service's tasks in its domain; 0 for nodes without the label."""
     tasks = nodes.tasks_of(service).astype(np.float64)
     if key == HOST:
         return tasks
@@ -221,7 +227,7 @@ def _tasks_in_domain(service: ServiceId, key: str, nodes: NodeTable) -> Floats:
 
 
 def _spread_constraints(group: Group, view: ClusterView, zone: str) -> tuple[list[SpreadConstraint], bool]:
-    """Return the soft spread constraints of the group, and whether nodes may lack their labels."""
+    """Return the group's soft spread constraints, and whether nodes without their topology labels are still scored."""
     text = group.labels.get(SPREAD, "")
     if text:
         return [_constraint(key, skew, view.nodes) for key, skew in _parse_spread(text)], False
@@ -238,8 +244,8 @@ def _default_constraints(
 ) -> list[SpreadConstraint]:
     by_zone = _constraint(zone, 5, nodes)
     if zone == "node.labels.zone" and zoned is not None:
-        # A plain label `zone` has the same key, but kube-scheduler does not spread by it.
-        domains = np.where(zoned, nodes.domain(zone)[0] + 1, 0)  # 0 may be a zone, if each node has either label.
+        # A plain node label `zone` maps to the same key, but kube-scheduler does not spread by that label.
+        domains = np.where(zoned, nodes.domain(zone)[0] + 1, 0)  # Code 0 may be a real zone, so shift the codes.
         by_zone = SpreadConstraint(domains, by_zone.labelled & zoned, 5)
     return [SpreadConstraint(None, named, 3), by_zone]
 
@@ -252,7 +258,7 @@ def _constraint(key: str, max_skew: int, nodes: NodeTable) -> SpreadConstraint:
 
 
 def _selected_nodes(group: Group, view: ClusterView) -> Flags:
-    """Return the nodes that the constraints of the group allow. Taints do not count."""
+    """Return a mask of the nodes that meet the group's constraints, ignoring taints."""
     found = np.ones(len(view.nodes), np.bool_)
     for constraint in group.constraints:
         if not constraint.startswith(TAINT):
@@ -267,7 +273,7 @@ def _image_sizes(image: str, nodes: NodeTable) -> Ints:
 
 
 def _parse_spread(text: str) -> list[tuple[str, int]]:
-    """Return the (key, maximum skew) pairs of the label SPREAD."""
+    """Parse the label `swarmlab.kube.spread` into (topology key, maximum skew) pairs."""
     pairs = [] if text == "none" else [part.rpartition("=") for part in text.split(",")]
     return [
         (HOST if key == "node" else f"node.labels.{key}", _parse_whole(skew, SPREAD, text)) for key, _, skew in pairs

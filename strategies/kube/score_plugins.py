@@ -19,23 +19,23 @@ from swarmlab.plugin import Counts, Flags, Floats, Ints
 #: Highest score.
 MAX_SCORE = 100
 MIB = 2**20
-#: Images below the first size score 0. Above the second one, for each container, they score 100.
+#: (minimum, maximum) image size in bytes. Less than the minimum scores 0; the maximum per container scores 100.
 IMAGE_SIZES = 23 * MIB, 1000 * MIB
 
 
 def least_allocated(requested: Ints, allocatable: Ints) -> Ints:
-    """Return the mean free share of the resources that a node has. The arguments have a row for each resource."""
+    """Return each node's mean free percentage over its resources. The arguments have a row for each resource."""
     scores = np.maximum(allocatable - requested, 0) * MAX_SCORE // np.maximum(allocatable, 1)
     return _mean(scores, allocatable > 0)
 
 
 def most_allocated(requested: Ints, allocatable: Ints) -> Ints:
-    """Return the mean requested share of the resources that a node has."""
+    """Return each node's mean requested percentage over its resources."""
     return _mean(_shares(requested, allocatable), allocatable > 0)
 
 
 def requested_to_capacity_ratio(requested: Ints, allocatable: Ints, shape: Ints) -> Ints:
-    """Return the mean score that `shape` has for the requested percentages. Resources that score 0 are left out."""
+    """Return each node's mean of `shape[requested percentage]` over the resources, leaving out scores of 0."""
     scores = np.where(allocatable > 0, shape[_shares(requested, allocatable)], 0)
     return _round(scores.sum(axis=0) / np.maximum((scores > 0).sum(axis=0), 1))
 
@@ -46,7 +46,7 @@ def _shares(requested: Ints, allocatable: Ints) -> Ints:
 
 
 def _mean(scores: Ints, counted: Flags) -> Ints:
-    """Return the mean of the rows that count for each node, truncated."""
+    """Return each node's mean score over the resources that `counted` marks, rounded down."""
     mean: Ints = scores.sum(axis=0) // np.maximum(counted.sum(axis=0), 1)
     return mean
 
@@ -71,32 +71,32 @@ def balance(requested: Ints, allocatable: Ints) -> Ints:
 
 
 def balance_change(before: Ints, after: Ints) -> Ints:
-    """Return the score for a change of `balance`: 75 if it stays, 100 for the best change."""
+    """Score a change of `balance`: 75 for no change, 100 for the largest improvement."""
     return MAX_SCORE // 2 + (MAX_SCORE // 2 + after - before) // 2
 
 
 def share_of_highest(counts: Ints | Floats, feasible: Flags) -> Ints:
-    """Return 0 for the count 0, and 100 for the highest count of a feasible node."""
+    """Scale the counts linearly, so that 0 stays 0 and the highest count of a feasible node becomes 100."""
     highest = counts[feasible].max()
     return _truncate(MAX_SCORE * counts // (highest or 1))
 
 
 def share_of_range(values: Floats, feasible: Flags) -> Ints:
-    """Return 0 for the lowest value of a feasible node, and 100 for the highest; 0 for all if they are equal."""
+    """Min-max scale the values of the feasible nodes to 0 to 100. All are 0 if the values are equal."""
     low, high = values[feasible].min(), values[feasible].max()
-    # The quotient comes first: 29 of 50 gives 57, not 58.
+    # Divide before multiplying, as Kubernetes does: 29 of 50 then gives 57, not 58.
     return _truncate(MAX_SCORE * ((values - low) / ((high - low) or 1.0)))
 
 
 class SpreadConstraint(NamedTuple):
     """A soft constraint to spread tasks over topology domains."""
 
-    #: Number of each node's domain; None: each node is a domain.
+    #: The index of each node's domain; None if each node is its own domain.
     domains: Counts | Ints | None
-    #: Nodes that have the label.
+    #: Mask of the nodes that have the topology label.
     labelled: Flags
     max_skew: int
-    #: Tasks that count on each node; None: those of the workload.
+    #: The number of matching tasks on each node; None to count the workload's own tasks.
     tasks: Counts | Ints | None = None
 
 
@@ -106,11 +106,11 @@ def topology_spread(
     """Return higher scores for domains with fewer tasks.
 
     Args:
-        constraints: The constraints; their parts are added.
+        constraints: The spread constraints, whose scores are summed.
         tasks: Tasks of the workload on each node.
         feasible: Nodes that can take the task.
-        selected: Nodes that the task's own constraints allow. Tasks on others do not count for a domain.
-        optional: A node without a label is scored by the other constraints. Otherwise it scores 0.
+        selected: Nodes that the task's own constraints allow. Tasks on other nodes do not count for a domain.
+        optional: If true, a node that lacks a topology label is scored by the other constraints. If false, it scores 0.
     """
     if not optional:
         complete = np.logical_and.reduce([constraint.labelled for constraint in constraints])
@@ -133,7 +133,7 @@ def topology_spread(
 
 
 def image_locality(sizes: Sequence[Ints], containers: int) -> Ints:
-    """Return higher scores for nodes that have more of the images. `sizes` has a column for each; 0: not there."""
+    """Score nodes higher the more of the images they have. `sizes`: each image's bytes per node, 0 if missing."""
     there = np.zeros(len(sizes[0]), np.int64)
     for size in sizes:
         there += _truncate(size * (np.count_nonzero(size) / len(size)))

@@ -40,16 +40,16 @@ WEIGHTS = {
     "NodeResourcesBalancedAllocation": 1,
     "ImageLocality": 1,
 }
-#: Highest total.
+#: The highest possible weighted sum of the scores.
 HIGHEST = kube_scores.MAX_SCORE * sum(WEIGHTS.values())
-#: First version of Kubernetes that scores the change of the balance.
+#: The first Kubernetes version that scores how a pod changes a node's resource balance, not the resulting balance.
 BALANCE_CHANGE = (1, 36)
-#: Version if neither the parameter nor a node gives one.
+#: The Kubernetes version to assume if neither the parameter `version` nor a node gives one.
 NEWEST = (1, 37)
 
 
 class _LastStep(NamedTuple):
-    """The placement of a single task, and the scores before it."""
+    """The last placement of a single pod with the scores before it, kept so that the next pod can reuse them."""
 
     group: Group
     #: `NodeTable.mark` before the placement.
@@ -103,9 +103,10 @@ class Kube(Strategy):
         self._version = _parse_version(version) if version else None
         self._last_step: _LastStep | None = None
         self._zone = zone if zone.startswith(("node.", "engine.")) else f"node.labels.{zone}"
-        #: Services of the latest view, and what NodeResourcesFit adds to the reservations of a task of some.
+        #: (the services of the latest view, {service id: requests per task that NodeResourcesFit assumes on top of the
+        #: reservations}). Services without such extra requests are left out.
         self._additions: tuple[Mapping[ServiceId, ServiceView] | None, dict[ServiceId, Requests]] = (None, {})
-        #: {(service, spec version, label): the same}
+        #: Cache: {(service id, spec version, value of its requests label): extra requests assumed per task}.
         self._known_additions: dict[tuple[ServiceId, int, str], Requests] = {}
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
@@ -113,17 +114,17 @@ class Kube(Strategy):
         return place_in_turn(groups, view, self._place_group)
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return the total of each node, divided by the highest possible one; 0 for nodes without room."""
+        """Return each node's weighted total, divided by the highest possible total; 0 for infeasible nodes."""
         feasible = view.capacity(group) > 0
-        if group.count > 1:  # The room of a domain is divided among its nodes, but the next task may take any.
+        if group.count > 1:  # A domain's limit is split among its nodes, but the next task may use any of them.
             feasible |= ~np.any([each.mask for each in view.refusals(group)], axis=0)
         if not feasible.any():
             return Scores(read_only(np.zeros(len(nodes))))
         return Scores(read_only(np.where(feasible, _total(self.pod_scores(group, view), feasible), 0) / HIGHEST))
 
     def rank(self, group: Group, view: ClusterView) -> Floats:
-        """Return the negated scores that decide."""
-        # The strategy scores affinity terms as Kubernetes does, so the scores of swarmlab for them do not count.
+        """Return each node's rank, lowest first: the negated sum of this strategy's and the score plugins' scores."""
+        # Leave out swarmlab's own scores for affinity terms: this strategy already scores them as Kubernetes does.
         parts = [part for part in view.score_parts(group) if not (part.kind or part.decides)]
         return -merge_scores(parts, len(view.nodes))
 
@@ -160,14 +161,15 @@ class Kube(Strategy):
         return Placement.of(group.id, counts) if counts.any() else None
 
     def _draw_best(self, scores: Ints | Floats, feasible: Flags, view: ClusterView, added: Ints | None = None) -> int:
-        """Return one of the feasible nodes with the highest score. `added`: the tasks that the view lacks."""
+        """Draw one of the feasible nodes with the highest score. `added`: tasks per node not yet in the view."""
         usable, nodes = np.flatnonzero(feasible), view.nodes
         scores = scores[usable]
         best = usable[scores == scores.max()]
         drawn = int(best[view.rng.randrange(len(best))])
         if not self._is_paired:
             return drawn
-        # Only these nodes are interchangeable. Preferring the first of any others would bias the placement.
+        # Only empty nodes with equal size and labels are interchangeable. Always taking the first of other tied nodes
+        # would bias the placement.
         is_empty = nodes.guests == 0 if added is None else nodes.guests + added == 0
         size = nodes.cpu_total[drawn], nodes.memory_total[drawn]
         twins = best[is_empty[best] & (nodes.cpu_total[best] == size[0]) & (nodes.memory_total[best] == size[1])]
@@ -175,9 +177,10 @@ class Kube(Strategy):
         return next((at for at in candidates if nodes[at].labels == nodes[drawn].labels), drawn)
 
     def _next_scores(self, group: Group, view: ClusterView) -> PodScores | None:
-        """Return the scores of a single pod; None if plugins score, too.
+        """Return the node scores for a single pod; None if other scores apply too, such as a plugin's.
 
-        The host gives pods with rules about each other one by one. Then the scores of the pod before are updated.
+        The host passes pods with rules about each other one at a time. In that case, the previous pod's scores are
+        updated instead of recomputed.
         """
         last, self._last_step = self._last_step, None
         if last is not None and last.group is group:
@@ -188,16 +191,17 @@ class Kube(Strategy):
         return self.pod_scores(group, view) if self._scores_alone(group, view) else None
 
     def _scores_alone(self, one: Group, view: ClusterView) -> bool:
-        """Return whether `PodScores` has all scores of the group, also after further tasks."""
+        """Return whether `PodScores` covers every score of the group, even after more of its tasks are placed."""
         if any(resolved.term.is_about_tasks for resolved in view.binding_terms(one)):
             return False
         return all(part.plugin == self.name or part.kind == "pod" for part in view.score_parts(one))
 
     def _is_independent(self, group: Group, one: Group, view: ClusterView) -> bool:
-        """Return whether a placed task changes nothing but its node's room and the scores of `PodScores`."""
+        """Return whether placing a task changes only its own node's capacity and the scores in `PodScores`."""
         if not self._scores_alone(one, view):
             return False
-        # Limits on several nodes together are divided among them: then fewer nodes have room for many tasks.
+        # A limit that several nodes share is split among them, so fewer nodes are feasible for the whole group than for
+        # one task.
         return np.array_equal(view.capacity(group) > 0, view.capacity(one) > 0)
 
     def pod_scores(self, group: Group, view: ClusterView) -> PodScores:
@@ -217,7 +221,7 @@ class Kube(Strategy):
         return PodScores(group, view, additions, self._fit, self._zone, scores_change=version >= BALANCE_CHANGE)
 
     def _find_additions(self, view: ClusterView) -> dict[ServiceId, Requests]:
-        """Return what NodeResourcesFit adds to the reservations of a task, for the services that are no pods."""
+        """Return {service id: requests per task that NodeResourcesFit assumes beyond the reservations}, except pods."""
         before, self._known_additions = self._known_additions, {}
         found = {}
         for service in view.services.values():
@@ -236,7 +240,7 @@ class Kube(Strategy):
 
 
 def _keep_next_domain(one: Group, view: ClusterView, feasible: Flags) -> Flags:
-    """Return the feasible nodes in the domain that Docker's spread preferences choose. Pods have none of those."""
+    """Return the feasible nodes in the domain that Docker's spread preferences choose. Pods have no preferences."""
     if not one.preferences:
         return feasible
     own = view.nodes.tasks_of(one.service)
@@ -259,7 +263,7 @@ def _parse_version(text: str) -> tuple[int, ...]:
 
 
 def _parse_shape(text: str) -> Ints:
-    """Return the score from 0 to 100 for each percentage in use."""
+    """Parse "PERCENT=SCORE,..." into a table of the score (0 to 100) for each requested percentage (0 to 100)."""
     points = []
     for part in text.split(","):
         percent, _, score = (word.strip() for word in part.partition("="))

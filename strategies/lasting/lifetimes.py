@@ -1,8 +1,10 @@
 """Lifetime forecast: how long tasks will still run, and how long nodes stay in use.
 
-The estimate is a life table (Cutler and Ederer, 1958): for each age class, the share of the tasks that reach it and
-end in it. Running tasks count for the classes that they have passed. Few tasks say little, so the table of a service
-begins as that of its size, and that of a size as that of all tasks. A declared run time replaces the size.
+The estimate is a life table (Cutler and Ederer, 1958). For each age class (a range of ages), it has the hazard: of the
+tasks that reach the class, the fraction that end in it. Running tasks count for the classes that they have passed.
+
+Small samples are unreliable, so each table has a prior. The prior of a service is the table of its task size (its
+reservation), and the prior of a size is the table of all tasks. A declared run time replaces the table of the size.
 """
 
 import math
@@ -24,45 +26,46 @@ from swarmlab.plugin import (
     declared_run_time,
 )
 
-#: Limits of the age classes, in seconds.
+#: Boundaries of the age classes, in seconds.
 _LIMITS = np.array([*AGE_CLASSES, 2 * AGE_CLASSES[-1]], np.float64)
 _STARTS, _WIDTHS = _LIMITS[:-1], np.diff(_LIMITS)
-#: Times ahead for which a forecast has chances, in seconds: the middles of the age classes of the first twelve days.
+#: The future times that a forecast has probabilities for, in seconds from now: the midpoints of the age classes of the
+#: first twelve days.
 AHEAD = (_STARTS + _WIDTHS / 2)[:21]
-#: A second that is so far ahead counts 1/e: until then, other tasks arrive.
+#: Time constant of the discount, in seconds. Time this far ahead has the weight 1/e, since other tasks arrive by then.
 HORIZON = 24 * 3600
-#: Seconds that each of `AHEAD` stands for.
+#: The discounted duration that each time in `AHEAD` represents, in seconds.
 WEIGHTS = _WIDTHS[: len(AHEAD)] * np.exp(-AHEAD / HORIZON)
-#: Share of tasks that end in an age class, before any was seen: half of them reach twice their age.
+#: Prior probability that a task ends in an age class, without any data: half of the tasks reach twice their age.
 _UNKNOWN = 0.5
-#: The same with a declared run time: before its age class, and in it.
+#: Prior probability that a task with a declared run time ends in an earlier age class, and in the declared class.
 _EARLY, _ON_TIME = 0.01, 0.95
-#: Tasks that the beginning of a table counts for: of all tasks and of a service, and of a size.
+#: Weight of a life table's prior, in tasks: `_FEW` for the overall table and for a service, `_SEVERAL` for a size.
 _FEW, _SEVERAL = 2, 10
-#: Standard deviations by which the ends must differ from those of tasks that end by chance at any age.
+#: Threshold, in standard deviations, of the test that tasks do not end at the same rate at every age.
 _SIGNIFICANT = 5
 
 
 class _TaskClasses(NamedTuple):
-    """Classes of tasks, each with one life table. All arrays have an entry for each class."""
+    """Classes of tasks that share a life table. Each array has one entry per class."""
 
-    #: Row of its size in the `_AgeCounts` of sizes, and of its service in those of services.
+    #: The class's row in the `_AgeCounts` of task sizes, and its row in the `_AgeCounts` of services.
     size: Ints
     service: Ints
-    #: Declared run time in nanoseconds; 0 for none.
+    #: Declared run time in nanoseconds; 0 if none is declared.
     declared: Ints
 
 
 class _AgeCounts:
-    """Tasks by age class, with a row for each size or each service. The last row is for one without any tasks."""
+    """Task counts by age class, with a row for each task size or each service. The last row is for unknown keys."""
 
     def __init__(self, keys: Iterable[Hashable], history: Mapping[Any, RunTimes]) -> None:
-        #: {size or name of a service: its row}
+        #: {task size or service name: its row}
         self.rows = {key: row for row, key in enumerate(dict.fromkeys((*keys, *history)))}
         #: Tasks that have ended in each age class.
         self.ended = np.zeros((len(self.rows) + 1, len(_STARTS)))
         self.ended[[self.rows[key] for key in history]] = _rows(times.ended for times in history.values())
-        #: The share of each age class that the running tasks have passed, added up.
+        #: For each age class, the sum over the running tasks of the fraction of the class that they have survived.
         self.passed = np.zeros_like(self.ended)
 
     def find_rows(self, keys: Iterable[Hashable]) -> Ints:
@@ -71,17 +74,18 @@ class _AgeCounts:
 
 
 class LifetimeForecast:
-    """Forecast for one view, from the columns of its stored tasks.
+    """Forecast of how long the tasks of one view will still run, and when each node will be empty.
 
-    Tasks that belong to their node, as of a global service or a DaemonSet, are left out: they keep none in use.
+    Tasks that are tied to their node, as those of a global service or a DaemonSet, are left out: they do not keep a
+    node in use.
     """
 
     def __init__(self, view: ClusterView) -> None:
         history, tasks = view.run_times, view.stored_tasks
         is_guest = tasks.is_guest
-        #: Active tasks of each node, with those that belong to it.
+        #: The number of active tasks on each node, including tasks that are tied to the node.
         self.counts = np.bincount(tasks.node, minlength=len(view.nodes))
-        #: The index of the node of each task that keeps one in use.
+        #: The node index of each task in the forecast. Tasks that are tied to their node are left out.
         self.nodes: Ints = tasks.node[is_guest]
         self._ages = tasks.run_time[is_guest] / SECOND
         self._created = (view.now - tasks.age[is_guest]) // SECOND
@@ -105,7 +109,7 @@ class LifetimeForecast:
         _apply_at(np.add, spent, self._task_classes, np.clip(self._ages[:, None] - _STARTS, 0, _WIDTHS))
         _apply_at(np.add, self._sizes.passed, self._classes.size, spent / _WIDTHS)
         _apply_at(np.add, self._services.passed, self._classes.service, spent / _WIDTHS)
-        self._services.passed[-1] = 0  # Tasks without a service say nothing about each other.
+        self._services.passed[-1] = 0  # Tasks without a service are unrelated, so do not pool their ages.
 
         ended = _rows(times.ended for times in history.sizes).sum(axis=0)
         seconds = _rows(times.seconds for times in history.sizes).sum(axis=0) + spent.sum(axis=0)
@@ -114,14 +118,14 @@ class LifetimeForecast:
 
     @cached_property
     def running(self) -> Floats:
-        """For each task of `nodes` and each of `AHEAD`: the chance that it still runs."""
+        """[task of `nodes`, time of `AHEAD`]: the probability that the task is still running."""
         return _still_running(self._life_tables(self._classes), self._task_classes, self._ages)
 
     @cached_property
     def empty(self) -> Floats:
-        """For each node and each of `AHEAD`: the chance that all of its tasks have ended.
+        """[node, time of `AHEAD`]: the probability that all tasks of the node have ended.
 
-        Tasks created in one second tend to end together. So on a node, only the longest of them counts.
+        Tasks created in the same second tend to end together, so only the longest-lived of them on a node counts.
         """
         batches, firsts = _number_distinct(self._created, self.nodes)
         longest = np.zeros((len(firsts), len(AHEAD)))
@@ -131,11 +135,11 @@ class LifetimeForecast:
         return empty
 
     def is_informative(self, group: Group) -> bool:
-        """Return whether run times are declared, or the ends of tasks depend on their age."""
+        """Return whether the forecast is useful: run times are declared, or the rate of task ends varies by age."""
         return self._is_informative or declared_run_time(group.labels) is not None
 
     def running_of(self, group: Group) -> Floats:
-        """Return for each of `AHEAD` the chance that a new task of the group still runs."""
+        """Return for each time in `AHEAD` the probability that a new task of the group is still running."""
         size = self._sizes.find_rows([size_of(group.reservation)])
         service = self._services.find_rows([group.service_name if group.service else ""])
         table = self._life_tables(_TaskClasses(size, service, np.array([_find_declared(group.labels)])))
@@ -143,7 +147,7 @@ class LifetimeForecast:
         return found
 
     def _life_tables(self, classes: _TaskClasses) -> Floats:
-        """Return for each class and each of `_LIMITS` the share of the tasks that reach this age."""
+        """Return [task class, age in `_LIMITS`]: the fraction of the tasks that survive to that age."""
         sizes, services = self._sizes, self._services
         shares = _ending_shares(sizes.ended[classes.size], sizes.passed[classes.size], self._overall, _SEVERAL)
         if classes.declared.any():
@@ -156,14 +160,14 @@ class LifetimeForecast:
 
 
 def expected_seconds(chances: Floats) -> Floats:
-    """Return the weighted time for which something holds, from its chances at `AHEAD` in the last axis."""
-    # Not a product of matrices, whose last digits differ between processors.
+    """Return the expected discounted seconds for which a condition holds, from its probabilities at `AHEAD`."""
+    # Avoid a matrix product, whose last digits differ between processors.
     found: Floats = (chances * WEIGHTS).sum(axis=-1)
     return found
 
 
 def size_of(reservation: Reservation) -> Hashable:
-    """Return a key that equal reservations share."""
+    """Return a hashable key that is equal for equal reservations."""
     return reservation.nano_cpus, reservation.memory_bytes, *reservation.generic.items(), *reservation.devices.items()
 
 
@@ -172,7 +176,10 @@ def _find_declared(labels: Mapping[str, str]) -> int:
 
 
 def _number_distinct(major: Ints, minor: Ints) -> tuple[Ints, Ints]:
-    """Number the distinct pairs as they first occur. Return the number of each pair, and where each first occurs."""
+    """Number the distinct (major, minor) pairs in order of first occurrence.
+
+    Return the number of each entry's pair, and the index at which each distinct pair first occurs.
+    """
     keys = major * (minor.max(initial=0) + 1) + minor
     _, firsts, numbers = np.unique(keys, return_index=True, return_inverse=True)
     order = firsts.argsort()
@@ -180,7 +187,7 @@ def _number_distinct(major: Ints, minor: Ints) -> tuple[Ints, Ints]:
 
 
 def _apply_at(operation: np.ufunc, target: Floats, rows: Ints, values: Floats) -> None:
-    """Do `operation.at(target, rows, values)`, which is several times as fast on flat arrays."""
+    """Combine `values[i]` into `target[rows[i]]` in place. `ufunc.at` is several times faster on flat arrays."""
     width = target.shape[1]
     operation.at(target.reshape(-1), (rows[:, None] * width + np.arange(width)).reshape(-1), values.reshape(-1))
 
@@ -190,14 +197,17 @@ def _rows(rows: Iterable[Sequence[float] | Floats]) -> Floats:
 
 
 def _ending_shares(ended: Floats, passed: Floats, before: Floats | float, weight: int) -> Floats:
-    """Return the share of the tasks that end in each age class. The shares `before` count for `weight` tasks."""
+    """Return the hazard of each age class: the fraction of the tasks reaching it that end in it.
+
+    `before` is the prior hazard, which counts as `weight` observed tasks.
+    """
     reached = np.cumsum(ended[..., ::-1], axis=-1)[..., ::-1] + passed
     return np.minimum((ended + weight * before) / (reached + weight), 1 - 1e-6)
 
 
 def _still_running(tables: Floats, rows: Ints, ages: Floats) -> Floats:
-    """Return for each task and each of `AHEAD` the chance that it still runs. `rows`: the life table of each task."""
-    # Tasks older than the last class are read as if they had just reached it.
+    """Return [task, time of `AHEAD`]: the probability that it still runs. `rows`: each task's row in `tables`."""
+    # Treat a task beyond the start of the last age class as if it had just reached that class.
     times = np.minimum(ages, _STARTS[-1])[:, None] + np.concatenate([[0], AHEAD])
     classes = np.searchsorted(_STARTS, times, side="right") - 1
     cells = rows[:, None] * tables.shape[1] + classes
@@ -208,7 +218,7 @@ def _still_running(tables: Floats, rows: Ints, ages: Floats) -> Floats:
 
 
 def _depends_on_age(ended: Floats, seconds: Floats) -> bool:
-    """Return whether a likelihood-ratio test rejects that tasks of all ages end at one rate."""
+    """Return whether a likelihood-ratio test rejects the hypothesis that tasks of all ages end at the same rate."""
     seen = (ended > 0) & (seconds > 0)
     if not seen.any():
         return False
@@ -219,7 +229,7 @@ def _depends_on_age(ended: Floats, seconds: Floats) -> bool:
 
 
 class ForecastCache:
-    """The forecast of the last view, for `score`: it is called for many branches of one view."""
+    """Caches the forecast of the latest view, because `score` is called for many what-if branches of one view."""
 
     def __init__(self) -> None:
         self._last: tuple[int, LifetimeForecast] | None = None

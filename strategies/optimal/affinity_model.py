@@ -1,9 +1,11 @@
 """Affinity terms of a batch as constraints and costs for the solver.
 
-A *place* is a topology domain: all nodes with the same value of the term's domain key. A *row* is a group, or, if a
-hard term has several choices, the part of the group's tasks that follows one of them. Placements apply in the order of
-the groups. A hard term counts the running tasks and those of earlier groups, as the scheduler does. A weighted term is
-evaluated on the final placement of all tasks.
+A *place* is a topology domain: all nodes with the same value of the term's domain key. A *row* is a task group. If a
+hard term has ranked choices ("A else B"), the group has one row per choice, for the tasks that follow that choice.
+Tasks are *bound* by a term if it applies to them, and *counted* if the term refers to them.
+
+Placements apply in the order of the groups. A hard term counts the running tasks and those of earlier groups, as the
+scheduler does. A weighted term is evaluated on the final placement of all tasks.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -14,44 +16,45 @@ import numpy as np
 
 from swarmlab.plugin import ClusterView, Counts, Flags, Group, Ints, ResolvedTerm, ServiceId
 
-#: (row, place, factor), as in the solver's problem.
+#: Solver variables, as (row, column of a node, coefficient). Each variable is the number of a row's tasks on a node.
 Cells = list[tuple[int, int, int]]
 
 
 class GroupChoice(NamedTuple):
-    """A group, or the part of it that follows these choices of its ranked terms."""
+    """One row of the solver's problem: a task group, or those of its tasks that follow given "A else B" choices."""
 
-    #: Index of the group.
+    #: Index of the group in the batch.
     at: int
-    #: (ranked term, index of the choice)
+    #: (term with ranked choices, index of the choice that this row follows) pairs.
     picks: tuple[tuple[ResolvedTerm, int], ...] = ()
 
     @property
     def rank(self) -> int:
-        """Number of better choices."""
+        """How many better choices this row skips, summed over its terms; 0 if it follows all first choices."""
         return sum(number for _, number in self.picks)
 
 
 class AffinityRule(NamedTuple):
-    """A term about tasks, as it applies to one group."""
+    """An inter-task affinity term, as it applies to one group of the batch."""
 
-    #: Index of the group, and of its rows to which the term applies.
+    #: The index of the group, and the indices of those of its rows that the term applies to.
     at: int
     rows: tuple[int, ...]
     resolved: ResolvedTerm
-    #: Services whose tasks are counted.
+    #: The services that the term refers to, whose tasks it counts.
     aims: tuple[ServiceId, ...]
-    #: Whether the group's service is one of them.
+    #: Whether the group's own service is among `aims`.
     own: bool
-    #: Place of each node, and the number of counted tasks in each place before the batch.
+    #: The topology domain of each node, and the number of counted tasks in each domain before the batch.
     codes: Ints | Counts
     there: Ints
-    #: For a term of another service: that service's tasks in each place. The term applies only where there are some.
+    #: If the term belongs to another service: that service's task count in each domain. The term applies only in
+    #: domains where the count is above 0.
     owners: Ints | None
 
 
 def group_choices(groups: Sequence[Group], view: ClusterView) -> list[GroupChoice]:
-    """Return the rows of a batch, group by group, better choices first."""
+    """Return the solver's rows: one per group and combination of ranked choices, better choices first."""
     rows = []
     for at, group in enumerate(groups):
         ranked = [term for term in view.binding_terms(group) if term.term.hard and term.choices]
@@ -61,7 +64,7 @@ def group_choices(groups: Sequence[Group], view: ClusterView) -> list[GroupChoic
 
 
 def allowed_nodes(row: GroupChoice, view: ClusterView, size: int) -> Flags:
-    """Return the nodes where the row's choices about nodes hold."""
+    """Return a mask of the nodes that satisfy the node affinity choices that the row follows."""
     mask = np.ones(size, np.bool_)
     for resolved, number in row.picks:
         term = resolved.choices[number].term
@@ -71,7 +74,7 @@ def allowed_nodes(row: GroupChoice, view: ClusterView, size: int) -> Flags:
 
 
 class AffinityModel:
-    """All affinity terms about tasks that apply to the groups of a batch."""
+    """The inter-task affinity terms of a batch's groups, as constraints and costs for the solver."""
 
     def __init__(self, groups: Sequence[Group], rows: Sequence[GroupChoice], view: ClusterView) -> None:
         self._groups = groups
@@ -79,14 +82,14 @@ class AffinityModel:
         self._view = view
         #: Rules of hard terms, in the order of the groups.
         self.hard_terms: list[AffinityRule] = []
-        #: (rule, weight) of weighted terms.
+        #: (rule, weight) for each weighted (soft) term.
         self.weighted_terms: list[tuple[AffinityRule, float]] = []
         for at, group in enumerate(groups):
             for resolved in view.binding_terms(group):
                 self._add_term(at, group, resolved)
 
     def node_features(self) -> Iterator[Ints]:
-        """Return the columns by which nodes differ for the terms."""
+        """Yield the per-node values that the terms depend on. Nodes with equal values are interchangeable."""
         for rule in (*self.hard_terms, *(rule for rule, _ in self.weighted_terms)):
             yield rule.there[rule.codes]
             if rule.owners is not None:
@@ -95,7 +98,7 @@ class AffinityModel:
                 yield rule.codes.astype(np.int64)
 
     def split(self, every: Ints) -> Ints:
-        """Return the tasks of each row on each node, from those of each group: by the best choices that hold."""
+        """Split [group, node] task counts into [row, node] counts. Each task follows its best satisfied choice."""
         result = np.zeros((len(self._rows), every.shape[1]), np.int64)
         last = {row.at: number for number, row in enumerate(self._rows)}
         for number, row in enumerate(self._rows):
@@ -109,7 +112,7 @@ class AffinityModel:
         return result
 
     def requests(self, places: Ints, cells: Callable[[Sequence[int], Sequence[int]], Cells]) -> Iterator[Any]:
-        """Return the rules for `cpsat`. `cells(rows, columns)` returns the variables that can be above 0."""
+        """Yield the hard terms as `cpsat` rules. `cells(rows, columns)` returns the variables that can exceed 0."""
         for rule in self.hard_terms:
             columns = self._columns_by_place(rule, places)
             before = [row for service in rule.aims for row in self._rows_before(service, rule.at)]
@@ -125,7 +128,11 @@ class AffinityModel:
     def costs(
         self, places: Ints, cells: Callable[[Sequence[int], Sequence[int]], Cells]
     ) -> Iterator[tuple[float, str, int, Cells, Cells]]:
-        """Return (weight, kind, number, bound, counted) for each weighted term and place, for `cpsat.value_of`."""
+        """Yield the cost of each weighted term in each domain, in the form that `cpsat.value_of` reads.
+
+        Each cost is (weight, kind, threshold, variables of the tasks that the term applies to, variables of the tasks
+        that it counts). `cpsat.cost_of` explains the kinds.
+        """
         for rule, weight in self.weighted_terms:
             every = [row for service in rule.aims for row in self._rows_before(service, len(self._groups))]
             term = rule.resolved.term
@@ -142,7 +149,7 @@ class AffinityModel:
                     yield weight, "beside", (term.most or int(rule.own)) - there, bound, counted
 
     def _add_term(self, at: int, group: Group, resolved: ResolvedTerm) -> None:
-        """Add the rules of a term for a group."""
+        """Add the hard or weighted rules by which one affinity term applies to the group at index `at`."""
         term = resolved.term
         own = resolved.owner == group.service
         if resolved.choices:
@@ -197,7 +204,7 @@ class AffinityModel:
         return [number for number, row in enumerate(self._rows) if row.at == at and (pick is None or pick in row.picks)]
 
     def _rows_before(self, service: ServiceId, before: int) -> list[int]:
-        """Return the rows of that service's groups that come before the group `before`."""
+        """Return the rows of the service's groups whose index in the batch is below `before`."""
         return [
             number
             for number, row in enumerate(self._rows)
@@ -205,7 +212,7 @@ class AffinityModel:
         ]
 
     def _columns_by_place(self, rule: AffinityRule, places: Ints) -> list[tuple[int, list[int]]]:
-        """Return (place, its columns)."""
+        """Return (topology domain, the solver's columns for its nodes) pairs. `places`: the node of each column."""
         codes = rule.codes[places]
         return [(code, np.flatnonzero(codes == code).tolist()) for code in np.unique(codes).tolist()]
 
@@ -231,7 +238,7 @@ class AffinityModel:
                 yield {"kind": "cap", "most": left, "bound": bound, "owners": owners, "counted": counted}
 
     def _count_allowed(self, rule: AffinityRule, counts: Ints, every: Ints) -> Ints:
-        """Return how many of `counts` the choice allows after the earlier groups."""
+        """Return how many of the per-node `counts` satisfy the rule, once the earlier groups of `every` are placed."""
         size = len(rule.there)
         codes = rule.codes
         there = rule.there.copy()

@@ -1,8 +1,12 @@
-"""A batch of groups as an optimisation problem over classes of equal nodes.
+"""A batch of task groups as an optimization problem over classes of interchangeable nodes.
 
-Nodes are equal if all constraints and goals treat them alike: the same free resources, tasks, tasks of the services,
-room for each group, domains and scores. Each class keeps at most as many nodes as there are tasks to place. So the size
-of a problem depends on the batch and on the variety of the nodes, not on their number.
+Nodes are interchangeable if all constraints and goals treat them alike: the same free resources, tasks, tasks of the
+services, capacity for each group, domains and scores. Each class keeps at most as many nodes as there are tasks to
+place. So the size of a problem depends on the batch and on the variety of the nodes, not on their number.
+
+A kept node is a *place*. A *row* is a group, or a part of one (see `affinity_model`). The problem has one variable, or
+*cell*, for each row and place: the number of tasks placed there. A *goal* is a function to minimize. The goals are
+minimized in order of importance, and the last one is the objective.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -31,29 +35,30 @@ from .label_spread import find_label_bounds
 from .objectives import BALANCE, DIGITS, UNEVENNESS, BatchObjective
 from .proofs import count_fitting, count_needed
 
-#: Beside an integer objective, scores are thousandths; a score of 1 weighs as much as one unit of the objective.
+#: Scale that turns scores into integers for an integer objective. The objective is scaled too, so a score of 1 still
+#: weighs as much as one unit of the objective.
 SCORE = 1000
 
 Goal = dict[str, Any]
-#: (tasks or load of each node, {row: what each of its tasks adds on each place})
+#: (current task count or load of each node, {row: the load that one of its tasks adds on each kept node})
 _Heights = tuple[Ints | Floats, Mapping[int, Sequence[float]]]
 
 
 class BatchProblem:
-    """A batch of groups on one view, as a problem for the solver."""
+    """A batch of task groups on one cluster view, as a problem for the CP-SAT solver."""
 
     def __init__(
         self, groups: Sequence[Group], view: ClusterView, objective: BatchObjective, *, is_whole: bool
     ) -> None:
-        """Without `is_whole`, only the goals before the objective count."""
+        """Build the problem. If `is_whole` is false, it has only the goals that precede the objective."""
         self._objective = objective
         self._name = objective.name if is_whole else ""
-        #: Whether the last goal has fractions, which `round_down` must remove for the solver.
+        #: Whether the last goal has fractional coefficients, which `round_down` must turn into integers for the solver.
         self.is_fractional = is_whole and objective.settings.is_fractional
         self.groups = groups
         self._view = view
         self._nodes = view.nodes
-        #: Rows of variables, see `affinity_model`. A variable is the number of a row's tasks on a place.
+        #: The rows of variables: one per group and ranked choice. A variable is a row's task count on one node.
         self.rows = group_choices(groups, view)
         self._of = [self.groups[row.at] for row in self.rows]
         self._affinity = AffinityModel(groups, self.rows, view)
@@ -62,7 +67,7 @@ class BatchProblem:
             for row, group in zip(self.rows, self._of, strict=True)
         ]
         self._room = np.array(room, np.int64).reshape(len(room), -1)
-        #: {kind: what a task reserves} of each group. The model has no devices.
+        #: For each group: {resource kind: amount that one task reserves}. Shared devices are not modeled.
         self._needs = [
             {
                 kind: need
@@ -72,7 +77,7 @@ class BatchProblem:
             for group in groups
         ]
         self._kinds = sorted({kind for needs in self._needs for kind in needs})
-        #: A row for each kind: what a task of each group needs, and what is free on each node.
+        #: [resource kind, group]: what one task reserves. `_free` is [resource kind, node]: the free amount.
         needs = [[each.get(kind, 0) for each in self._needs] for kind in self._kinds]
         self._need = np.array(needs, np.int64).reshape(len(needs), len(groups))
         free = [free_resources(self._nodes, kind).clip(0) for kind in self._kinds]
@@ -86,27 +91,27 @@ class BatchProblem:
         self._scores = [each if self.is_fractional else _to_integers(each * SCORE) for each in objective.scores]
         self._domain_limits = [(at, *limit) for at, group in enumerate(groups) for limit in view.domain_limits(group)]
         self._select_places()
-        #: Number of variables: one for each row and place with room.
+        #: Number of variables: one for each pair of a row and a kept node with capacity for it.
         self.cells = int(np.count_nonzero(self._room[:, self.places])) if len(groups) else 0
         is_weighted = bool(self._affinity.weighted_terms or np.any(self._scores))
         self.scale = SCORE if is_whole and is_weighted and not self.is_fractional else 1
 
     @cached_property
     def goals(self) -> list[Goal]:
-        """Goals to minimise, the most important first."""
+        """The goals to minimize, the most important first."""
         return [*self._goals()]
 
     def list_cells(self) -> list[tuple[int, int]]:
-        """Return (row, place) of the variables that can be above 0."""
+        """Return (row, column) of each variable whose node has capacity for the row's tasks."""
         return [(row, place) for row, place in np.argwhere(self._room[:, self.places]).tolist()]
 
     def count_tasks_with_room(self) -> int:
-        """Return the number of tasks in the groups that have room on some node."""
+        """Return the total number of tasks in the groups that fit on at least one node."""
         with_room = {row.at for row, room in zip(self.rows, self._room, strict=True) if room.any()}
         return sum(self.groups[at].count for at in with_room)
 
     def counts_of(self, plan: Plan) -> list[list[int]]:
-        """Return the variables of a plan: a row for each row of the problem, a column for each place."""
+        """Convert a plan to the values of the solver's variables: task counts by [row, kept node]."""
         every = self._affinity.split(to_counts(plan, self.groups, self._view).T.astype(np.int64))
         total = every.sum(axis=0)
         counts = np.zeros((len(self.rows), len(self.places)), np.int64)
@@ -117,7 +122,7 @@ class BatchProblem:
         return rows
 
     def plan_of(self, counts: Sequence[Sequence[int]]) -> Plan:
-        """Return the plan with these variables."""
+        """Convert the solver's task counts by [row, kept node] to a plan."""
         placements = []
         for at, group in enumerate(self.groups):
             every = np.zeros(self._room.shape[1], np.int64)
@@ -129,11 +134,11 @@ class BatchProblem:
         return Plan(tuple(placements))
 
     def values(self, counts: Sequence[Sequence[int]]) -> list[float]:
-        """Return the value of each goal for these variables."""
+        """Return the value of each goal for the given task counts by [row, kept node]."""
         return [round(value_of(goal, counts), DIGITS) for goal in self.goals]
 
     def with_bounds(self, placed: int) -> list[Goal]:
-        """Return the goals, with the lower bounds that need no search. The initial plan has `placed` tasks."""
+        """Return the goals with lower bounds that need no search. `placed`: the tasks in the initial plan."""
         bounds = self._find_bounds(placed)
         *others, last = [{**goal, "least": bounds.get(goal["name"], goal["least"])} for goal in self.goals]
         return [*others, last if _varies(last) else {**last, "least": value_of(last, [])}]
@@ -143,7 +148,7 @@ class BatchProblem:
         for row, room in zip(self.rows, self._room, strict=True):
             limit[self.places, row.at] += room[self.places]
         most = np.minimum(self._counts, limit.sum(axis=0))
-        # A better plan may replace several tasks with one of a higher priority.
+        # A better plan may place fewer tasks: one of higher priority can replace several others.
         may_shrink = placed != most.sum() and len({group.priority for group in self.groups}) > 1
         fewest = 0 if may_shrink else placed
         labels = find_label_bounds(self._objective.label_spreads, limit, most, fewest)
@@ -161,7 +166,7 @@ class BatchProblem:
         return {"pack": self._least_nodes()} if self._name == "pack" else {}
 
     def _min_unplaced(self, priority: int) -> int:
-        """Return a lower bound on the unplaced tasks of a priority: by the room of each group, and by each resource."""
+        """Return a lower bound on the unplaced tasks of one priority, from group capacities and free resources."""
         among = [at for at, group in enumerate(self.groups) if group.priority == priority]
         room = {at: self._room[self._rows_of(at)].max(axis=0, initial=0)[self.places] for at in among}
         least = sum(max(0, self.groups[at].count - int(room[at].sum())) for at in among)
@@ -169,13 +174,13 @@ class BatchProblem:
         return max(least, int(self._counts[among].sum()) - fitting)
 
     def _least_nodes(self) -> int:
-        """Return the nodes in use, plus the fewest nodes that provide the missing amount of each resource."""
+        """Return a lower bound on the nodes in use: the current ones, plus the fewest that cover the excess demand."""
         free, is_empty = self._free[:, self.places], self._tasks[self.places] == 0
         demand = self._need @ self._counts - free[:, ~is_empty].sum(axis=1)
         return int(np.count_nonzero(self._tasks)) + count_needed(-np.sort(-free[:, is_empty]), demand)
 
     def request(self, goals: Sequence[Goal], start: Sequence[Sequence[int]]) -> Mapping[str, Any]:
-        """Return the problem for `cpsat.solve`. The search begins with `start`; `goals` come from `with_bounds`."""
+        """Return the problem for `cpsat.solve`. `start`: the initial task counts. `goals`: from `with_bounds`."""
         return {
             "count": [group.count for group in self._of],
             "totals": [(self._rows_of(at), group.count) for at, group in enumerate(self.groups)],
@@ -190,7 +195,7 @@ class BatchProblem:
         }
 
     def _select_places(self) -> None:
-        """Divide the usable nodes into classes, and keep as many nodes of each as can get a task."""
+        """Sort the feasible nodes into classes of interchangeable nodes, and keep at most one per task of each."""
         usable = np.flatnonzero(self._room.any(axis=0)) if len(self.groups) else np.array([], np.int64)
         features = [self._tasks, *self._own.values(), *self._room, *self._faulty, *self._scores, *self._free]
         features += [spread.domains for spread in self._objective.label_spreads]
@@ -201,7 +206,7 @@ class BatchProblem:
         table = np.array([feature[usable] for feature in features], np.float64)
         code = np.unique(table, axis=1, return_inverse=True)[1].reshape(-1) if len(usable) else usable
         kept: list[Ints] = []
-        #: All nodes of each class, and the columns of the kept ones.
+        #: For each class of interchangeable nodes: all its node indices, and the solver's columns of its kept nodes.
         self._members: list[Ints] = []
         self.chains: list[Ints] = []
         begin = 0
@@ -214,15 +219,15 @@ class BatchProblem:
             kept.append(members[:most])
             self.chains.append(np.arange(begin, begin + len(kept[-1])))
             begin += len(kept[-1])
-        #: Kept nodes, as indices into the node table.
+        #: The nodes that the problem keeps, as indices into the node table. Each is one column of the variables.
         self.places: Ints = np.concatenate(kept) if kept else np.array([], np.int64)
 
     def _rows_of(self, at: int) -> list[int]:
-        """Return the rows of one group."""
+        """Return the indices of the rows of the group at index `at`."""
         return [number for number, row in enumerate(self.rows) if row.at == at]
 
     def _limits(self) -> Iterator[tuple[list[int], Ints]]:
-        """Return rows that share a limit, and the limit on each node."""
+        """Yield (rows that share a limit, their combined maximum task count on each node)."""
         for at in range(len(self.groups)):
             among = self._rows_of(at)
             if len(among) > 1:
@@ -243,14 +248,14 @@ class BatchProblem:
             yield among, np.ones(self._room.shape[1], np.int64)
 
     def _limit_rules(self) -> Iterator[dict[str, Any]]:
-        """Yield a rule for each domain of each limit of a plugin."""
+        """Yield a solver rule that caps a group's tasks in a domain, for each domain of each plugin's limit."""
         for at, domains, room in self._domain_limits:
             for code in np.unique(domains[self.places]).tolist():
                 if cells := self._cells(self._rows_of(at), np.flatnonzero(domains[self.places] == code).tolist()):
                     yield {"kind": "cap", "most": int(room[code]), "bound": cells, "owners": [], "counted": cells}
 
     def _cells(self, among: Sequence[int], columns_: Sequence[int], factor: int = 1) -> list[tuple[int, int, int]]:
-        """Return (row, place, factor) of the variables that can be above 0."""
+        """Return (row, column, `factor`) for each given row and column where the node has capacity for the row."""
         return [(at, col, factor) for at in among for col in columns_ if self._room[at, self.places[col]] > 0]
 
     def _goals(self) -> Iterator[Goal]:
@@ -295,7 +300,7 @@ class BatchProblem:
         yield self._sum_squares(self._name, heights, linear=linear, costs=costs)
 
     def _sum_squares(self, name: str, heights: Iterable[_Heights], **parts: Any) -> Goal:
-        """Return a goal with the squares of these heights on all nodes."""
+        """Return a goal that sums the squared load of every node after placement, for each of `heights`."""
         constant: float = 0
         squares, weight = [], self.scale
         for base, added in heights:
@@ -308,7 +313,7 @@ class BatchProblem:
         return create_goal(name, constant=constant, squares=squares, **parts)
 
     def _label_goals(self) -> Iterator[Goal]:
-        """Yield a goal for each level of spread preferences: the sum of squares over its domains."""
+        """Yield a goal for each level of spread preferences: the sum over its domains of (task count)^2."""
         goals: dict[str, Goal] = {}
         for spread in self._objective.label_spreads:
             goal = goals.setdefault(spread.goal, create_goal(spread.goal))
@@ -320,11 +325,11 @@ class BatchProblem:
         yield from goals.values()
 
     def _load_heights(self) -> Iterator[_Heights]:
-        """Yield the load of each resource. The root of its weight is a factor, so its square needs none."""
+        """Yield the node loads of each resource, scaled by sqrt(weight) so that their squares need no weight."""
         squares = self._objective.squares
         for held, roots, loads in zip(squares.base, np.sqrt(squares.weights), squares.loads, strict=True):
             base, added = held * roots, np.outer(loads, roots[self.places])
-            if not self.is_fractional:  # `spread` counts tasks.
+            if not self.is_fractional:  # The loads of `spread` are task counts.
                 base, added = _to_integers(base), _to_integers(added)
             yield base, {at: added[row.at].tolist() for at, row in enumerate(self.rows)}
 
@@ -339,7 +344,7 @@ def _to_integers(values: Floats) -> Ints:
 
 
 def to_counts(plan: Plan, groups: Sequence[Group], view: ClusterView) -> Counts:
-    """Return the tasks of a plan, with a row for each node and a column for each group."""
+    """Return the task counts of a plan, with a row for each node and a column for each group."""
     counts = np.zeros((len(view.nodes), len(groups)), np.int32)
     columns = {group.id: at for at, group in enumerate(groups)}
     for placement in plan.placements:
@@ -348,7 +353,7 @@ def to_counts(plan: Plan, groups: Sequence[Group], view: ClusterView) -> Counts:
 
 
 def rows_by_port(groups: Sequence[Group]) -> Iterator[list[int]]:
-    """Yield the indices of groups that use the same host port, for each port with several."""
+    """For each host port that several groups publish, yield the indices of those groups."""
     for port in sorted({port for group in groups for port in group.host_ports}):
         among = [at for at, group in enumerate(groups) if port in group.host_ports]
         if len(among) > 1:

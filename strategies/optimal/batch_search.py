@@ -1,4 +1,4 @@
-"""A batch of groups as a problem for the search by moves and swaps, and plans from its results."""
+"""Local search (moves and swaps) for a batch of task groups, and the conversion of its results to plans."""
 
 from collections.abc import Generator, Iterator, Mapping, Sequence
 
@@ -26,9 +26,10 @@ from .search_phases import PausedSearch, leave_local_minimum, lower_cost
 
 
 class BatchSearch:
-    """A search that begins with the plan `start`. See `SearchGoals` and `LocalSearch` for the other arguments.
+    """A local search that improves the plan `start` of a batch.
 
-    With `holds_objective`, a plan must be better in an earlier goal to replace `start`.
+    With `holds_objective`, only a gain in a goal that precedes the objective replaces `start`. See `SearchGoals` and
+    `LocalSearch` for the other arguments.
     """
 
     def __init__(
@@ -70,10 +71,14 @@ class BatchSearch:
         return False
 
     def to_plan(self, why: str, source: BatchSearch | None = None) -> Plan:
-        """Return the best plan so far of this search, or of one on an earlier view. `why`: if it is not proven."""
+        """Return the best plan found so far, with its proof.
+
+        `source` is a search on an earlier view, whose result is used instead of this search's. `why` is the reason to
+        report if the plan is not proven optimal.
+        """
         source = source or self
         found, state = source._search, self._search.state
-        # Tasks of an unfinished phase may be placed well, although a few do not fit yet.
+        # An unfinished phase may have a good placement even if a few tasks do not fit yet, so try that too.
         candidates = [found.best] if source.run.is_done else [found.best, found.state.counts[:, :-1].copy()]
         plan, values = self._start, self._before
         deciding = slice(-2 if self._holds_objective else None)
@@ -96,11 +101,11 @@ class BatchSearch:
         return to_proof(self._names, self._to_values(self._before), after, bounds, why)
 
     def _to_values(self, values: list[float]) -> list[float]:
-        """Return the values of the goals from those of the search."""
+        """Convert the search's cost vector to goal values: drop the tie-breaker, and add each goal's constant."""
         return [value + constant for value, constant in zip(values[:-1], self._constants, strict=True)]
 
     def _translate(self, counts: Counts, source: BatchSearch) -> Counts:
-        """Return the tasks of an earlier search for the present nodes and groups."""
+        """Map the [node, group] task counts of a search on an earlier view to the current nodes and groups."""
         rows = [-1 if at is None else at for at in map(source.view.nodes.index, self.view.nodes.ids)]
         columns = {group.id: at for at, group in enumerate(source.groups)}
         found = np.pad(counts, (0, 1))[rows][:, [columns.get(group.id, -1) for group in self.groups]]
@@ -108,7 +113,10 @@ class BatchSearch:
         return fewer
 
     def _fit(self, counts: Counts) -> tuple[Plan, str]:
-        """Return a plan that the host accepts, and its first objection. Tasks that it refuses get any other node."""
+        """Return a feasible plan close to `counts`, and why `counts` is infeasible ("" if it is feasible).
+
+        Tasks that do not fit on their node go to any other node with capacity.
+        """
         view, placements, misfit, missing = self.view, list[Placement](), "", []
         for group, column in zip(self.groups, counts.T, strict=True):
             placement = Placement.of(group.id, column)
@@ -131,7 +139,7 @@ class BatchSearch:
         return Plan(tuple(placements)), misfit
 
     def _bound_unplaced(self) -> Iterator[float]:
-        """Yield a lower bound on the unplaced tasks of each priority: by the groups' room, and by each resource."""
+        """Yield a lower bound on the unplaced tasks of each priority, from group capacities and free resources."""
         problem, state = self._problem, self._search.state
         for priority in state.levels:
             among = state.priorities == priority
@@ -140,18 +148,19 @@ class BatchSearch:
             yield float(state.wanted[among].sum() - count_fitting(problem.need[:, among], most, free))
 
     def _find_bounds(self, values: list[float]) -> list[float | None]:
-        """Return a lower bound of each goal, for plans that are as good in the earlier ones."""
+        """Return a lower bound on each goal (None: unknown), among plans that are as good in the earlier goals."""
         problem, state, nodes = self._problem, self._search.state, self.view.nodes
         bounds: list[float | None] = [*self._least_unplaced, *[None] * (len(state.tiers) - 1)]
         most = np.minimum(state.wanted, problem.limit.sum(axis=0))
         placed = int(state.wanted.sum() - sum(values[: len(self._least_unplaced)]))
-        # Otherwise it is not known which tasks a plan has, or what they score.
+        # The objective's bound needs to know which tasks are placed, and that no scores apply to them.
         has_known_tasks = placed == most.sum() and not self._goals.is_weighted.any()
         if problem.frozen.any():
             return bounds
         labels = find_label_bounds(self._objective.label_spreads, problem.limit, most, placed)
         for at, (name, value) in enumerate(zip(self._names, self._to_values(values), strict=True)):
-            # A proof is about the first goal that misses its bound. A weak bound must not hide a gain in the objective.
+            # A proof reports the first goal that misses its bound. So use a spread bound only if it is met: a weak
+            # bound would hide a gain in the objective.
             if labels.get(name) == value:
                 bounds[at] = value
         if has_known_tasks and self._objective.name == "pack":

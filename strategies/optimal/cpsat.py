@@ -1,8 +1,10 @@
-"""CP-SAT solver program: `solver_process.py` calls its function `solve` in a process of its own.
+"""The CP-SAT model, run as a program: `solver_process.py` calls `solve` in a separate process.
 
-It uses one worker, the given seed and a deterministic time limit, so the same problem has the same answer, also on a
-busy machine. It imports nothing of swarmlab, to start fast. Only the program and the model import OR-Tools, so that
-other modules can use `value_of` without it.
+The solver uses one worker, the given seed and a deterministic time limit, so the same problem has the same answer even
+on a busy machine. To start fast, this module imports nothing from swarmlab. OR-Tools is imported lazily, so that other
+modules can use `value_of` without it.
+
+A *place* is a node of the problem. A *cell* is a variable: the number of a group's tasks on one place.
 """
 
 import itertools
@@ -10,27 +12,29 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-#: Up to this range a square is modelled by its tangents, which are exact at integers; beyond it by a product.
+#: If a squared sum has a range of at most this size, its square is modeled by linear cuts (tangents), which are exact
+#: at integers. A larger range needs a multiplication constraint.
 TANGENTS = 64
-#: Tangents beside the product in a goal of `round_down`. More take longer, and prove no more.
+#: Number of tangents added to the multiplication constraint in a goal from `round_down`. More take longer and do not
+#: prove more.
 ROUNDED_TANGENTS = 16
 
 
 def solve(problem: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the best numbers of tasks that were found. Goals are minimised in order, without harm to earlier ones.
+    """Return the best task counts found. Goals are minimized in order, each without worsening earlier goals.
 
     Args:
         problem: Problem from `BatchProblem.request` or `RoomProblem.request`.
 
     Returns:
-        {"counts": a row of numbers for each group, or None; "goals": [{"value", "bound", "proven"}]}. "counts" is None
-            if no numbers satisfy all constraints, not even the start. Goals after the first unproven one are left out.
+        {"counts": task counts by [group, node], or None; "goals": [{"value", "bound", "proven"}]}. "counts" is None
+            if the constraints are infeasible. Goals after the first unproven one are left out.
     """
     return _CpSatModel(problem).answer()
 
 
 class _CpSatModel:
-    """CP-SAT model of a problem, and the state of its goals."""
+    """The CP-SAT model of a problem, with the best task counts so far and the remaining time budget."""
 
     def __init__(self, problem: Mapping[str, Any]) -> None:
         from ortools.sat.python import cp_model
@@ -40,9 +44,9 @@ class _CpSatModel:
         self._counts: list[list[int]] = problem["start"]
         self._left: float = problem["effort"]
         self._model: Any = self._cp.CpModel()
-        #: {(group, place): variable for the group's tasks there}
+        #: {(group, node): the variable for the number of the group's tasks on the node}
         self._cells: dict[tuple[int, int], Any] = {}
-        #: {(group, place): maximum value}
+        #: {(group, node): the upper bound of that variable}
         self._most: dict[tuple[int, int], int] = {}
         for group, rooms in enumerate(problem["room"]):
             for place, room in enumerate(rooms):
@@ -53,7 +57,7 @@ class _CpSatModel:
         self._add_rules()
 
     def answer(self) -> dict[str, Any]:
-        """Solve one goal after the other, and return the answer."""
+        """Minimize the goals in order until one is not proven optimal. Return the task counts and goal values."""
         goals: list[dict[str, Any]] = []
         for goal in self._problem["goals"]:
             found = self._solve(goal)
@@ -87,7 +91,7 @@ class _CpSatModel:
                 self._near(rule)
             else:
                 self._cap(rule)
-        # Equal places are interchangeable: order them by their number of tasks.
+        # Break symmetry: order interchangeable nodes by their number of tasks.
         for chain in problem.get("chains", ()):
             for first, second in itertools.pairwise(chain):
                 model.add(self._on(first) >= self._on(second))
@@ -96,18 +100,21 @@ class _CpSatModel:
         return sum(self._cells[group, place] for group, place, _ in cells)
 
     def _reach(self, cells: Sequence[tuple[int, int, int]]) -> int:
-        """Return an upper bound of the sum."""
+        """Return an upper bound on the sum of the given variables."""
         return sum(self._most[group, place] for group, place, _ in cells)
 
     def _any(self, cells: Sequence[tuple[int, int, int]]) -> Any:
-        """Return a variable that is true if any cell is above 0; it may be true in other cases."""
+        """Return a Boolean variable that must be true if any given variable is above 0. It may be true otherwise."""
         some = self._model.new_bool_var("some")
         for group, place, _ in cells:
             self._model.add(self._cells[group, place] <= self._most[group, place] * some)
         return some
 
     def _cap(self, rule: Mapping[str, Any]) -> None:
-        """Limit the counted tasks in a place that has bound tasks, and tasks of the term's owner."""
+        """Add an anti-affinity or limit rule: at most `most` of the `counted` tasks in one domain.
+
+        The rule applies only if some `bound` task is placed there, and some `owners` task if the rule lists any.
+        """
         bound, counted, most = rule["bound"], rule["counted"], rule["most"]
         if counted == bound and not rule["owners"]:
             self._model.add(self._sum(bound) <= max(most, 0))
@@ -121,7 +128,10 @@ class _CpSatModel:
             self._model.add(self._sum(counted) <= most).only_enforce_if(*conditions)
 
     def _near(self, rule: Mapping[str, Any]) -> None:
-        """Allow bound tasks only in places with counted tasks; if there are none yet, in one place of free choice."""
+        """Add an affinity rule: `bound` tasks may go only to domains that have `counted` tasks.
+
+        If the rule has `first` and no counted task exists anywhere, the solver may choose any one domain.
+        """
         spots = [(self._any(bound), counted) for bound, counted in rule["bound"]]
         later = []
         for everywhere in rule["first"]:
@@ -148,10 +158,11 @@ class _CpSatModel:
             self._model.add_hint(cell, self._counts[group][place])
         solver = self._cp.CpSolver()
         solver.parameters.num_workers = 1
-        solver.parameters.catch_sigint_signal = False  # Ctrl-C is for the owner of this process.
+        solver.parameters.catch_sigint_signal = False  # The parent process handles Ctrl-C.
         solver.parameters.random_seed = self._problem["seed"]
         solver.parameters.max_deterministic_time = max(self._left, 1e-3)
-        # With such large coefficients, the presolve of OR-Tools 9.15 can lose the optimum, and still reports a proof.
+        # With the large coefficients of a rounded goal, the presolve of OR-Tools 9.15 can miss the optimum and still
+        # report a proof.
         solver.parameters.cp_model_presolve = not goal.get("is_rounded")
         status = solver.solve(self._model)
         self._left -= solver.response_proto.deterministic_time
@@ -182,7 +193,7 @@ class _CpSatModel:
     def _cost(
         self, kind: str, number: int, bound: Sequence[tuple[int, int, int]], counted: Sequence[tuple[int, int, int]]
     ) -> Any:
-        """Return a variable with the lower bound `cost_of`, which it equals in a minimum."""
+        """Return a variable for the cost of a weighted term. It is at least `cost_of`, and equal once minimized."""
         most = max(self._reach(bound), self._reach(counted) - number, 0)
         cost = self._model.new_int_var(0, most, "cost")
         if kind == "over":
@@ -195,7 +206,7 @@ class _CpSatModel:
         return cost
 
     def _square(self, base: int, terms: Sequence[tuple[int, int, int]], tangents: int) -> Any:
-        """Return a variable with the lower bound (base + sum of factor x tasks)^2, which it equals in a minimum."""
+        """Return a variable that is at least (base + sum of factor x tasks)^2, and equal to it once minimized."""
         reach = [factor * self._most[group, place] for group, place, factor in terms]
         least, most = base + sum(each for each in reach if each < 0), base + sum(each for each in reach if each > 0)
         total = base + sum(factor * self._cells[group, place] for group, place, factor in terms)
@@ -211,7 +222,7 @@ class _CpSatModel:
         return square
 
     def _used(self, place: int) -> Any:
-        """Return whether any task is on the place."""
+        """Return a Boolean variable that must be true if any task is placed on the node."""
         there = [(group, place) for group in range(len(self._problem["count"])) if (group, place) in self._cells]
         used = self._model.new_bool_var("used")
         for cell in there:
@@ -220,13 +231,13 @@ class _CpSatModel:
 
 
 def create_goal(name: str, *, least: int | None = None, constant: float = 0, **parts: Any) -> dict[str, Any]:
-    """Return a goal for `value_of`. `least` is a lower bound of its value, if one is known."""
+    """Return a function to minimize, in the form that `value_of` reads. `least`: a known lower bound, if any."""
     empty: dict[str, Any] = {"linear": [], "squares": [], "used": [], "costs": []}
     return {"name": name, "least": least, "constant": constant, **empty, **parts}
 
 
 def value_of(goal: Mapping[str, Any], counts: Sequence[Sequence[int]]) -> int:
-    """Return the value of a goal for these numbers (rows of groups, columns of places); lower is better."""
+    """Return the value of a goal for the task counts by [group, node]; lower is better."""
     value: int = goal["constant"]
     value += sum(factor * counts[group][place] for group, place, factor in goal["linear"])
     for weight, base, terms in goal["squares"]:
@@ -242,9 +253,14 @@ def value_of(goal: Mapping[str, Any], counts: Sequence[Sequence[int]]) -> int:
 
 
 def cost_of(kind: str, number: int, bound: int, counted: int) -> int:
-    """Return the cost of a weighted term about tasks in one place.
+    """Return the cost of a weighted inter-task affinity term in one domain, before weighting.
 
-    "over": each counted task above `number`; "beside": each bound task if more are counted; "few": each if fewer are.
+    `bound` is the number of tasks there that the term applies to, and `counted` the number that it refers to. By
+    `kind`, the cost is:
+
+    * "over": the counted tasks in excess of `number`;
+    * "beside": `bound` if more than `number` tasks are counted, else 0;
+    * "few": `bound` if fewer than `number` tasks are counted, else 0.
     """
     if kind == "over":
         return max(0, counted - number)
@@ -253,4 +269,4 @@ def cost_of(kind: str, number: int, bound: int, counted: int) -> int:
 
 
 if __name__ == "__main__":
-    import ortools.sat.python.cp_model  # noqa: F401 - before the first problem arrives
+    import ortools.sat.python.cp_model  # noqa: F401 - preload before the first problem arrives

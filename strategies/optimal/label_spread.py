@@ -1,4 +1,4 @@
-"""The goals of spread preferences, and their lower bounds. The solver and the search use the same ones."""
+"""The goals that spread preferences add, and their lower bounds. The solver and the local search share them."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -12,24 +12,27 @@ from .proofs import level_squares
 
 
 class LabelSpread(NamedTuple):
-    """The sum over the domains of one preference of (tasks of one service)^2. Those of one depth add up to a goal."""
+    """The unevenness of one service under one spread preference: the sum over its domains of (task count)^2.
 
-    #: Index of the preference, outermost first.
+    The sums of all services at the same depth form one goal.
+    """
+
+    #: Index of the spread preference; 0 is the outermost.
     depth: int
-    #: Indices of the service's groups with these preferences.
+    #: Indices of the service's groups that have the same spread preferences.
     among: list[int]
-    #: Domain of each node, and the service's tasks in each domain before the batch.
+    #: The domain of each node, and the service's task count in each domain before the batch.
     domains: Ints
     running: Ints
 
     @property
     def goal(self) -> str:
-        """The name of its goal."""
+        """The name of the goal that this sum belongs to."""
         return f"spread over label {self.depth + 1}"
 
 
 def list_label_spreads(groups: Sequence[Group], nodes: NodeTable) -> Iterator[LabelSpread]:
-    """Yield the spread of each service over each of its labels."""
+    """Yield a `LabelSpread` for each service of the batch and each of its spread preferences."""
     alike: dict[tuple[ServiceId, tuple[str, ...]], list[int]] = {}
     for at, group in enumerate(groups):
         if group.preferences:
@@ -46,8 +49,8 @@ def find_label_bounds(
 ) -> dict[str, float]:
     """Return {goal: lower bound} for plans with at least `placed` tasks.
 
-    Each task goes to the emptiest domain with room, as if there were no other service and no other label. So a bound
-    also holds for a plan that misses the bound of an outer label.
+    The bound puts each task into the emptiest domain with capacity, as if there were no other service and no other
+    label. So a bound also holds for a plan that misses the bound of an outer label.
 
     Args:
         spreads: From `list_label_spreads`.

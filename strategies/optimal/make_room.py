@@ -14,22 +14,22 @@ from .room_problem import RoomProblem
 from .room_search import NEVER, RoomSearch, fixed_refusals, stay_reasons
 from .solver_process import Solver, has_solver
 
-#: Units in messages: {kind: (divisor, name)}
+#: Units for messages: {resource kind: (divisor, name of the unit)}
 UNITS = {"cpu": (10**9, "CPUs"), "memory": (2**20, "MiB of memory")}
 
 
 class _RoomPlan(NamedTuple):
-    """Moves, and what is missing after them."""
+    """The moves that make room for pending tasks, and how many tasks still do not fit afterwards."""
 
     moves: tuple[Move, ...]
-    #: Tasks without room, for each waiting group.
+    #: For each pending group, the number of tasks that still do not fit.
     missing: tuple[int, ...]
     #: Proven lower bound of `cost`.
     least: tuple[int, int]
 
     @property
     def cost(self) -> tuple[int, int]:
-        """Tasks without room, then moves: the lower, the better."""
+        """(tasks that still do not fit, number of moves). Lower is better."""
         return sum(self.missing), len(self.moves)
 
 
@@ -58,9 +58,9 @@ class MakeRoom(Spread):
         self._solver = Solver(self.name, effort, seed, Duration(round(wait * SECOND))) if has_solver() else None
 
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:
-        """Return moves after which as many as possible of the trigger's waiting tasks fit.
+        """Return moves after which as many as possible of the trigger's pending tasks fit.
 
-        `imbalance_before` and `imbalance_after` are the numbers of waiting tasks without room.
+        `imbalance_before` and `imbalance_after` are the numbers of pending tasks that do not fit.
         """
         waiting = [view.group_of(service, count) for service, count in trigger.waiting.items()]
         search = RoomSearch(view, trigger, frozenset(view.depended_services))
@@ -89,7 +89,7 @@ class MakeRoom(Spread):
 
 
 def _search_plan(view: ClusterView, waiting: Sequence[Group], search: RoomSearch) -> _RoomPlan:
-    """Return the plan that makes room for one task after the other, the largest first."""
+    """Return a greedy plan that makes room for one pending task at a time, the largest first."""
     missing, hopeless, bound = dict.fromkeys(range(len(waiting)), 0), 0, 0
     for at in sorted(missing, key=lambda at: (-_size(view, waiting[at]), at)):
         group = view.group_of(waiting[at].service)
@@ -107,13 +107,13 @@ def _search_plan(view: ClusterView, waiting: Sequence[Group], search: RoomSearch
 
 
 def _size(view: ClusterView, group: Group) -> float:
-    """Return the largest share of the cluster that a task of the group reserves."""
+    """Return a task's dominant share: the largest fraction of any cluster resource that it reserves."""
     shares = (need / max(1, int(total.sum())) for _, total, _, need in resource_columns(group, view.nodes))
     return max(shares, default=0.0)
 
 
 def _better_plan(plan: _RoomPlan, problem: RoomProblem, answer: Mapping[str, Any]) -> _RoomPlan:
-    """Return the better one of the plan and the solver's answer, with the bound that the solver has proven."""
+    """Return the better of `plan` and the solver's answer, with the lower bound that the solver has proven."""
     missing = problem.missing(answer["counts"])
     goals = answer["goals"]
     if sum(missing) <= sum(plan.missing):
@@ -126,7 +126,7 @@ def _better_plan(plan: _RoomPlan, problem: RoomProblem, answer: Mapping[str, Any
 
 
 def _explain(view: ClusterView, after: ClusterView, trigger: Trigger, group: Group, missing: int) -> str:
-    """Return why these tasks of the group have no room, whatever moves. `after`: the cluster after the moves found."""
+    """Return why `missing` tasks of the group still do not fit. `after`: the cluster after the planned moves."""
     nodes, refused = after.nodes, fixed_refusals(view, group)
     whose = f"{missing} of {format_count(group.count, 'task')}" if group.count > 1 else "the task"
     if refused.all():

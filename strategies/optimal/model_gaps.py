@@ -1,4 +1,4 @@
-"""Finds the parts of a batch that neither the solver nor the search has a model of. No plan is proven with them."""
+"""Finds features of a batch that neither the solver nor the local search models. They rule out optimality proofs."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -24,7 +24,7 @@ def find_independent(groups: Sequence[Group], view: ClusterView) -> set[str]:
 
 
 def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> Iterator[str]:
-    """Yield what could allow a better plan than the best one of the models."""
+    """Yield a description of each unmodeled feature that could allow a better plan than the models' optimum."""
     if len(groups) == 1 == groups[0].count:
         return
     if any(view.pod_preferences(group) is not None for group in groups):
@@ -39,7 +39,7 @@ def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> 
         if any(last.get(aim, 0) > at for one in choices for aim in one.aims):
             yield "affinity to tasks that are placed later"
             break
-    # If a plugin limits the capacity, no group is independent.
+    # A plugin that limits capacity makes all groups dependent, so one independent group rules such plugins out.
     if len(groups) > 1 and start.placements and not any(view.are_independent([group]) for group in groups):
         after = view.after(start)
         for group in groups:
@@ -54,11 +54,11 @@ def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> 
 def has_changing_scores(
     scores: Sequence[Floats], start: Plan, groups: Sequence[Group], view: ClusterView, by: str
 ) -> bool:
-    """Return whether the scores of plugins are others after the plan. That has no effect on a single task."""
+    """Return whether the plugins' scores differ once `start` is applied. False for a batch of a single task."""
     scored = [at for at, group in enumerate(groups) if any(part.plugin != by for part in view.score_parts(group))]
     if not scored or len(groups) == 1 == groups[0].count:
         return False
-    # These groups change no score, and a branch for each is slow.
+    # Skip independent groups without scores: they change no score, and applying each placement is slow.
     unrelated = find_independent(groups, view) - {groups[at].id for at in scored}
     after = view.after(Plan(tuple(each for each in start.placements if each.group not in unrelated)))
     return any((read_scores(groups[at], after, by) != scores[at]).any() for at in scored)

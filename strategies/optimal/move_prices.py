@@ -1,7 +1,8 @@
 """The price of a move of `optimal-moves` for each service.
 
-`balance` counts load in mean tasks of the cluster. Beside a few large databases, the other tasks are a fraction of
-that, and no move of them would pay. So the price falls with the square of the *usual* task on a service's nodes.
+The objective `balance` measures load in units of the cluster's mean task. If there are a few large databases, other
+tasks are a small fraction of that unit, and moving them would never pay off. So the price is scaled by the squared size
+of the *usual* task on a service's nodes.
 """
 
 from collections.abc import Sequence
@@ -18,7 +19,10 @@ from .objectives import LoadSquares
 def find_price_factors(
     squares: LoadSquares, groups: Sequence[Group], home: Counts, view: ClusterView, trigger: Trigger
 ) -> Floats:
-    """Return the part of the price that each group pays. Its tasks are at `home`, and not in `squares`."""
+    """Return the factor, at most 1, by which each group's move price is scaled.
+
+    `home` is [node, group]: where the groups' tasks run now. The base load in `squares` excludes those tasks.
+    """
     targets = LoadTargets(view, view.nodes.ready, trigger)
     sizes = np.divide(1, squares.weights, out=np.zeros_like(squares.weights), where=squares.weights > 0)
     needs = {group.service: need for group, need in zip(groups, squares.loads.T, strict=True)}
@@ -32,7 +36,7 @@ def find_price_factors(
     def find_factor(nodes: Flags) -> float:
         counts = home[nodes].sum(axis=0) * is_movable
         if counts[reserves].any():
-            if not np.ptp(shares, axis=1).any():  # The cluster's mean can be reached.
+            if not np.ptp(shares, axis=1).any():  # Every node has the same target load.
                 return 1.0
             medians = np.median(shares.repeat(tasks * nodes, axis=1), axis=1, keepdims=True)
             counts = home[nodes & (shares <= CLEARLY_FULLER * medians).all(axis=0)].sum(axis=0)

@@ -1,4 +1,4 @@
-"""Moves of running tasks as a problem for the search: the batch of all these tasks, on the cluster without them."""
+"""Moves of running tasks as a local search problem: place all those tasks again, on the cluster without them."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -30,16 +30,16 @@ from .search_phases import PausedSearch, lower_cost
 
 
 def find_running_groups(view: ClusterView) -> list[Group]:
-    """Return the tasks of each replicated service as a group, except for those that are bound to their nodes."""
+    """Return one group for the running tasks of each replicated service, except services tied to their nodes."""
     services = (each.id for each in view.services.values() if each.mode == "replicated" and not each.is_node_bound)
     return [view.group_of(each, count) for each in services if (count := int(view.nodes.tasks_of(each).sum()))]
 
 
 class MoveProblem:
-    """The running groups of one view, and a search for their moves.
+    """The running task groups of one view, and a local search for moves of their tasks.
 
-    With `is_cautious`, tasks go only where they fit now, and those that others depend on stay. That is for rules which
-    the search has no model of. `price` is the cost of a move.
+    With `is_cautious`, tasks move only to nodes where they fit now, and tasks that others depend on do not move. That
+    mode is for rules that the search does not model. `price` is the cost of one move.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class MoveProblem:
         problem = self._problem = RunningProblem.of_running(groups, view, home)
         problem.groups = [replace(group, preferences=view.spread_preferences(group)) for group in problem.groups]
         problem.home, problem.price, empty = home, price, problem.rest
-        #: What the search leaves out.
+        #: Descriptions of the rules and scores that the search does not model.
         self._gaps = problem.gaps + (["rules of plugins or pods"] if is_cautious else [])
         self._tasks, self._floor = list[ServiceTasks](), home.copy()
         for at, group in enumerate(groups):
@@ -75,7 +75,7 @@ class MoveProblem:
             problem.price_factors = find_price_factors(batch.squares, groups, home, view, trigger)
         self._prices = np.full(len(groups), price) * problem.price_factors
         self._goals = SearchGoals(problem, empty, batch)
-        #: Equal for views on which a search can go on.
+        #: Identifies the problem. A running search can continue on a later view if the key is equal.
         self.key = (
             groups,
             [(node.id, node.labels) for node in view.nodes],
@@ -91,7 +91,7 @@ class MoveProblem:
                 self._floor[node, at] -= len(tasks.movable(view.nodes.ids[node]))
 
     def list_unmoved(self, trigger: Trigger) -> Iterator[UnmovedService]:
-        """Yield the services with tasks that the search may not move."""
+        """Yield each service that has tasks which the search may not move, with the reason."""
         view = self._view
         for group, tasks, floor in zip(self._groups, self._tasks, self._floor.T, strict=True):
             why = view.move_rules.service_exclusion(view.services[group.service], trigger)
@@ -99,7 +99,7 @@ class MoveProblem:
                 yield UnmovedService(group.service, why)
 
     def begin(self, levelling: Moves, steps: float, seed: int) -> PausedSearch:
-        """Return a search that begins with the better of no moves and `levelling`."""
+        """Return a search that starts from the current placement, or from the result of `levelling` if better."""
         counts = self._count_tasks(self._view.after(levelling)) if levelling.moves else self._home
         is_allowed = levelling.moves and ((counts >= self._floor) & (counts <= self._problem.limit)).all()
         starts = (self._home, counts) if is_allowed else (self._home,)
@@ -111,25 +111,26 @@ class MoveProblem:
         return np.array([view.nodes.tasks_of(group.service) for group in self._groups], np.int32).T
 
     def fits(self, counts: Counts, moves: Moves) -> bool:
-        """Return whether the host accepts the result of the moves."""
+        """Return whether `counts` is a feasible placement, and `moves` makes no further task violate a rule."""
         view, changes = self._view, zip(self._groups, (counts - self._home).T.astype(np.int64), strict=True)
         if RunningProblem.after_changes(view, [each for each in changes if each[1].any()]) is None:
             return False
         return {each.task_id for each in view.after(moves).violations()} <= {each.task_id for each in view.violations()}
 
     def to_moves(self, counts: Counts, why: str) -> Moves:
-        """Return the moves that lead to `counts`, with their values. `why` is empty if they are proven best."""
+        """Return the moves that lead to `counts`, with a proof. `why`: why they are not proven optimal, or ""."""
         state = LocalSearchState(self._problem, self._home)
         before = state.measure()[0, 1:-1].tolist()
         moves = tuple(self._make_moves(state, counts, abs(before[-1]) or 1.0))
         after = state.measure()[0, 1:-1].tolist()
-        if moves and after >= before:  # The costs have changed during the search.
+        if moves and after >= before:  # No gain: the costs changed during the search.
             return self.to_moves(self._home, CHANGED)
         why = describe_gaps(self._gaps) if self._gaps else why
         names = [self._goals.names[tier] for tier in state.tiers[:-2]]
         names.append("cost and moves" if self._objective == COST else "unevenness and moves")
         proof = to_proof(names, before, after, [] if why else after, why)
-        # The imbalance is the objective, unless an earlier goal was improved at its expense. It is never negative.
+        # Report the objective as the imbalance, unless an earlier goal improved at its expense. Shift both values so
+        # that neither is negative.
         paid = float((np.maximum(counts - self._home, 0).sum(axis=0) * self._prices).sum())
         ends = before[-1], after[-1] - paid
         ends = ends if ends[1] <= ends[0] else (proof.start, proof.value)
@@ -143,7 +144,7 @@ class MoveProblem:
         )
 
     def _make_moves(self, state: LocalSearchState, counts: Counts, whole: float) -> Iterator[Move]:
-        """Yield the moves, and make them in `state`. The newest tasks leave a node."""
+        """Yield the moves that lead to `counts`, and apply them to `state`. A node's newest tasks leave first."""
         names, ids = self._view.nodes.hostnames, self._view.nodes.ids
         for at in np.flatnonzero((counts != self._home).any(axis=0)).tolist():
             group, home, now = self._groups[at], self._home[:, at].astype(np.int64), state.counts[:, at]

@@ -1,8 +1,8 @@
-"""Room for waiting tasks as a problem for CP-SAT: how many tasks of each service each node has in the end.
+"""Making room for pending tasks as a CP-SAT problem: how many tasks of each service each node ends up with.
 
-It minimises the waiting tasks without room, then the moves. It adds up the reservations of each node, and knows no
-affinity and no single devices. So every plan that is possible fits into the model: its bounds hold. Whether a plan of
-the model is possible, the view decides.
+The solver minimizes the pending tasks that do not fit, and then the moves. The model only adds up the reservations on
+each node, and ignores affinity and individual devices. It is thus a relaxation, so its lower bounds are valid. The view
+checks whether a solution is really feasible.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -17,18 +17,18 @@ from .batch_problem import rows_by_port
 from .cpsat import create_goal
 from .room_search import RoomSearch, find_targets, fixed_refusals, room_reason
 
-#: Number of moves of a service to the same node that may have room at once.
+#: The group size for which free capacity is computed: at most this many simultaneous moves of a service to one node.
 FEW = 8
 
 
 class RoomProblem:
-    """The problem for some waiting groups. `search` has the tasks that may move, and the best plan so far."""
+    """The CP-SAT problem of making room for pending groups. `search` has the movable tasks and the best plan so far."""
 
     def __init__(self, view: ClusterView, waiting: Sequence[Group], search: RoomSearch) -> None:
         self._view, self._waiting = view, waiting
         nodes = view.nodes
         self._moving = list(search.movable.values())
-        #: The tasks that may leave, a list for each node, by row.
+        #: [movable service][node]: the tasks that may leave the node.
         self._tasks: list[list[Sequence[TaskView]]] = [
             [search.movable_tasks(group.service, place) for place in range(len(nodes))] for group in self._moving
         ]
@@ -38,7 +38,7 @@ class RoomProblem:
         self._room = list(self._rooms())
 
     def request(self, search: RoomSearch) -> dict[str, Any]:
-        """Return the problem for `cpsat.solve`. It starts with the moves of the search."""
+        """Return the problem for `cpsat.solve`, with the result of `search` as the initial solution."""
         places = range(len(self._view.nodes))
         amounts = [self._amounts(group) for group in self._groups]
         kinds = sorted({kind for own in amounts for kind in own})
@@ -56,14 +56,14 @@ class RoomProblem:
             "goals": [
                 self._tasks_without_room(),
                 self._arrivals("moves", [np.zeros(len(places), np.int64)] * len(self._moving)),
-                # Of equal plans, one whose moves need not wait for each other is more often possible.
+                # Break ties in favor of moves that need not wait for each other. Such plans are more often feasible.
                 self._arrivals("moves that wait", [self._capacity(group) for group in self._moving]),
             ],
             "start": self._start(search),
         }
 
     def plan_of(self, counts: Sequence[Sequence[int]]) -> tuple[Move, ...] | None:
-        """Return the moves of an answer, in an order in which each has room; None if the view refuses the result."""
+        """Return the moves that lead to `counts`, ordered so that each fits; None if the result is infeasible."""
         view, ids = self._view, self._view.nodes.ids
         left: list[tuple[Group, TaskView, int]] = []
         arriving = self._arriving(counts)
@@ -91,12 +91,12 @@ class RoomProblem:
         return moves if why is None else None
 
     def missing(self, counts: Sequence[Sequence[int]]) -> tuple[int, ...]:
-        """Return the tasks without room, for each waiting group."""
+        """Return for each pending group the number of tasks that `counts` leaves unplaced."""
         rows = range(len(self._moving), len(self._groups))
         return tuple(self._counts[row] - sum(counts[row]) for row in rows)
 
     def _arriving(self, counts: Sequence[Sequence[int]]) -> dict[int, str]:
-        """Return {node: the service that gets its room}: a waiting one if there is any."""
+        """Return {node index: name of a service that gains tasks there}, preferring pending services."""
         found: dict[int, str] = {}
         for row, group in reversed(list(enumerate(self._groups))):
             before = self._here[row] if row < len(self._here) else 0
@@ -105,7 +105,7 @@ class RoomProblem:
         return found
 
     def _rooms(self) -> Iterator[Ints]:
-        """Yield the most tasks of each row on each node."""
+        """Yield for each group, movable ones first, the maximum number of its tasks on each node."""
         nodes = self._view.nodes
         for row, group in enumerate(self._groups):
             moving = row < len(self._moving)
@@ -119,7 +119,7 @@ class RoomProblem:
             yield np.maximum(room, self._here[row]) if moving else room
 
     def _amounts(self, group: Group) -> dict[str, int]:
-        """Return {kind: what a task reserves}. A single device counts as a part of its family."""
+        """Return {resource kind: amount that one task reserves}. A request for one device counts toward its family."""
         nodes = self._view.nodes
         family_of = {kind: family for family, kinds in nodes.device_families.items() for kind in kinds}
         found: dict[str, int] = {}
@@ -136,14 +136,14 @@ class RoomProblem:
         return free_resources(nodes, kind)
 
     def _capacity(self, group: Group) -> Ints:
-        """Return how many tasks of the service each node has room for now."""
+        """Return how many more tasks of the service fit on each node now."""
         return self._view.capacity(self._view.group_of(group.service, FEW))
 
     def _cells(self, rows: Iterable[int]) -> Iterator[tuple[int, int]]:
         return ((row, place) for row in rows for place in np.flatnonzero(self._room[row]).tolist())
 
     def _tasks_without_room(self) -> dict[str, Any]:
-        """Goal: waiting tasks without room. A running one without room is worse than all of them together."""
+        """Return the goal that counts unplaced tasks. One running task outweighs all pending tasks together."""
         moving = len(self._moving)
         weights = [1 + sum(self._counts[moving:]) if row < moving else 1 for row in range(len(self._groups))]
         total = sum(weight * count for weight, count in zip(weights, self._counts, strict=True))
@@ -151,7 +151,7 @@ class RoomProblem:
         return create_goal("tasks that do not fit", least=0, constant=total, linear=linear)
 
     def _arrivals(self, name: str, free: Sequence[Ints]) -> dict[str, Any]:
-        """Goal: moving tasks that arrive on a node, without the first ones, as many as `free` says."""
+        """Return a goal that counts each service's tasks arriving on a node beyond the first `free[row][node]`."""
         costs: list[Any] = [
             (1, "over", int(self._here[row][place] + free[row][place]), [], [(row, place, 1)])
             for row, place in self._cells(range(len(self._moving)))
@@ -159,7 +159,7 @@ class RoomProblem:
         return create_goal(name, least=0, costs=costs)
 
     def _start(self, search: RoomSearch) -> list[list[int]]:
-        """Return the numbers after the moves of the search."""
+        """Return the task counts by [group, node] after the moves of `search`, as the solver's initial solution."""
         counts = [here.copy() for here in self._here]
         rows = {group.service: row for row, group in enumerate(self._moving)}
         nodes = self._view.nodes

@@ -1,8 +1,8 @@
-"""Search for room: which running tasks make way for a waiting one, and where they go.
+"""Search for moves that make room for a pending task: which running tasks leave a node, and where they go.
 
-The search changes a branch of the view step by step. So filters, affinity, limits of plugins and devices count as
-they do for the scheduler. Estimates from reserved amounts alone say which nodes to try first, and when a result cannot
-be improved.
+The search applies each move to a what-if branch of the view. So filters, affinity, limits of plugins and devices apply
+as they do in the scheduler. Estimates from the reservations alone decide which nodes to try first, and when a result
+cannot be improved.
 """
 
 import math
@@ -32,42 +32,42 @@ from swarmlab.plugin import (
     resource_columns,
 )
 
-#: Most sets of tasks that one search moves to see whether there is room then.
+#: Maximum number of task sets that one search tries to move away.
 TRIES = 400
-#: Most sets of tasks of one node and size that are compared by their reservations.
+#: Maximum number of task sets of one size on one node whose reservations are examined.
 SETS = 5000
-#: A task that makes way may have others make way for it, down to this depth.
+#: Maximum length of a chain in which a displaced task displaces further tasks.
 DEPTH = 2
-#: Number of moves for nodes where no number helps.
+#: A move count that means "impossible": no number of moves makes the task fit.
 NEVER = 1 << 30
 
 
 class WaitingTask(NamedTuple):
-    """A task of a group that needs room on a branch of the view."""
+    """A pending or displaced task that needs capacity on a what-if branch of the view."""
 
     branch: ClusterView
     group: Group
-    #: Tasks that have moved already. They stay.
+    #: Tasks that have already moved, and must not move again.
     moved: frozenset[TaskId]
     #: Nodes that the task must not use.
     avoided: frozenset[int]
-    #: How many tasks may make way for each other.
+    #: How many more levels of displaced tasks may displace others.
     depth: int
 
 
 class Clearing(NamedTuple):
-    """Moves after which a task fits on a node."""
+    """Moves that free enough capacity on one node for a task."""
 
-    #: In an order in which each has room.
+    #: The moves, in an order in which each fits on its target.
     moves: tuple[Move, ...]
-    #: The cluster after them.
+    #: The cluster after the moves.
     branch: ClusterView
-    #: The node, as an index.
+    #: The index of the node where the task then fits.
     place: int
 
 
 class RoomSearch:
-    """Finds room for tasks, one after the other, with few moves for each.
+    """Makes room for pending tasks one at a time, with as few moves as it can find for each.
 
     Args:
         view: The cluster.
@@ -77,16 +77,16 @@ class RoomSearch:
 
     def __init__(self, view: ClusterView, trigger: Trigger, fixed: Iterable[ServiceId] = ()) -> None:
         self._view = view
-        #: The cluster after the moves so far, with the waiting tasks that fit.
+        #: The cluster after the moves so far, with the pending tasks that now fit placed on it.
         self.branch = view
         self.moves: tuple[Move, ...] = ()
-        #: Services whose tasks may move, with a group of one task.
+        #: {service id: a group of one of its tasks}, for the services whose tasks may move.
         self.movable: dict[ServiceId, Group] = {
             service.id: view.group_of(service.id)
             for service in view.services.values()
             if not view.move_rules.check_service(service, trigger) and service.id not in frozenset(fixed)
         }
-        #: {group id: tasks on each node}, of the waiting tasks that have room in `branch`.
+        #: {group id: task count on each node}, for the pending tasks that are placed in `branch`.
         self._placed: dict[str, Ints] = {}
         self._released = {service: _released_amounts(group, view.nodes) for service, group in self.movable.items()}
         self._tasks: dict[ServiceId, ServiceTasks] = {}
@@ -95,11 +95,11 @@ class RoomSearch:
 
     @property
     def is_cut_short(self) -> bool:
-        """Whether the search has used up its tries, or has had more than `SETS` to compare."""
+        """Whether the search was incomplete: it ran out of tries, or skipped task sets because of `SETS`."""
         return self._tries <= 0 or self._has_left_out
 
     def make_room(self, group: Group) -> bool:
-        """Find room for one more task of the group. Return whether there is any; if not, nothing changes."""
+        """Plan moves so that one more task of the group fits. Return False, and change nothing, if none are found."""
         moved = frozenset(move.task for move in self.moves)
         found = self._clear_best(WaitingTask(self.branch, group, moved, frozenset(), DEPTH), NEVER)
         if found is None:
@@ -111,11 +111,11 @@ class RoomSearch:
         return True
 
     def placed_tasks(self, group: Group) -> Ints:
-        """Return how many tasks of the group have room on each node."""
+        """Return for each node how many pending tasks of the group the search has placed there."""
         return self._placed.get(group.id, np.zeros(len(self._view.nodes), np.int64))
 
     def lower_bound(self, group: Group, count: int) -> int:
-        """Return a lower bound of the moves before so many tasks fit; `NEVER` if no moves can be enough for one."""
+        """Return a lower bound on the moves needed to fit `count` tasks; `NEVER` if not even one task can fit."""
         ready, least = self._view.nodes.ready, math.inf
         if any(
             need > np.maximum(free, 0)[ready].sum() for _, _, free, need in resource_columns(group, self._view.nodes)
@@ -125,15 +125,15 @@ class RoomSearch:
             fewest = int(self.fewest_moves(self._view, group, together).min(initial=NEVER))
             if fewest == NEVER:
                 break
-            # Each task needs as many moves as on the node where most tasks share them.
+            # Take the lowest number of moves per task, since several tasks on one node can share moves.
             least = min(least, fewest / together)
         return NEVER if least == math.inf else math.ceil(count * least - 1e-9)
 
     def fewest_moves(self, branch: ClusterView, group: Group, together: int = 1) -> Ints:
-        """Return, for each node, a lower bound of the tasks that must leave before tasks of the group fit there.
+        """Return for each node a lower bound on the tasks that must leave before `together` tasks of the group fit.
 
-        It is 0 if there is room, and `NEVER` if the node cannot run them at all, or not enough may leave. `together` is
-        their number.
+        The bound is 0 if they fit already. It is `NEVER` if the node cannot run them at all, or if too few tasks may
+        leave.
         """
         nodes = branch.nodes
         fewest: Ints = np.ones(len(nodes), np.int64)
@@ -164,7 +164,7 @@ class RoomSearch:
         return () if tasks.doubled else tasks.movable(self._view.nodes.ids[place])
 
     def _clear_best(self, waiting: WaitingTask, most: int) -> Clearing | None:
-        """Return the fewest moves found, at most `most`, after which the task fits on a node; None if none help."""
+        """Return the fewest moves found, at most `most`, that make the task fit on any node; None if there are none."""
         fewest = self.fewest_moves(waiting.branch, waiting.group)
         fewest[list(waiting.avoided)] = NEVER
         best: Clearing | None = None
@@ -177,7 +177,7 @@ class RoomSearch:
         return best
 
     def _clear(self, waiting: WaitingTask, place: int, sizes: range) -> Clearing | None:
-        """Return the first moves found after which the task fits on this node; their number is in `sizes`."""
+        """Return the first moves found that make the task fit on the node `place`. `sizes`: allowed move counts."""
         if 0 in sizes:
             return Clearing((), waiting.branch, place)
         here = {
@@ -198,7 +198,7 @@ class RoomSearch:
     def _departures(
         self, waiting: WaitingTask, place: int, here: Mapping[ServiceId, Sequence[TaskView]], size: int
     ) -> Iterator[list[TaskView]]:
-        """Yield sets of tasks whose reservations are enough, those that release the least first."""
+        """Yield sets of `size` tasks on the node whose reservations cover the shortfall, smallest services first."""
         lacking = {
             kind: need - int(free[place])
             for kind, _, free, need in resource_columns(waiting.group, waiting.branch.nodes)
@@ -208,7 +208,7 @@ class RoomSearch:
         def released(services: Sequence[ServiceId]) -> list[int]:
             return [sum(self._released[service].get(kind, 0) for service in services) for kind in lacking]
 
-        # A service that releases nothing of what is missing may still hold a port.
+        # If no resource is short, consider every service: a task may block the node with a host port.
         useful = [service for service in here if not lacking or any(released((service,)))]
         useful.sort(key=lambda service: (released((service,)), service))
         self._has_left_out |= math.comb(max(0, len(useful) + size - 1), size) > SETS
@@ -220,7 +220,7 @@ class RoomSearch:
                 yield [task for service, count in counts.items() for task in here[service][:count]]
 
     def _relocate(self, waiting: WaitingTask, place: int, leaving: Sequence[TaskView], most: int) -> Clearing | None:
-        """Return at most `most` moves of these tasks to other nodes; None if one of them has nowhere to go."""
+        """Return at most `most` moves that take the `leaving` tasks off the node; None if a task has no target."""
         moves: tuple[Move, ...] = ()
         branch, group, depth = waiting.branch, waiting.group, waiting.depth
         closed = waiting.avoided | {place}
@@ -242,7 +242,7 @@ class RoomSearch:
 
 
 def fixed_refusals(view: ClusterView, group: Group) -> Flags:
-    """Return the nodes that cannot run the group, whatever moves."""
+    """Return a mask of the nodes that cannot run the group, no matter which tasks move."""
     mask = ~view.nodes.ready
     for refusal in view.refusals(group):
         if refusal.is_fixed:
@@ -251,12 +251,15 @@ def fixed_refusals(view: ClusterView, group: Group) -> Flags:
 
 
 def find_targets(view: ClusterView, task: TaskView) -> Flags:
-    """Return the nodes that take the task at once. A waiting task wakes a sleeping one by itself."""
+    """Return a mask of the ready nodes that the task can move to.
+
+    Sleeping nodes are left out, since a pending task wakes such a node without any move.
+    """
     return view.move_targets(task) & view.nodes.ready
 
 
 def room_reason(node: str, service: str) -> str:
-    """Return the reason of a move that makes room on a node for a task of the service."""
+    """Return the message that explains a move which makes room on `node` for a task of `service`."""
     return f"makes room on {node} for {service}"
 
 
@@ -265,7 +268,7 @@ def _one_task(group: Group, place: int) -> Placement:
 
 
 def _tightest_target(branch: ClusterView, moving: TaskView, waiting: Group, closed: Iterable[int]) -> int | None:
-    """Return the node with room for a moving task that has the least left of what waiting tasks need; None: no room."""
+    """Return the feasible target for `moving` with the least free share of what `waiting` needs; None if none."""
     nodes = branch.nodes
     room = find_targets(branch, moving)
     room[list(closed)] = False
@@ -279,18 +282,18 @@ def _tightest_target(branch: ClusterView, moving: TaskView, waiting: Group, clos
 
 
 def _released_amounts(group: Group, nodes: NodeTable) -> dict[str, int]:
-    """Return the most that a task of the group can release of each resource, by kind as in `resource_columns`."""
+    """Return {resource kind: the most that one task of the group can free by leaving its node}."""
     found = {kind: need for kind, _, _, need in resource_columns(group, nodes) if need}
     for family, kinds in nodes.device_families.items():
         own = sum(found.get(kind, 0) for kind in (family, *kinds))
         if own:
-            # It may hold any device of the family.
+            # The task may hold any device of the family.
             found |= dict.fromkeys((family, *kinds), own)
     return found
 
 
 def stay_reasons(view: ClusterView, trigger: Trigger, among: Flags) -> dict[str, str]:
-    """Return {service: why its tasks on these nodes stay}, for services with tasks there that may not move."""
+    """Return {service name: why it cannot move}, for services with unmovable tasks on the nodes in `among`."""
     found: dict[str, str] = {}
     for service in view.services.values():
         if (view.nodes.tasks_of(service.id) > 0)[among].any():

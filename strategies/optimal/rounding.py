@@ -1,7 +1,7 @@
 """Converts a request with a fractional objective to the integers that CP-SAT needs.
 
-Every number is rounded down. The solver's bound is therefore a bound of the exact objective too, and its distance from
-the exact value of the solver's best plan is all that rounding can hide.
+Every number is rounded down, so the solver's lower bound also holds for the exact objective. Rounding can hide at most
+the distance between that bound and the exact value of the solver's best plan.
 """
 
 import math
@@ -16,12 +16,12 @@ LARGEST = 1e14
 
 
 def round_down(request: Mapping[str, Any]) -> tuple[Mapping[str, Any], int]:
-    """Return the request with integers, and the factor by which its last goal has grown."""
+    """Return the request with its last goal scaled up and rounded down to integers, and the scale factor."""
     *earlier, last = map(_fold_constants, request["goals"])
     root = max(1, math.isqrt(int(LARGEST / _find_range(last, request["room"]))))
     factor, squares = root * root, []
     for weight, base, terms in last["squares"]:
-        if isinstance(base, int):  # A task count keeps its small range, which the solver handles much faster.
+        if isinstance(base, int):  # Leave task counts unscaled: a small range is much faster to solve.
             squares.append((weight * factor, base, terms))
         else:
             squares.append((weight, math.floor(base * root), _scale(terms, root)))
@@ -38,7 +38,7 @@ def round_down(request: Mapping[str, Any]) -> tuple[Mapping[str, Any], int]:
 
 
 def _fold_constants(goal: Goal) -> Goal:
-    """Return the goal with the squares that have no variable in its constant. The model would take them for 0."""
+    """Move the squares without variables into the goal's constant. The solver's model would treat them as 0."""
     fixed = sum(weight * base * base for weight, base, terms in goal["squares"] if not terms)
     return {**goal, "constant": goal["constant"] + fixed, "squares": [each for each in goal["squares"] if each[2]]}
 

@@ -1,4 +1,4 @@
-"""The goals of `optimal` as costs of a `SearchProblem`. Placing and moving use the same ones."""
+"""The goals of `optimal` as costs of a `SearchProblem`, for both placing and moving tasks."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -20,37 +20,37 @@ from swarmlab.plugin import (
 from .label_spread import LabelSpread
 from .objectives import COST, UNEVENNESS, BatchObjective
 
-#: Most numbers of tasks in one call of the hook.
+#: Maximum size (nodes x services) of the task count matrix that one call of `swarmlab_cost` receives.
 MAX_COUNTS = 250_000
 _OBJECTIVE = SearchProblem.OBJECTIVE
 _LEVEL = _OBJECTIVE + 1
 
 
 class SearchGoals:
-    """Adds the goals to a problem.
+    """Adds the goals of an objective to a local search problem, as tiers of costs. A higher tier takes precedence.
 
     Args:
         problem: A problem without costs.
         view: The cluster without the tasks of the problem.
-        objective: The objective for its groups.
+        objective: The objective for the problem's groups.
     """
 
     def __init__(self, problem: SearchProblem, view: ClusterView, objective: BatchObjective) -> None:
         self._problem, self._view, self._nodes = problem, view, view.nodes
         self._members = problem.groups_by_service()
-        #: {tier: name of its goal}, and {tier: the part of its value that no placement changes}.
+        #: {tier: name of its goal}, and {tier: the constant part of its value, which no placement changes}.
         self.names = {_OBJECTIVE: objective.name, _LEVEL: UNEVENNESS}
         self.constants = dict.fromkeys((problem.TIES, _OBJECTIVE, _LEVEL), 0.0)
-        #: Whether scores or weighted terms apply to each group.
+        #: For each group, whether scores or weighted affinity terms apply to it.
         self.is_weighted = np.array([np.count_nonzero(each) > 0 for each in objective.scores])
         if self.is_weighted.any():
             problem.linear[_OBJECTIVE] = -np.array(objective.scores).T
-        for at, _, rule in problem.list_weighted_rules(view):  # `AffinityModel.costs` has the same ones.
+        for at, _, rule in problem.list_weighted_rules(view):  # Matches the solver's `AffinityModel.costs`.
             problem.rules.append(rule)
             self.is_weighted[at] = True
         self._add_label_spreads(objective.label_spreads)
         failing = np.array([self._nodes.failures_of(group) >= FAILURES for group in problem.groups]).T
-        if failing.any() and problem.home is None:  # Such nodes take no moves, and a task that runs there may stay.
+        if failing.any() and problem.home is None:  # Only for placing: moves never target such nodes anyway.
             self.names[tier := max(self.names) + 1] = "tasks on nodes where they fail"
             problem.linear[tier] = failing.astype(np.float64)
         if objective.name == COST:
@@ -97,7 +97,8 @@ class SearchGoals:
         before = NodeContents.of(self._nodes, {})
         base = np.array([before.tasks, before.cpu, before.memory], np.float64)
         now = view.node_contents()
-        # The rows begin with those of the groups. Further groups of a service are added to the row of its first one.
+        # Row i of the counts belongs to group i, and other services follow. If a service has several groups, their
+        # tasks are summed in the row of its first group.
         own = {problem.groups[among[0]].service_name: among[0] for among in self._members.values()}
         others = [name for name in now.rows if name not in own]
         rows = own | {name: at for at, name in enumerate(others, len(problem.groups))}

@@ -1,4 +1,4 @@
-"""The order of the phases of a search for each objective, its budget, and pauses for a live manager."""
+"""The phases of the local search for each objective, its step budget, and pausing it in a live manager."""
 
 from collections.abc import Generator, Iterator
 
@@ -9,24 +9,24 @@ from swarmlab.plugin import Floats, Ints, LocalSearch
 from .objectives import COST
 from .proofs import count_needed
 
-#: Larger problems are not searched: their matrices would take a gigabyte. The unit is a pair of a group and a node.
+#: Maximum problem size to search, in (group, node) pairs. The matrices of larger problems would take a gigabyte.
 MAX_PAIRS = 25_000_000
-#: Nodes in a row that cannot be emptied before the search stops trying. With rules, more are tried.
+#: The search stops emptying nodes after this many consecutive failures. Problems with rules get more attempts.
 FAILURES = 3
-#: Batches up to this size are annealed so often, for so many steps each.
+#: A batch of up to FEW_TASKS tasks is annealed RESTARTS times, for at most ANNEALING steps each.
 FEW_TASKS, RESTARTS, ANNEALING = 100, 3, 100
 
 
 def count_steps(effort: float, tasks: int) -> float:
-    """Return the budget of a search. It grows fast up to 60 tasks, and then slowly."""
+    """Return the step budget of a local search. It grows quadratically up to about 60 tasks, and then slowly."""
     return effort * (min(30 * tasks * tasks + 300 * tasks, 120_000) + 20 * tasks)
 
 
 def count_balance_steps(effort: float, tasks: int, groups: int) -> float:
-    """Return the budget of a search that only has to even out the load of a greedy plan.
+    """Return the step budget of a search that only has to even out the load of a greedy plan.
 
-    With thousands of tasks, that plan is close to the bound, and the first steps make most of the swaps that gain.
-    The budget is then a fraction of the greedy plan's time, which grows with the groups.
+    With thousands of tasks, the greedy plan is close to the lower bound, and the first steps find most of the useful
+    swaps. The search then takes a fraction of the greedy plan's time, which grows with the number of groups.
     """
     return effort * (min(groups, 500) + (40_000 / tasks) ** 2)
 
@@ -37,11 +37,11 @@ class PausedSearch:
     def __init__(self, search: LocalSearch, phases: Generator[None, None, bool]) -> None:
         self.search, self._phases = search, phases
         self.is_done = False
-        #: Whether all placements were tried.
+        #: Whether the search has tried every placement, which proves its result optimal.
         self.is_proven = False
 
     def advance(self, steps: float = np.inf) -> None:
-        """Continue for so many steps."""
+        """Run the search for about `steps` more steps, or until it ends."""
         end = self.search.steps - steps
         try:
             while not self.is_done and self.search.steps > end:
@@ -50,13 +50,13 @@ class PausedSearch:
             self.is_done, self.is_proven = True, bool(stop.value)
 
     def keep_if_complete(self) -> None:
-        """Offer the placement of an unfinished phase as the best one, unless a node is overfull."""
+        """Record an unfinished phase's placement if it is the best so far, unless a node is over capacity."""
         if not self.is_done and (self.search.state.used <= self.search.state.free).all():
             self.search.keep()
 
 
 def lower_cost(search: LocalSearch, objective: str) -> Generator[None, None, bool]:
-    """Improve the best placement. Return whether the result is proven to be the best one."""
+    """Improve the search's best placement, yielding to allow pauses. Return whether it is proven optimal."""
     state = search.state
     search.return_to_best()
     if (yield from search.try_all()):
@@ -68,7 +68,7 @@ def lower_cost(search: LocalSearch, objective: str) -> Generator[None, None, boo
         search.steps += kept
         search.return_to_best()
     if objective == COST:
-        # A step that calls the hook takes several times as long.
+        # Halve the budget, because a step that calls `swarmlab_cost` takes several times as long.
         search.steps /= 2
         yield from search.anneal(0.95 * search.steps)
         search.return_to_best()
@@ -77,7 +77,7 @@ def lower_cost(search: LocalSearch, objective: str) -> Generator[None, None, boo
 
 
 def leave_local_minimum(search: LocalSearch) -> Iterator[None]:
-    """Shake up the best placement and descend again. With few tasks, an even load often needs several swaps at once."""
+    """Anneal and descend again, for small batches: their even load often needs several swaps at once."""
     if search.state.wanted.sum() > FEW_TASKS:
         return
     for _ in range(RESTARTS):
@@ -87,7 +87,7 @@ def leave_local_minimum(search: LocalSearch) -> Iterator[None]:
 
 
 def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
-    """If a node's first task costs more than its second one, pack the tasks on the nodes that offer most for it."""
+    """If using a node has a fixed cost, pack the tasks onto the nodes with the most capacity for that cost."""
     state = search.state
     fees = _find_fees(search)
     if not fees.any():
@@ -99,13 +99,15 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
     patience = min(60.0, search.steps / 50)
     count = max(count_needed(state.free[:, order], demand), int((fees[order] == 0).sum()))
     yield from search.pack(order, count, patience)
-    # Packing ignores earlier goals, and would lose by them. But room for tasks that still wait counts more.
+    # Packing ignores the goals that precede the objective, so descend to repair them. Skip that while tasks are
+    # unplaced, since capacity for those matters more.
     if max(state.tiers) > state.problem.OBJECTIVE and (state.placed[:-1] == state.wanted).all():
         search.open[:] = True
         yield from search.descend()
     search.return_to_best()
     tried, failures = (fees == 0) | state.floor.any(axis=1), 0
-    # Few tasks have few arrangements. Without this limit, a node that cannot be emptied would use up any budget.
+    # Limit the steps without progress by the number of tasks. Otherwise a node that cannot be emptied would use up any
+    # budget.
     tasks = int(state.wanted.sum())
     most_idle = 6 * tasks * (tasks + 10)
     while (
@@ -116,17 +118,17 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
         loads = (state.used[:, nodes] / np.maximum(demand, 1.0)[:, None]).sum(axis=0)
         node = int(nodes[np.lexsort((state.sizes[nodes], loads / fees[nodes]))[0]])
         search.open[:] = usable & ((state.sizes > 1) | (fees == 0))
-        # The more nodes there are, the less one of them is worth.
+        # The more nodes there are, the smaller the part of the budget that one node gets.
         tried[node], patience = True, min(search.steps / max(6, len(fees) / 30), most_idle)
         failures = 0 if (yield from search.close(node, patience)) and search.keep() else failures + 1
         search.return_to_best()
 
 
 def _find_fees(search: LocalSearch) -> Floats:
-    """Return how much more the first task of the first group costs on each node than its second one."""
+    """Return each node's fixed cost: how much more its first task of group 0 costs than its second."""
     problem, nodes = search.state.problem, search.state.nodes
     size = np.outer([row[0] for row in problem.loads], np.ones(len(nodes)))
-    # A goal may have no value for a full node, so the CPUs and the memory of large tasks shrink.
+    # A cost may be undefined for a full node, so cap the probe task at a third of the free CPU and memory.
     size[1:] = np.minimum(size[1:], problem.free[: len(size) - 1] / 3)
 
     def cost_with(tasks: int) -> Floats:

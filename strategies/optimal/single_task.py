@@ -1,4 +1,4 @@
-"""Compares all places for a single task, which takes a fraction of the time of a call to the solver."""
+"""Checks a single task's placement against all nodes, which is much faster than a call to the solver."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -7,14 +7,14 @@ from .batch_problem import BatchProblem, Goal
 from .cpsat import cost_of
 from .objectives import DIGITS
 
-#: (row, place) of a variable.
+#: (row, column) of a solver variable.
 _Cell = tuple[int, int]
 
 
 def is_best_for_single_task(problem: BatchProblem, counts: Sequence[Sequence[int]]) -> bool:
-    """Return whether only one task has room, and these variables give it the best place.
+    """Return whether the batch has only one task that fits, and `counts` puts it on the best node.
 
-    Places that a rule forbids count, too. So False does not mean that there is a better plan.
+    Nodes that an affinity rule forbids are compared too. So False does not prove that a better plan exists.
     """
     if problem.count_tasks_with_room() != 1:
         return False
@@ -26,7 +26,7 @@ def is_best_for_single_task(problem: BatchProblem, counts: Sequence[Sequence[int
 
 
 def _find_rises(goal: Goal, rows: int) -> defaultdict[_Cell, float]:
-    """Return what the only task of a plan adds to `value_of` the goal in each cell."""
+    """Return {(row, column): how much the goal's value rises if the plan's only task is placed there}."""
     rises = defaultdict[_Cell, float](float)
     for row, place, factor in goal["linear"]:
         rises[row, place] += factor
@@ -38,7 +38,7 @@ def _find_rises(goal: Goal, rows: int) -> defaultdict[_Cell, float]:
             rises[row, place] += weight
     for weight, kind, number, bound, counted in goal["costs"]:
         before, counted_cells = cost_of(kind, number, 0, 0), {(row, place) for row, place, _ in counted}
-        for row, place, _ in bound:  # No other group has room, so all counted cells are among these.
+        for row, place, _ in bound:  # No other group fits, so these include all counted variables.
             after = cost_of(kind, number, 1, int((row, place) in counted_cells))
             rises[row, place] += weight * (after - before)
     return rises

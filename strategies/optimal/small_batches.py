@@ -1,4 +1,4 @@
-"""The best plan for the most common batch, which needs no model: one group with room, and nothing but its capacity."""
+"""The optimal plan, without a solver, for the most common batch: one group that fits, limited only by capacity."""
 
 from collections.abc import Sequence
 
@@ -15,7 +15,10 @@ from .proofs import to_proof
 def solve_without_search(
     start: Plan, groups: Sequence[Group], view: ClusterView, settings: ObjectiveSettings, by: str
 ) -> Plan | None:
-    """Return the proven plan of such a batch with the objective `balance` or `spread`; None for other batches."""
+    """Return a proven optimal plan if only one group fits and no rules or scores apply; otherwise None.
+
+    Only the objectives `balance` and `spread` have this shortcut.
+    """
     is_balance = settings.levels_first and settings.is_fractional
     if not (is_balance or settings.name == "spread"):
         return None
@@ -32,7 +35,7 @@ def solve_without_search(
     nodes, own = view.nodes, view.nodes.tasks_of(group.service)
     capacity = view.capacity(group)
     if not is_balance:
-        # With x more tasks, a node adds 2 x height + rise x^2 to the objective. So the lowest node is always best.
+        # With x more tasks, a node adds 2 * height * x + rise * x^2 to the objective. So the lowest node is best.
         height, rise = (nodes.tasks + own, 2) if group.service else (nodes.tasks, 1)
         counts = level(height // rise, capacity, group.count, height % rise)
     elif group.service or group.count == 1:

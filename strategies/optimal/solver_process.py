@@ -1,9 +1,9 @@
 """Client of the solver process.
 
-CP-SAT runs in a separate process, so that it neither blocks the interpreter of a control loop, nor ends the manager if
-it crashes or needs too much memory. The process starts with the first strategy that needs it, imports OR-Tools while
-the cluster starts, and ends with the manager. It keeps no state, so an idle process can serve the next strategy, which
-saves the start of about a second.
+CP-SAT runs in a separate process, so that it neither blocks the interpreter of a control loop, nor takes the manager
+down if it crashes or runs out of memory. The process starts with the first strategy that needs it, imports OR-Tools
+while the cluster starts, and ends with the manager. It keeps no state, so the next strategy can reuse an idle process,
+which saves about a second of startup.
 """
 
 import importlib.util
@@ -16,16 +16,17 @@ from typing import Any
 
 from swarmlab.plugin import MILLISECOND, ClusterView, Duration, FunctionProcess, Instant, PluginError
 
-#: Interval at which an answer is requested again; each request reads the whole cluster.
+#: Polling interval for the solver's answer. Each poll reads the whole cluster again.
 AGAIN = Duration(300 * MILLISECOND)
-#: Number of searches in the cache.
+#: Maximum number of solver runs whose problems and answers are cached.
 LOOKS = 16
 PROGRAM = Path(__file__).with_name("cpsat.py")
-#: Real seconds without an answer after which the solver counts as hung. Its work is limited in deterministic time.
+#: Minimum timeout in wall-clock seconds, after which the solver counts as hung. Its actual work is limited by
+#: deterministic time.
 PATIENCE = 120.0
-#: A high effort gets longer: these real seconds for each deterministic one, ten times what an idle processor needs.
+#: Wall-clock seconds of timeout per deterministic second of effort: ten times what an idle processor needs.
 SECONDS_PER_EFFORT = 30.0
-#: A socket accepts no timeout of over 24 days.
+#: Maximum timeout in seconds. A socket accepts no timeout of over 24 days.
 _LONGEST_TIMEOUT = 2e6
 
 
@@ -41,7 +42,7 @@ class Solver:
         name: Name of the strategy, for errors.
         effort: Budget of a search, in deterministic seconds: each is about three seconds of a processor.
         seed: Seed of the searches.
-        wait: Longest time for which `retry_after` requests an answer again.
+        wait: How long `retry_after` keeps asking the caller to poll for an answer.
 
     Raises:
         PluginError: OR-Tools is not installed, or an argument is not valid.
@@ -56,7 +57,7 @@ class Solver:
             reason = "needs OR-Tools, which is not installed: pip install ortools; on Linux for ARM, use Python 3.14"
             raise PluginError(name, "", reason)
         self._name, self._wait = name, wait
-        #: Recent searches of `answer`, and when the last one began.
+        #: (problem, future answer) of the recent background runs of `answer`, and when the last run began.
         self._searches: deque[tuple[Mapping[str, Any], Future[Any]]] = deque(maxlen=LOOKS)
         self._began = Instant(0)
         self._settings = {"effort": effort, "seed": seed}
@@ -64,7 +65,7 @@ class Solver:
         _IDLE.append(_acquire_process())
 
     def solve(self, problem: Mapping[str, Any]) -> Any:
-        """Return the answer to a problem, as `cpsat.solve` does.
+        """Send the problem to a solver process, wait, and return the result of `cpsat.solve`.
 
         Raises:
             PluginError: The process ended, failed, or did not answer in time. The next call starts a new one.
@@ -72,7 +73,7 @@ class Solver:
         return self._exchange(problem, _acquire_process())
 
     def begin(self, problem: Mapping[str, Any]) -> Future[Any]:
-        """Start solving a problem. A thread waits for the answer, without blocking the interpreter."""
+        """Start solving a problem in the background, and return the future answer. A thread waits for the process."""
         answer, process = Future[Any](), _acquire_process()
 
         def wait() -> None:
@@ -85,9 +86,9 @@ class Solver:
         return answer
 
     def answer(self, problem: Mapping[str, Any], view: ClusterView) -> Any:
-        """Return the answer of `cpsat.solve`; None while a search of a live cluster runs, which must not be held up.
+        """Return the result of `cpsat.solve`. In a live cluster, solve in the background and return None until done.
 
-        A plan may need several searches. The same problem gets the same answer, also later.
+        Recent answers are cached by problem, because one plan may need several solver runs.
         """
         if not view.real_time:
             return self.solve(problem)
@@ -100,7 +101,7 @@ class Solver:
         return None
 
     def retry_after(self, now: Instant) -> Duration:
-        """Return when to request the answer again; 0 if the last search has lasted too long."""
+        """Return the delay until the next poll for the answer; 0 to give up, once the run has exceeded `wait`."""
         return AGAIN if now - self._began < self._wait else Duration(0)
 
     def _exchange(self, problem: Mapping[str, Any], process: FunctionProcess) -> Any:
@@ -115,12 +116,12 @@ class Solver:
         return answer
 
 
-#: Idle processes, seldom more than one.
+#: The pool of idle solver processes, seldom more than one.
 _IDLE: list[FunctionProcess] = []
 
 
 def _acquire_process() -> FunctionProcess:
-    """Return an idle process, or start one. The caller owns it until it is idle again."""
+    """Take an idle solver process from the pool, or start one. The caller returns it to `_IDLE` after use."""
     while _IDLE:
         process = _IDLE.pop()
         if process.file == PROGRAM:
@@ -130,6 +131,6 @@ def _acquire_process() -> FunctionProcess:
 
 
 def stop_idle_solvers() -> None:
-    """End the idle processes. The next problem starts a new one."""
+    """Stop the idle solver processes. The next problem starts a new process."""
     while _IDLE:
         _IDLE.pop().close()

@@ -17,36 +17,39 @@ from .solver_process import Solver
 
 
 class PendingSolve(NamedTuple):
-    """A batch that waits for a running search."""
+    """A solver run in the background, with the ids that map its answer back to groups and nodes."""
 
-    #: Id of the group of each row in the request. A group with ranked choices has several.
+    #: The group id of each row of the request. A group with ranked choices has several rows.
     groups: tuple[str, ...]
     request: Mapping[str, Any]
-    #: Nodes of the places in the request.
+    #: The node id of each column of the request.
     nodes: tuple[NodeId, ...]
     search: Future[Any]
 
 
 class SolverQuery:
-    """Query for a batch on a view, with the initial plan."""
+    """The solver request for one batch with its initial plan, and the conversion of answers to plans."""
 
     def __init__(self, problem: BatchProblem, start: Plan, view: ClusterView, request: Mapping[str, Any]) -> None:
         self._problem = problem
         self._start = start
         self._view = view
         self._before = problem.values(request["start"])
-        #: The bounds that need no search.
+        #: The lower bound of each goal that is known without a search, or None.
         self._least: list[float | None] = [goal["least"] for goal in request["goals"]]
         self.cells, self.is_fractional = problem.cells, problem.is_fractional
-        #: The solver's value of the last goal is `_factor` times that of the problem.
+        #: Rounding to integers scales the last goal: the solver's value is `_factor` times the real value.
         self.request, self._factor = round_down(request) if problem.is_fractional else (request, 1)
 
     def has_only_objective_left(self, plan: Plan) -> bool:
-        """Return whether a plan reaches the bounds of all earlier goals."""
+        """Return whether the plan reaches the lower bounds of all goals except the last, the objective."""
         return self.measure(plan)[:-1] == self._least[:-1]
 
     def request_from(self, plan: Plan) -> Mapping[str, Any]:
-        """Return the request with a better initial plan, if the model has that plan: each group once, in its order."""
+        """Return the request with `plan` as its initial solution, or unchanged if `plan` is no better.
+
+        The model can represent only a plan that places each group at most once, in batch order.
+        """
         given = [each.group for each in plan.placements]
         if (
             given != [group.id for group in self._problem.groups if group.id in given]
@@ -56,7 +59,7 @@ class SolverQuery:
         return {**self.request, "start": self._problem.counts_of(plan)}
 
     def begin(self, solver: Solver) -> PendingSolve:
-        """Start the search in the background."""
+        """Start the solver on this request in the background."""
         groups = tuple(self._problem.groups[row.at].id for row in self._problem.rows)
         nodes = tuple(self._view.nodes.ids[place] for place in self._problem.places.tolist())
         return PendingSolve(groups, self.request, nodes, solver.begin(self.request))
@@ -73,7 +76,7 @@ class SolverQuery:
         solved: tuple[Plan, list[float]] | None = None,
         rounding: float = 0.0,
     ) -> Plan:
-        """Return the best of the initial plan, the `solved` one with its values, and `plans`. See `to_proof`."""
+        """Return the best of the initial plan, `solved` (a plan with its goal values) and `plans`, with a proof."""
         best, values = solved or (self._start, self._before)
         for plan in plans:
             if plan.placements is not self._start.placements and (own := self.measure(plan)) < values:
@@ -84,7 +87,7 @@ class SolverQuery:
         return Plan(best.placements, _proof_of(self._problem, self._before, values, known, why, rounding))
 
     def plan_from_answer(self, answer: Mapping[str, Any], others: Sequence[Plan] = ()) -> Plan:
-        """Return the best of the initial plan, that of the answer, and other ones that fit."""
+        """Return the best of the initial plan, the solver's plan if feasible, and the feasible plans `others`."""
         counts = answer["counts"]
         if counts is None:
             return self.choose_plan(others, "it breaks a rule of the model")
@@ -98,12 +101,15 @@ class SolverQuery:
             return self.choose_plan(others, RAN_OUT, bounds, rounding=rounding)
         plan = self._problem.plan_of(counts)
         if reason := self._view.why_infeasible(plan):
-            # The model does not contain the rules of plugins and volumes that change with each placement.
+            # The model lacks the plugin and volume rules that change with each placement.
             return self.choose_plan(others, f"a better one would not fit: {reason}", bounds)
         return self.choose_plan(others, RAN_OUT, bounds, (plan, after), rounding)
 
     def plan_from_late_answer(self, pending: PendingSolve, others: Sequence[Plan]) -> Plan:
-        """Return the same for the answer to an earlier query. Its bounds hold only if the request has not changed."""
+        """Return the best plan, given the solver's answer to a request that was made on an earlier view.
+
+        The answer's lower bounds are used only if the request has not changed since.
+        """
         answer = pending.search.result()
         if pending.request == self.request:
             return self.plan_from_answer(answer, others)
@@ -112,7 +118,7 @@ class SolverQuery:
         return self.choose_plan([*fitting, *others], CHANGED)
 
     def _proposal(self, counts: Sequence[Sequence[int]] | None, pending: PendingSolve) -> Plan | None:
-        """Return the numbers for the places of an earlier query as a plan for the current nodes."""
+        """Convert the task counts of an earlier request to a plan for the current nodes; None if they are outdated."""
         table = self._view.nodes
         every = {name: np.zeros(len(table), np.int64) for name in pending.groups}
         if counts is None or every.keys() != {group.id for group in self._problem.groups}:
@@ -149,5 +155,5 @@ def _proof_of(
     why: str = RAN_OUT,
     rounding: float = 0.0,
 ) -> Proof:
-    """Return `to_proof` for the values of the solver."""
+    """Return the optimality proof for the goal values `before` and `after`, with the problem's names and scale."""
     return to_proof([goal["name"] for goal in problem.goals], before, after, bounds, why, problem.scale, rounding)

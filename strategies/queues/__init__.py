@@ -1,6 +1,6 @@
 """The built-in queues. They use only `swarmlab.plugin`, as queues of users do."""
 
-#: {name: its module}, imported at first use.
+#: {queue name: its module}. Each module is imported at first use.
 QUEUES = {
     "conservative": "conservative",
     "drf": "drf",

@@ -5,9 +5,9 @@ from swarmlab.plugin import Turn, hookimpl
 
 @hookimpl
 def swarmlab_schedule(turn: Turn) -> None:
-    """Reserve for each job at its arrival. After ends and changes of nodes, each moves up, the oldest first."""
+    """Reserve a start time for each job on arrival. Replan, oldest job first, when a job ends or nodes change."""
     waiting, now, total = turn.waiting, turn.now, turn.total
-    # A job has ended, lost its machine, or missed its reservation.
+    # Replan all jobs if a job has ended, lost its machine, or missed its reserved start time.
     moves_up = turn.just_ended or any(job.ran if job.reserved is None else job.reserved < now for job in waiting)
     turn.renew_reservations()
     for job in waiting:

@@ -5,7 +5,7 @@ from swarmlab.plugin import Turn, hookimpl
 
 @hookimpl
 def swarmlab_schedule(turn: Turn) -> None:
-    """Try the oldest job of the user whose largest share of a resource is smallest, until each job was tried."""
+    """Repeatedly try the oldest job of the user with the smallest dominant share, until every job was tried."""
     waiting = turn.waiting
     while waiting:
         shares = {user: max(turn.shares(user)) for user in {job.user for job in waiting}}
@@ -13,5 +13,5 @@ def swarmlab_schedule(turn: Turn) -> None:
         for job in sorted(waiting, key=lambda job: shares[job.user]):
             tried.add(job)
             if turn.start(job):
-                break  # Only a start changes the shares.
+                break  # The shares change only when a job starts.
         waiting = [job for job in waiting if job not in tried]

@@ -7,7 +7,7 @@ needs_room = True
 
 @hookimpl
 def swarmlab_schedule(turn: Turn) -> None:
-    """Reserve for the first job that does not fit. Later ones start if they do not delay it."""
+    """Make a reservation for the first job that does not fit. Later jobs start if they do not delay that job."""
     jobs = iter(turn.waiting)
     for job in jobs:
         if not turn.start(job) and turn.reserve(job):

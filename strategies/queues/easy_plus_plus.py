@@ -5,19 +5,20 @@ from typing import Any
 
 from swarmlab.plugin import MINUTE, UNKNOWN_RUN_TIME, Option, Turn, hookimpl
 
-#: Minutes that are added to the first prediction, one after the other, when a job exceeds its estimate.
+#: Corrections in minutes. When a job outlives its estimate, the new estimate is the first prediction plus the smallest
+#: of these that exceeds the job's run time so far.
 STEPS = (0, 1, 5, 15, 30, 60, 120, 300, 600, 1200, 3000, 6000)
 
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the option: how an estimate is corrected."""
+    """Return the only option: how an exceeded run time estimate is corrected."""
     return (Option("steps", True, "raise an exceeded estimate in steps; false: jump to the requested time"),)
 
 
 @hookimpl
 def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
-    """Predict the mean of the user's last two run times at the arrival of a job, at most its request."""
+    """Backfill shortest first. A job's estimate is the mean of its user's last two run times, up to its request."""
     steps = STEPS if options["easy++.steps"] else STEPS[:1]
     for job in turn.waiting + turn.running:
         if job.data and job.ran < job.estimate:
@@ -29,7 +30,7 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
         raised = (job.data["first"] + minutes * MINUTE for minutes in steps)
         job.estimate = min(limit, next((time for time in raised if time > job.ran), limit))
     for job in turn.waiting:
-        # The end of a prediction is no reason for a turn.
+        # No timer: an expired prediction should not trigger a scheduling pass.
         if not turn.start(job) and turn.reserve(job, timer=False):
             break
     for job in sorted(turn.waiting, key=lambda job: job.estimate):

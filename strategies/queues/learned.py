@@ -7,19 +7,19 @@ from typing import Any
 
 from swarmlab.plugin import SECOND, UNKNOWN_RUN_TIME, Option, QueuedJob, Turn, hookimpl
 
-#: Jobs that have waited longer come first, and only requested times may backfill before them.
+#: Jobs that have waited longer than this go first. Backfilling ahead of them uses requested times, not predictions.
 OVERDUE = 200_000 * SECOND
 
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the option: the number of run times in a prediction."""
+    """Return the only option: how many past run times a prediction uses."""
     return (Option("history", 16, "number of the user's last jobs that predict a run time; 0: only the request"),)
 
 
 @hookimpl
 def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
-    """Sort by CPUs x E[run] / E[1 / run], reserve for the first job without room, and backfill by the median."""
+    """Sort by CPUs x E[run] / E[1 / run], reserve for the first blocked job, and backfill by median run time."""
     users = {job.user for job in turn.just_ended}
     for job in turn.waiting:
         if not job.data or job.user in users:
@@ -38,7 +38,11 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
 
 
 def _predict(job: QueuedJob, ended: list[QueuedJob]) -> None:
-    """Weight the request, and the run times, the latest first, by recency, equal request and equal size."""
+    """Store the job's predicted run time and sort index in `job.data`. `ended`: the user's jobs, latest first.
+
+    The prediction is the weighted median of the requested time and the past run times. A past job weighs more if it is
+    recent, requested the same time, or had the same number of CPUs.
+    """
     limit = job.requested or UNKNOWN_RUN_TIME
     runs = [(limit, 1.0)] if job.requested or not ended else []
     for age, other in enumerate(ended):

@@ -7,7 +7,7 @@ from swarmlab.plugin import SECOND, Turn, hookimpl
 
 @hookimpl
 def swarmlab_schedule(turn: Turn) -> None:
-    """Give the resources to the jobs with the shortest rest of their requested times, and preempt the others."""
+    """Give the resources to the jobs with the least remaining requested time, and preempt the other jobs."""
     left, chosen = list(turn.total), []
     for job in sorted(turn.waiting + turn.running, key=lambda job: job.remaining):
         if all(map(le, job.need, left)):
@@ -18,4 +18,4 @@ def swarmlab_schedule(turn: Turn) -> None:
     for job in chosen:
         turn.start(job)
     if chosen:
-        turn.every(SECOND)  # The costs of preemptions, and the progress of running jobs, may change the order.
+        turn.every(SECOND)  # Preemption costs and job progress may change the order, so check again.

@@ -8,13 +8,13 @@ from swarmlab.plugin import MINUTE, SECOND, Option, Turn, hookimpl
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the option: the limit of the first class."""
+    """Return the only option: the GPU time after which a job drops to the low-priority class."""
     return (Option("threshold", 18_000, "GPU seconds after which a job is demoted to the lower priority"),)
 
 
 @hookimpl
 def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
-    """Each minute, give the GPUs to the jobs by class and arrival, and preempt the others."""
+    """Each minute, give the GPUs to jobs below the threshold first, then by arrival, and preempt the other jobs."""
     if not turn.every(MINUTE):
         return
     threshold = options["tiresias.threshold"] * SECOND

@@ -1,7 +1,8 @@
-"""The load that placements, moves and notes compare: that of the guests, on what global services leave of each node.
+"""Node load without global services, as placements, moves and notes compare it. The other tasks are *guests*.
 
-An agent that takes the same share of every node says nothing about balance, so it changes neither amounts nor sizes.
-A node on which agents take more than elsewhere counts as that much smaller. Otherwise its guests would overfill it.
+A global service that takes the same share of every node says nothing about balance, so it changes neither loads nor
+sizes. A node on which global services take more than elsewhere counts as that much smaller. Otherwise its guests would
+overfill it.
 """
 
 from collections.abc import Sequence
@@ -20,9 +21,9 @@ class GuestLoad:
     Args:
         view: The cluster.
         memory: Source of the memory of nodes and tasks.
-        kinds: The resources beside memory; by default all.
+        kinds: The resources other than memory; by default all.
         reads_tasks: Read the reservation of each task of a global service, which is too slow for a placement.
-            Otherwise that of the service counts, although the two can differ during an update.
+            Otherwise use the service's reservation, although the two can differ during an update.
     """
 
     def __init__(
@@ -31,24 +32,24 @@ class GuestLoad:
         nodes, self._memory = view.nodes, memory
         self.kinds = kinds or list_other_kinds(nodes)
         self.node_bound = list_node_bound(view)
-        #: What the nodes have.
+        #: [resource, node]: the full capacity.
         self.totals: Floats = np.array([memory.size, *(total_resources(nodes, kind) for kind in self.kinds)])
-        #: What the guests take, and the sizes that this is a share of.
+        #: [resource, node]: the load without global services, and the effective capacity that this load is a share of.
         self.amounts, self.sizes = self._add_up(nodes, memory.used), self.totals
-        #: What the global services reserve, or use by their samples.
+        #: [resource, node]: what the global services reserve, or their measured usage.
         self.bound: Floats = np.zeros(self.totals.shape)
-        #: The memory that `MemoryLoad` assumes for those that reserve none. It makes no node smaller.
+        #: Per node, the bytes assumed for global tasks that reserve no memory. They do not reduce the node's size.
         self.assumed: Floats = np.zeros(len(nodes))
         if self.node_bound:
             self._subtract_node_bound(view, reads_tasks)
 
     def need(self, group: Group) -> list[float]:
-        """Return what a task of the group adds to `amounts`."""
+        """Return the load of one task of the group, with one entry per resource."""
         wanted = needed_resources(group)
         return [self._memory.of_task(group), *[wanted.get(kind, 0) for kind in self.kinds]]
 
     def read_amounts(self, nodes: NodeTable, memory: Floats) -> Floats:
-        """Return `amounts` on a branch, whose tasks take this much memory."""
+        """Return the load without global services on a what-if branch. `memory`: the bytes in use on each node."""
         return self._add_up(nodes, memory - self.assumed) - self.bound
 
     def _add_up(self, nodes: NodeTable, memory: Floats) -> Floats:
@@ -88,7 +89,7 @@ class GuestLoad:
 
 
 def _sum_measured_memory(view: ClusterView, services: Sequence[ServiceView], memory: MemoryLoad) -> Floats:
-    """Return what the services use on each node. One without samples stays in the load: an estimate could exceed it."""
+    """Return the services' measured memory on each node. Skip services without samples: an estimate may be too high."""
     used, usage = np.zeros(len(view.nodes)), view.task_usage()
     for service in services:
         if any(usage[task.id].samples for task in view.tasks_of(service.id)):
@@ -98,14 +99,17 @@ def _sum_measured_memory(view: ClusterView, services: Sequence[ServiceView], mem
 
 def list_node_bound(view: ClusterView) -> list[ServiceView]:
     """Return the global services, DaemonSets and static pods."""
-    if view.nodes.guests is view.nodes.tasks:  # That saves most placements the list of all services.
+    if view.nodes.guests is view.nodes.tasks:  # Fast path: no task is tied to its node.
         return []
     return [service for service in view.services.values() if service.is_node_bound]
 
 
 def shrink_sizes(totals: Floats, bound: Floats, ready: Flags) -> Floats:
-    """Return the sizes in proportion to the share that `bound` leaves. The node with the largest one keeps its size."""
-    left = np.maximum(1 - bound / np.maximum(totals, 1.0), UNKNOWN_SHARE)  # A size of 0 would cost nothing.
+    """Return node capacities scaled by the share that global services (`bound`) leave free.
+
+    The scale is relative: the node with the largest free share keeps its full capacity.
+    """
+    left = np.maximum(1 - bound / np.maximum(totals, 1.0), UNKNOWN_SHARE)  # Avoid a size of 0, whose load is free.
     most = left.max(axis=1, where=ready & (totals > 0), initial=UNKNOWN_SHARE, keepdims=True)
     sizes: Floats = totals * np.minimum(left / most, 1.0)
     return sizes

@@ -15,8 +15,8 @@ Domains are leveled in the same way, outermost first. Each undecided domain is s
 those that save the most moves get `top`. This is exact, too: the choice for one domain does not change the cost of
 another.
 
-A limit on a domain becomes bounds of its nodes: the balanced numbers of the domain when it is full. With fewer tasks,
-no node of it would get more than these.
+A limit on a domain becomes bounds of its nodes: the balanced numbers of the domain when it is full. With fewer tasks in
+the domain, none of its nodes would get more than those numbers.
 """
 
 from collections.abc import Sequence
@@ -30,26 +30,26 @@ from .skew import codes_of_pairs
 
 
 class ServiceDistribution(NamedTuple):
-    """Tasks of one service; every array has one entry per node."""
+    """The task counts and bounds of one service; every array has one entry per node."""
 
     have: Ints
-    #: Minimum number of tasks: those that cannot move, which on excluded nodes are all.
+    #: Minimum number of tasks: the tasks that cannot move. On an excluded node, that is all of its tasks.
     low: Ints
     #: Maximum number of tasks.
     high: Ints
-    #: Tasks of all other services. The node with fewer of them wins a tie.
+    #: The number of tasks of all other services. The node with fewer such tasks wins a tie.
     others: Ints
-    #: Codes of the domains to spread over, outermost first.
+    #: For each spread preference, outermost first: the domain code of each node.
     domains: tuple[Counts, ...] = ()
-    #: Codes of domains, and the most tasks in each.
+    #: Limits on domains, as (domain code of each node, maximum number of tasks in each domain).
     limits: Sequence[tuple[Ints, Ints]] = ()
 
 
 def level_counts(tasks: ServiceDistribution, further: int = 0) -> Ints:
     """Return the balanced number of tasks for each node, with the fewest moves.
 
-    The sum is that of `have` plus `further` tasks, as far as these have room. `further` are pending tasks of the
-    service: they will go to the lowest nodes, so no running task need move there.
+    The total is the current number of tasks plus `further`, as far as capacity allows. `further` counts the service's
+    pending tasks: they will go to the emptiest nodes, so no running task needs to move there.
     """
     if not len(tasks.have):
         return tasks.have
@@ -58,7 +58,7 @@ def level_counts(tasks: ServiceDistribution, further: int = 0) -> Ints:
         for domain in np.flatnonzero(np.minimum(np.bincount(codes, tasks.high), total) > most).tolist():
             nodes = np.flatnonzero(codes == domain)
             tasks.high[nodes] = _solve(tasks, nodes, int(most[domain]), 0).numbers
-    if tasks.high.sum() < tasks.have.sum():  # Only domains that overlap can take too much. They are for the search.
+    if tasks.high.sum() < tasks.have.sum():  # Only overlapping domain limits cause this; the search handles them.
         return tasks.have
     return _solve(tasks, np.arange(len(tasks.have)), min(total, int(tasks.high.sum())), 0).numbers
 
@@ -74,7 +74,7 @@ class _Solution(NamedTuple):
 
 
 def _solve(tasks: ServiceDistribution, nodes: Ints, total: int, depth: int) -> _Solution:
-    """Return the best numbers for `nodes` with `total` tasks, within `low` and `high`."""
+    """Return the most even task counts for `nodes` that sum to `total`, within bounds, and the moves they need."""
     if len(nodes) == 1:
         return _Solution(np.array([total]), max(0, int(tasks.have[nodes[0]]) - total))
     while depth < len(tasks.domains):
@@ -115,10 +115,11 @@ def _solve_domains(tasks: ServiceDistribution, nodes: Ints, codes: Counts, total
 
 
 def _level_within(low: Ints, high: Ints, total: int) -> tuple[Ints, int, Flags]:
-    """Return the most level numbers within `low` and `high`. The first nodes get the remainder.
+    """Distribute `total` tasks as evenly as the bounds `low` and `high` allow. The first entries get the remainder.
 
     Returns:
-        The numbers; the greatest height that any was raised to; and the entries that may be at it or one below.
+        The counts; `top`, the highest count that any entry was raised to; and a mask of the undecided entries, which
+            could equally have `top` or `top - 1`.
     """
     numbers = low + level(low, high - low, total - int(low.sum()), np.zeros(len(low), np.int64))
     raised = numbers[numbers > low]
@@ -128,7 +129,7 @@ def _level_within(low: Ints, high: Ints, total: int) -> tuple[Ints, int, Flags]:
 
 
 def _with_remainder(numbers: Ints, top: int, undecided: Flags, order: Ints) -> Ints:
-    """Return the numbers with the undecided entries at `top` chosen in `order`."""
+    """Redistribute the remainder: the undecided entries that come first in `order` get `top`, the rest `top - 1`."""
     count = int((numbers[undecided] == top).sum())
     chosen = order[undecided[order]]
     numbers = numbers.copy()
@@ -138,7 +139,7 @@ def _with_remainder(numbers: Ints, top: int, undecided: Flags, order: Ints) -> I
 
 
 def balancing_steps(have: Ints, numbers: Ints) -> list[tuple[int, int]]:
-    """Return steps of one task from the fullest node above its number to the emptiest below; lower indices win ties."""
+    """Return the (source, target) moves from `have` to `numbers`: fullest to emptiest first, lower index on ties."""
     changed = (have != numbers).nonzero()[0]
     nodes = list(zip(changed.tolist(), have[changed].tolist(), numbers[changed].tolist(), strict=True))
     sources = sorted([(-height, at) for at, old, new in nodes for height in range(old, new, -1)])
@@ -147,7 +148,10 @@ def balancing_steps(have: Ints, numbers: Ints) -> list[tuple[int, int]]:
 
 
 def match_steps(have: Ints, numbers: Ints, domains: Sequence[Ints | Counts]) -> list[tuple[int, int]]:
-    """Return `balancing_steps` within the first of the domains, and within as many of the others as have a target."""
+    """Return the (source, target) moves from `have` to `numbers`, keeping tasks in their domains where possible.
+
+    No move leaves its domain in `domains[0]`. Each move stays within as many of the other `domains` as it can.
+    """
     layers, steps, have = [domains[0].astype(np.int64)], list[tuple[int, int]](), have.copy()
     for domain in sorted(domains[1:], key=np.max):
         layers.append(codes_of_pairs(layers[-1], domain.astype(np.int32)))
@@ -161,11 +165,11 @@ def match_steps(have: Ints, numbers: Ints, domains: Sequence[Ints | Counts]) -> 
 
 
 def count_levelling_moves(have: Ints | Counts, numbers: Ints | Counts) -> int:
-    """Return the fewest moves that make `have` as level as `numbers`, by the sum of squares, if all nodes had room."""
+    """Return the fewest moves that make `have` as even as `numbers` by the sum of squares, ignoring capacity."""
     gain = int(have.astype(np.int64) @ have - numbers.astype(np.int64) @ numbers)
     if gain <= 0:
         return 0
-    # No move gains more than one from the fullest node to the emptiest.
+    # Greedy is optimal: no move gains more than a move from the fullest node to the emptiest.
     nodes, moves = np.bincount(have).tolist(), 0
     low, high = int(have.min()), len(nodes) - 1
     while gain > 0 and high - low > 1:

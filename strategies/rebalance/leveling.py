@@ -1,7 +1,8 @@
 """Levels the tasks of one service over the nodes, with the fewest moves.
 
 **The problem.** After a node has joined or returned, a service is uneven. Placing all its tasks again would level it,
-but each move restarts a task. Nodes also have limited room, some tasks must not move, and services compete for room.
+but each move restarts a task. Nodes also have limited capacity, some tasks must not move, and services compete for
+capacity.
 
 **The idea.** The tasks of a service are equal, so a plan is only the number of tasks that each node ends with.
 `ServicePlan` finds these numbers first, and names tasks last:
@@ -65,7 +66,7 @@ _NEWEST_FIRST = attrgetter("age", "id")
 def spread_branches(group: Group, nodes: NodeTable) -> Iterator[Ints]:
     """Yield the code of each node's domain for each spread preference, outermost first.
 
-    Users' copies of `optimal` import it by this name.
+    Keep this name: users' copies of `optimal` import it.
     """
     parents = np.zeros(len(nodes), np.int64)
     for key in spread_keys(group.preferences):
@@ -74,22 +75,22 @@ def spread_branches(group: Group, nodes: NodeTable) -> Iterator[Ints]:
 
 
 def list_domain_codes(group: Group, view: ClusterView) -> list[Ints]:
-    """Return `spread_branches` with the preferences that the view adds for pods."""
+    """Return each node's domain code for each spread preference, including those that the view adds for pods."""
     return [*spread_branches(replace(group, preferences=view.spread_preferences(group)), view.nodes)]
 
 
 class ServiceTasks:
-    """Tasks of one service, by node.
+    """The tasks of one service by node, and which of them may move.
 
     Args:
         service: The service.
         view: View of the cluster.
-        check: Returns why a task may not move now; empty if it may.
+        check: Returns why a task may not move now, or an empty string if it may.
     """
 
     def __init__(self, service: ServiceView, view: ClusterView, check: Callable[[TaskView], str]) -> None:
         self._service, self._view, self._check = service, view, check
-        #: Number of tasks without a node; 0 if no node takes them, since they fill no gap then.
+        #: The number of pending tasks. It is 0 if no node can take them, since they will then not even out the service.
         self.pending = 0
         #: Whether a slot has two tasks, because one is being replaced.
         self.doubled = False
@@ -102,7 +103,7 @@ class ServiceTasks:
         self._movable: dict[NodeId, list[TaskView]] = {}
 
     def movable(self, node: NodeId) -> list[TaskView]:
-        """Return the tasks that may leave the node, the newest first: they lose least."""
+        """Return the tasks that may leave the node, newest first, because a restart costs them the least work."""
         movable_tasks = self._movable.get(node)
         if movable_tasks is None:
             here = self._view.tasks_on(node, self._service.id)
@@ -111,23 +112,23 @@ class ServiceTasks:
         return movable_tasks
 
     def why_staying(self, nodes: Iterable[NodeId]) -> str:
-        """Return why the first task on these nodes that may not move stays; empty if there is none."""
+        """Return why the first unmovable task on `nodes` cannot move; an empty string if all tasks can."""
         tasks = (task for node in nodes for task in self._view.tasks_on(node, self._service.id) if task.active)
         return next(filter(None, map(self._check, tasks)), "")
 
 
 class ServicePlan:
-    """Plan for one service: the number of tasks that each node ends with.
+    """The rebalancing plan for one service: the number of its tasks that each node should end up with.
 
     Args:
         service: The service.
         group: Group with all tasks of the service.
-        tasks: Its tasks.
+        tasks: The service's tasks by node.
         state: View of the cluster at the start.
-        guests: The guests of all services on each node; of two equal nodes, the one with fewer wins.
+        guests: Task count of each node, without global services. The node with fewer tasks wins a tie.
         least_gain: Minimum gain of a move, for a cluster of one task.
-        reserves: See `find_reserves`.
-        measured: The room by measured usage, if that counts.
+        reserves: {resource: amount to leave free on each node}, from `find_reserves`.
+        measured: Free capacity by measured usage; None if usage is not considered.
     """
 
     def __init__(
@@ -144,25 +145,26 @@ class ServicePlan:
         self._reserves, self._measured = reserves, measured
         self.service, self.group, self.tasks = service, group, tasks
         self._state, self._guests, self._least_gain = state, guests, least_gain
-        #: Ranked choice that each node belongs to, or domain of hard spread. Each is leveled separately.
+        #: The tier of each node: its ranked choice in "A else B", or its domain of a hard spread constraint. Each tier
+        #: is evened out separately.
         self.tiers = RunningProblem.find_tiers(state, group)
         self._has_tiers = bool(np.count_nonzero(self.tiers))
         self._preferences = state.spread_preferences(group)
-        #: Tasks on each node, at the start and planned.
+        #: The service's task count on each node: at the start, and as planned.
         self.start = self.numbers = state.nodes.tasks_of(service.id).astype(np.int64)
-        #: Why all tasks stay where they are; empty if they need not.
+        #: Why no task of the service may move; empty if tasks may move.
         self.forbidden = ""
         self._why = ""
-        #: Set it in a step of your own. It replaces the reasons for the moves, and for an uneven result.
+        #: For custom steps: if set, this text replaces the generated reasons for the moves and for an uneven result.
         self.own_reason = ""
-        #: The result of `moves`, if a search has chosen single tasks.
+        #: (task, source, target) for each move, if a search has chosen individual tasks. `moves` then yields these.
         self.chosen: list[tuple[TaskView, int, int]] = []
-        #: The last `numbers` that `is_level_everywhere` has checked, and its result.
+        #: Cache of `is_level_everywhere`: (the `numbers` array that was checked, the result).
         self._checked: tuple[Ints | None, bool] = None, False
 
     @cached_property
     def is_flat(self) -> bool:
-        """Whether the tasks are leveled over nodes only."""
+        """Whether the service is spread over nodes only, without topology domains or tiers."""
         return not self._spread_domains and not self._has_tiers
 
     @cached_property
@@ -171,25 +173,25 @@ class ServicePlan:
 
     @cached_property
     def _distribution(self) -> ServiceDistribution:
-        """Distribution at the start. Few services need it, as most are balanced."""
-        # Tasks that cannot leave are found only for nodes that would lose them.
+        """The task counts and bounds at the start. Computed lazily, because most services are already balanced."""
+        # Start without lower bounds on ready nodes. Unmovable tasks are looked up only on nodes that would lose tasks.
         low = np.where(self._state.nodes.ready, 0, self.start)
         return ServiceDistribution(self.start, low, self.start, self._guests - self.start, self._spread_domains)
 
     @cached_property
     def suited(self) -> Flags:
-        """Nodes that can run its tasks if they have room."""
+        """A mask of the ready nodes that could run the service's tasks if they had free capacity."""
         state, own = self._state, (self.service.id,)
         suited = state.nodes.ready & ((self.start > 0) | ~ReachableLoad.find_unsuitable(state, self.group))
         for each in state.binding_terms(self.group):
             if each.term.hard and (each.owner,) == each.aims == own and not (each.term.avoid or each.choices):
-                domains = state.nodes.domain(each.term.domain)[0]  # Tasks that must be together are level there.
+                domains = state.nodes.domain(each.term.domain)[0]  # Tasks with self-affinity stay in their domain.
                 suited &= np.isin(domains, domains[self.start > 0])
         return suited
 
     @cached_property
     def skew(self) -> ServiceSkew:
-        """Skew of the service over the suited nodes."""
+        """The measure of the service's unevenness over the nodes that can run it."""
         return self._skew_over(self.suited)
 
     @property
@@ -207,30 +209,30 @@ class ServicePlan:
 
     @property
     def settles(self) -> bool:
-        """Whether all tasks have a node and a slot of their own, and may move."""
+        """Whether the plan may be changed: no task is pending or being replaced, and the service may move."""
         return not (self.tasks.pending or self.tasks.doubled or self.forbidden)
 
     @property
     def may_be_uneven(self) -> bool:
-        """Whether it has enough tasks to be uneven. Without domains to spread over, that takes two on one node."""
+        """Quick check whether the service can be uneven. Without domains, that takes two tasks on one node."""
         return bool(np.count_nonzero(self.numbers > 1 if self.is_flat else self.numbers))
 
     def count_staying(self, node: int) -> int:
-        """Return how many of the tasks that the node has at the start may not leave it."""
+        """Return how many of the service's tasks on the node, as of the start, may not move."""
         tasks: int = self.start.item(node)
         return tasks and tasks - len(self.tasks.movable(self._state.nodes.ids[node]))
 
     def forbid(self, why: str) -> None:
-        """Leave all tasks where they are if there is a reason: `why`, or a task that is being replaced."""
+        """Cancel all moves of the service if `why` gives a reason, or if one of its tasks is being replaced."""
         why = why or ("one of its tasks is being replaced" if self.tasks.doubled else "")
         self.forbidden = why
         if why and self.has_moves:
             self._why, self.numbers = why, self.start
 
     def update(self, branch: ClusterView) -> bool:
-        """Balance the tasks with the room on `branch`, which contains the plan so far. Return whether it changed.
+        """Even out the service with the capacity on `branch`, which has the plan so far. Return whether it changed.
 
-        The plan always begins with the numbers at the start, so that no task moves twice.
+        The task counts are always recomputed from those at the start, so that no task moves twice.
         """
         if self.forbidden or self._is_level(branch):
             return False
@@ -243,14 +245,17 @@ class ServicePlan:
             if change.any() and RunningProblem.after_changes(branch, [(self.group, change)]) is not None:
                 self.numbers = self.numbers + change
                 return True
-            # The bounds have no model of some rule. They get one more try with the room that there is now.
+            # The result breaks a rule that the bounds do not model. Retry once, limited to the current move capacity.
             bounds = bounds._replace(high=np.minimum(bounds.high, self.numbers + branch.move_capacity(self.group)))
         else:
             return self._level_by_steps(branch, bounds.high)
         return False
 
     def _level_by_steps(self, branch: ClusterView, high: Ints) -> bool:
-        """Level with those single moves that the deciding scores allow. Return whether there is any."""
+        """Even out the service one move at a time, never to a node that a precedence score ranks lower.
+
+        Return whether any task moves.
+        """
         before, group, places = self.numbers, self.group, np.arange(len(high))
         if self.tasks.pending or not _find_deciders(branch, group):
             return False
@@ -282,18 +287,21 @@ class ServicePlan:
             yield self.tasks.movable(ids[source])[gone[source] - 1], source, target
 
     def weight(self, running: int) -> float:
-        """Return the imbalance for each unit of excess, with `running` tasks in the cluster."""
+        """Return the factor that converts the service's excess to imbalance, with `running` tasks in the cluster."""
         return int(np.count_nonzero(self.suited)) / (max(1, int(self.start.sum())) * max(1, running))
 
     def change(self, numbers: Ints, source: int, target: int) -> int:
-        """Return the change of the excess if a task moves from `source` to `target`."""
+        """Return how the service's unevenness (excess) changes if a task moves from `source` to `target`."""
         if self.is_flat and self.suited[source] and self.suited[target]:
-            # (t + 1)² + (s - 1)² - t² - s², without the tree.
+            # Shortcut without domains: (t + 1)² + (s - 1)² - t² - s², for s and t tasks on the source and target.
             return 2 * (numbers.item(target) - numbers.item(source) + 1)
         return self.skew.change(numbers, source, target)
 
     def is_gain(self, numbers: Ints, steps: Iterable[tuple[int, int]]) -> bool:
-        """Return whether moves to one node make the service more level by enough, and the node is no small one."""
+        """Return whether the moves, all to one node, even out the service enough.
+
+        The result is False if the target is a very small node that must keep some capacity free.
+        """
         change, numbers = 0, numbers.copy()
         for source, target in steps:
             change += self.change(numbers, source, target)
@@ -302,7 +310,7 @@ class ServicePlan:
         return gain > 0 and gain >= self._least_gain and not any(each[target] for each in self._reserves.values())
 
     def count_fewest_moves(self) -> int:
-        """Return a lower bound on the moves of any plan that makes the service as level."""
+        """Return a lower bound on the moves that any plan needs to spread the service as evenly as this plan."""
         if self.is_flat:
             return count_levelling_moves(self.start[self.suited], self.numbers[self.suited])
         if (left := self.skew.excess(self.numbers)) or self.tasks.pending:
@@ -317,14 +325,15 @@ class ServicePlan:
         )
 
     def _find_bounds(self, branch: ClusterView) -> ServiceDistribution:
-        """Return the distribution at the start, with the bounds on a branch that has the plan so far."""
+        """Return the task counts at the start, with the per-node bounds that hold on `branch` (the plan so far)."""
         problem, others = self._state_problem(branch), self._distribution.others
         if self._measured is not None:
             self._measured.restrict(problem, self.start[:, None])
         for kind, reserve in self._reserves.items():
             need = float(needed_resources(self.group)[kind])
             problem.add_resources(np.array([[need]]), (free_resources(problem.rest.nodes, kind) - 1.0 * reserve)[None])
-        if any(part.kind != "pod" for part in branch.score_parts(self.group)):  # They break ties first, as in `spread`.
+        # Scores break ties first, as in `spread`.
+        if any(part.kind != "pod" for part in branch.score_parts(self.group)):
             others = others + (others.max() + 1) * np.unique(-branch.scores(self.group), return_inverse=True)[1]
         low, high, limits = problem.find_bounds()
         low = np.maximum(low, self._distribution.low)
@@ -332,19 +341,19 @@ class ServicePlan:
 
     @property
     def is_level_everywhere(self) -> bool:
-        """Whether it is level over all ready nodes. Then it is level whichever of them its rules allow."""
+        """Whether the service is even over all ready nodes, and thus over any subset that its rules allow."""
         if self._checked[0] is not self.numbers:
             is_uneven = self.may_be_uneven and self._skew_over(self._state.nodes.ready).excess(self.numbers)
             self._checked = self.numbers, not is_uneven
         return self._checked[1]
 
     def _is_level(self, branch: ClusterView) -> bool:
-        """Return whether no room could make it more level."""
+        """Return whether the service is so even that no additional free capacity could improve it."""
         if self.is_flat:
             return bool(not self.may_be_uneven or not self.suited.any() or np.ptp(self.numbers[self.suited]) <= 1)
         if self.is_level_everywhere:
             return True
-        # Unlike `suited`, these nodes include all that the moves of other services might open.
+        # Unlike `suited`, include every node that the moves of other services might make feasible.
         allowed = branch.nodes.ready.copy()
         for refusal in branch.refusals(self.group):
             if refusal.is_fixed:
@@ -352,7 +361,7 @@ class ServicePlan:
         return not self._skew_over(allowed).excess(self.numbers)
 
     def _balance(self, distribution: ServiceDistribution) -> Ints:
-        """Return the balanced numbers. No more tasks leave a node than may move."""
+        """Return the balanced task counts, raising lower bounds until no node loses a task that may not move."""
         low = distribution.low
         while True:
             numbers = self._drop_low_gains(self.start, self._solve(distribution))
@@ -366,7 +375,7 @@ class ServicePlan:
                 return numbers
 
     def _solve(self, distribution: ServiceDistribution) -> Ints:
-        """Return the balanced numbers, for each choice separately; pending tasks go to the first choice with room."""
+        """Return the balanced task counts, solving each tier separately. Pending tasks fill the first tiers first."""
         if not self._has_tiers:
             return level_counts(distribution, self.tasks.pending)
         numbers = distribution.have.copy()
@@ -388,12 +397,12 @@ class ServicePlan:
         return numbers
 
     def _drop_low_gains(self, have: Ints, numbers: Ints) -> Ints:
-        """Return the numbers after those steps to `numbers` that gain enough."""
+        """Return the task counts after moving from `have` toward `numbers`, until a move gains too little."""
         if not self._least_gain:
             return numbers
         now = have.copy()
         for source, target in self.match_steps(have, numbers):
-            # The number of tasks in the cluster is a factor of both gain and cost.
+            # `weight(1)` suffices: the cluster's number of tasks scales gain and cost alike.
             if -self.change(now, source, target) * self.weight(1) < self._least_gain:
                 break
             now[source] -= 1
@@ -401,9 +410,9 @@ class ServicePlan:
         return now
 
     def match_steps(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
-        """Return the source and the target of each move that leads to these numbers."""
+        """Return the (source, target) of each move that turns the task counts `have` into `numbers`."""
         domains = [*RunningProblem.list_domains(self._state, self.group)]
-        if self._preferences != self.group.preferences:  # No single move of a pod may make its spread worse.
+        if self._preferences != self.group.preferences:  # No single pod move may worsen the pod's spread.
             domains += self._spread_domains
         if domains or self._has_tiers:
             return match_steps(have, numbers, (self.tiers, *domains))

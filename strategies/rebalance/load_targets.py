@@ -1,4 +1,4 @@
-"""The loads that `rebalance` and `optimal-moves` aim at."""
+"""The target load of each node, for `rebalance` and `optimal-moves`."""
 
 from collections.abc import Callable, Collection
 from functools import cached_property
@@ -18,7 +18,7 @@ from swarmlab.plugin import (
 
 
 class LoadTargets:
-    """`ReachableLoad` for the services of a view."""
+    """Computes the most even node loads that moves can reach, given where each service of a view may run."""
 
     def __init__(self, view: ClusterView, usable: Flags, trigger: Trigger) -> None:
         self._view, self._trigger = view, trigger
@@ -27,7 +27,7 @@ class LoadTargets:
 
     @cached_property
     def staying(self) -> frozenset[ServiceId]:
-        """The services that other nodes would accept, but that a rule for moves keeps where they are."""
+        """The services that other nodes would accept, but that a move rule or local data keeps in place."""
         return frozenset(each for each in self.reach.accepting if self._stays(self._view.services[each]))
 
     def _stays(self, service: ServiceView) -> bool:
@@ -41,7 +41,7 @@ class LoadTargets:
     def find(
         self, amounts: Floats, sizes: Floats, need: Callable[[Group], Floats], staying: Collection[ServiceId]
     ) -> NodeTargets:
-        """Return the targets if all tasks of a group take `need`."""
+        """Return the nodes' target loads. `need` gives the load of a group's task; `staying` services cannot move."""
 
         def read_tasks(group: Group, places: Ints) -> tuple[Ints, Floats] | None:
             return None if group.service in staying else (places, need(group)[:, None].repeat(len(places), axis=1))

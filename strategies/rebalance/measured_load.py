@@ -35,29 +35,32 @@ from swarmlab.plugin import (
 
 from .node_load import TIE_DIVISOR, NodeLoadModel
 
-#: Usage is the median of so many samples, or of `WINDOW` if that has more. Otherwise a short spike would move tasks.
+#: Usage is the median of the last SAMPLES samples, or of `WINDOW` if that is longer, so that a spike moves no tasks.
 SAMPLES, MEDIAN = 12, 0.5
-#: A task with fewer samples makes no node hot. Otherwise a program that is busy while it starts would move again.
+#: A task with fewer samples adds no load to its node. Otherwise a program that is busy at startup would move again.
 FEWEST_SAMPLES = 3
-#: Shares of a node from which it costs more. Without them, the slack of a busy cluster would hide an overload.
+#: Utilization thresholds above which a node's cost rises faster. Without them, the slack of a busy cluster would hide
+#: an overload.
 WARM, NEARLY_FULL = 0.7, 0.9
-#: Weights beyond the slack, above `WARM`, and above `NEARLY_FULL`. With equal ones, spreading could keep an overload.
+#: Cost weights for utilization beyond the slack, above `WARM`, and above `NEARLY_FULL`. With equal weights, even
+#: spreading could win over ending an overload.
 HOT_WEIGHT, WARM_WEIGHT, FULL_WEIGHT = 0.5, 0.5, 100.0
-#: What arrives on a node counts a quarter more, up to 3 % of the node, so that noise moves nothing back.
+#: Hysteresis: load that arrives on a node counts 25 % extra, at most 3 % of the node, so that noise moves nothing back.
 CAUTION, MAX_CAUTION = 0.25, 0.03
-#: Least fair share of a resource. Without it, tiny differences in an idle cluster would make nodes cold.
+#: Lower limit of a node's target utilization. Without it, tiny differences in an idle cluster would make nodes cold.
 QUIET = 0.1
-#: A refilled node below the first part of its fair usage should get the second. Otherwise it may get only idle tasks.
+#: If a refilled node stays below STARVED of its fair usage, the search aims for FED. Otherwise the node might get only
+#: idle tasks.
 STARVED, FED = 0.6, 0.7
 RESOURCES = ("CPU", "memory")
 
 
 class MeasuredRoom:
-    """What the nodes have left of measured CPU and memory. Arrays have a row for each of the two.
+    """The free capacity of the nodes by measured usage. Arrays have a row for CPU and a row for memory.
 
     Args:
         view: The cluster after the moves of misplaced tasks.
-        has_cpu: Whether all usage counts. Otherwise it is only the memory that `MemoryLoad` has from a plugin.
+        has_cpu: Whether CPU and memory usage both count. Otherwise only the memory that a plugin measures counts.
     """
 
     def __init__(self, view: ClusterView, *, has_cpu: bool) -> None:
@@ -65,19 +68,20 @@ class MeasuredRoom:
         samples = (MEDIAN, Duration(max(WINDOW, SAMPLES * view.usage_interval))) if has_cpu else (PERCENTILE, WINDOW)
         usage, self._tasks = view.usage(None, *samples), view.task_usage(*samples)
         self.used: Floats = np.array([usage.nano_cpus, usage.memory_bytes], np.float64)
-        #: A node that reports no size is never full.
+        #: The capacity of each node. A node that reports no capacity counts as infinitely large.
         self.total: Floats = np.array([nodes.cpu_total * has_cpu, nodes.memory_total], np.float64)
         self.total[self.total <= 0] = 1e30
-        #: Beyond it, the cost decides about leveling, if it has the usage. Estimates alone hold nothing back.
+        #: The capacity that moves for service spread may still use. With `has_cpu` it ends at `WARM`, and above that
+        #: the load cost decides. It restricts nothing while there are no samples.
         self._room = (WARM if has_cpu else 1.0) * self.total - self.used
         self.has_samples = view.usage_source == "plugin" and bool(usage.known.any())
         self.has_samples = self.has_samples or any(each.samples for each in self._tasks.values())
-        #: Samples that a task needs. A plugin measures nodes, and may have none of tasks.
+        #: Minimum samples for a task to count as measured. It is 0 for a plugin, which may measure only nodes.
         self._fewest = 0 if self.has_samples and view.usage_source == "plugin" else FEWEST_SAMPLES
         self._claims: dict[ServiceId, Floats] = {}
 
     def size_of(self, task: TaskView) -> tuple[int, int]:
-        """Return the usage of the task, or an estimate of it."""
+        """Return the task's measured or estimated usage as (nano-CPUs, bytes)."""
         return self._tasks[task.id].nano_cpus, self._tasks[task.id].memory_bytes
 
     def is_measured(self, task: TaskView) -> bool:
@@ -85,19 +89,22 @@ class MeasuredRoom:
         return self._tasks[task.id].samples >= self._fewest
 
     def read_sizes(self, tasks: Sequence[TaskView]) -> tuple[Floats, Flags]:
-        """Return `size_of` and `is_measured` of many tasks."""
+        """Return the tasks' usage as [CPU or memory, task], and a mask of the tasks that have enough samples."""
         found = [self._tasks[task.id] for task in tasks]
         sizes = np.array([[each.nano_cpus for each in found], [each.memory_bytes for each in found]], np.float64)
         return sizes, np.array([each.samples for each in found]) >= self._fewest
 
     def claim(self, service: ServiceId, change: Ints) -> None:
-        """Take the room for all planned moves of a service, in place of its earlier ones."""
+        """Reserve capacity on the targets of a service's planned moves, replacing the service's earlier reservation."""
         self._room += self._claims.get(service, 0.0)
         self._claims[service] = np.outer(self._find_largest(service), np.maximum(change, 0))
         self._room -= self._claims[service]
 
     def restrict(self, problem: RunningProblem, start: Ints) -> None:
-        """Add the room to a problem whose tasks were at `start`. Each counts as the busiest one of its service."""
+        """Add measured free capacity as a constraint to a search problem, whose tasks began at `start`.
+
+        Each task is assumed to use as much as the busiest task of its service.
+        """
         if self.has_samples:
             need = np.array([self._find_largest(group.service) for group in problem.groups]).T
             own = sum(self._claims.get(group.service, 0.0) for group in problem.groups)
@@ -109,13 +116,13 @@ class MeasuredRoom:
 
 
 class MeasuredLoad(NodeLoadModel):
-    """Loads by measured usage. `amounts` has rows for CPU, memory, and the tasks that keep the node in use.
+    """Node loads by measured usage. `amounts` has rows for CPU, memory, and the task count without global services.
 
     Args:
         room: The source of the samples.
         usable: Nodes that count.
         slack: Allowed distance from the target.
-        sizes: Each node should have tasks in proportion to these.
+        sizes: Node sizes. Each node's task count should be proportional to its size.
     """
 
     def __init__(self, room: MeasuredRoom, usable: Flags, slack: float, sizes: Floats) -> None:
@@ -130,12 +137,14 @@ class MeasuredLoad(NodeLoadModel):
         used = room.used - [np.bincount(nodes, row * ~is_sure, len(usable)) for row in needs]
         own = np.array([np.bincount(nodes, row * is_guest, len(usable)) for row in needs])
         measured = np.bincount(nodes, is_guest, len(usable)) > 0
-        #: Nodes whose tasks have no samples, although others have. They may be busy, so they take no load.
+        #: Nodes whose tasks have no samples although other nodes have samples. They may be busy, so no load moves
+        #: there.
         self.is_unknown: Flags = (view.nodes.guests > 0) & ~measured & room.has_samples
         self._start, self._total, self._slack = used.clip(0), room.total, slack
-        #: What no guest causes.
+        #: The baseline usage of each node: the part that does not come from movable, measured tasks.
         self._idle = np.vstack((self._start - own, np.zeros(len(usable))))
-        #: The rows that have targets: all usage, that of the guests, and their number.
+        #: The quantities that get targets, by row: total CPU and memory usage, CPU and memory usage without global
+        #: services, and the task count.
         self._held = np.vstack((self._start, own, view.nodes.guests))
         self._sizes = np.vstack((self._total, self._total, sizes))
         self._tasks, self._places, self._needs = tasks, nodes, needs * is_guest
@@ -144,12 +153,12 @@ class MeasuredLoad(NodeLoadModel):
     def _aim_at(self, targets: NodeTargets, usable: Flags) -> None:
         self._targets = targets.levels[:2]
         least = [[QUIET], [QUIET], [1 / max(1.0, self._sizes[-1, usable].sum())]]
-        #: The node's part of what the guests cause.
+        #: Each node's fair amount of CPU usage, memory usage and tasks, without global services.
         self._fair = np.maximum(targets.levels[2:], least) * self._sizes[2:]
         super().__init__(usable, np.vstack((self._start, self._held[-1])))
 
     def within_reach(self, reach: ReachableLoad, staying: Collection[ServiceId]) -> Self:
-        """Return these loads with the targets that moves can reach, in place of the means."""
+        """Return a copy whose targets are the loads that moves can reach, instead of the cluster's means."""
         needs = np.vstack((self._needs, self._needs, np.ones(len(self._tasks))))
         columns: dict[ServiceId, list[int]] = {}
         for at, task in enumerate(self._tasks):
@@ -165,29 +174,32 @@ class MeasuredLoad(NodeLoadModel):
         return load
 
     def shares(self, amounts: Floats) -> Floats:
-        """Return the share of its CPU and of its memory that each node uses with these amounts."""
+        """Return [CPU or memory, node]: the utilization that `amounts` represents."""
         return amounts[:2] / self._total
 
     def find_starved(self, amounts: Floats) -> Flags:
-        """Return the cold nodes that would still lack usage with these amounts, however many tasks they had."""
+        """Return a mask of the initially cold nodes whose usage with `amounts` is still below `STARVED` of fair."""
         is_busy = (self._fair[:2] > QUIET * self._total).any(axis=0)
         lacks = self.measure_lack(np.arange(len(self.usable)), amounts) > FED - STARVED
         found: Flags = is_busy & lacks & (self.heights(self.amounts) < -self._slack)
         return found
 
     def measure_lack(self, nodes: Ints, amounts: Floats) -> Floats:
-        """Return how far the usage of these nodes is below `FED` with these amounts."""
+        """Return how far each node's usage is below `FED` of its fair usage, as a fraction of the fair usage."""
         fill = (amounts - self._idle.take(nodes, axis=1)) / self._fair.take(nodes, axis=1)
         lack: Floats = np.maximum(FED - fill[:2].max(axis=0), 0.0)
         return lack
 
     def may_gain(self, price: float) -> bool:
-        """Return whether a move could pay its price. It gains at most the whole cost of its two nodes."""
+        """Return whether any move could gain more than `price`. A move gains at most the cost of its two nodes."""
         costs = self.measure(np.arange(len(self.usable)), self.amounts, price / TIE_DIVISOR)
         return bool(np.sort(costs)[-2:].sum() > price)
 
     def find_sources(self, least: float) -> Flags:
-        """Return the nodes that cost more than `least`; or all, since a cold or overloaded one may need any task."""
+        """Return a mask of the nodes whose tasks are candidates to move: the nodes that cost more than `least`.
+
+        If one of those is cold or overloaded, return all usable nodes, since the remedy may involve any task.
+        """
         costly: Flags = self._excess > least
         is_urgent = (self.heights(self.amounts) < -self._slack) | (self.shares(self.amounts) > OVERLOADED).any(axis=0)
         return self.usable if (costly & is_urgent).any() else costly
@@ -207,13 +219,13 @@ class MeasuredLoad(NodeLoadModel):
         return found * self.usable[nodes]
 
     def need(self, group: Group, task: TaskView | None = None) -> Floats:
-        """Return what the task adds to `amounts`; without one, the mean of the group's tasks."""
+        """Return the load (nano-CPUs, bytes, 1 task) of `task`; without a task, the mean over the group's tasks."""
         tasks = (task,) if task else self.room.view.tasks_of(group.service)
         sizes = [(0, 0), *(self.room.size_of(each) for each in tasks if self.room.is_measured(each))]
         return np.array([*np.sum(sizes, axis=0) / max(1, len(tasks)), 1.0])
 
     def describe(self, source: int, target: int) -> str:
-        """Return the resource in which the source is hot, beside the target; empty if it is not hot."""
+        """Return a text that compares both nodes in the source's hottest resource; empty if the source is not hot."""
         shares, names = (self._start[:, [source, target]] / self._total[:, [source, target]]), self._names
         excess = shares[:, 0] - np.minimum(self._targets[:, source] + self._slack, WARM)
         (high, low), resource = (100 * shares[excess.argmax()]).round(), RESOURCES[excess.argmax()]
@@ -229,7 +241,7 @@ class MeasuredLoad(NodeLoadModel):
 
 
 def measure_heat(shares: Floats, means: Floats, slack: float) -> Floats:
-    """Return the cost of each node for being hot. The arguments have a row for CPU, and one for memory."""
+    """Return each node's cost for high utilization. `shares` and `means` have rows for CPU and memory."""
     bends = (
         (HOT_WEIGHT, means + slack),
         (WARM_WEIGHT, np.maximum(WARM, means + slack / 2)),
@@ -240,7 +252,7 @@ def measure_heat(shares: Floats, means: Floats, slack: float) -> Floats:
 
 
 def describe_cost(slack: float) -> str:
-    """Return the formula of `MeasuredLoad.measure`."""
+    """Return the formula of a node's cost under measured usage, as text."""
     bends = (
         (HOT_WEIGHT, f"mean - {slack:g}"),
         (WARM_WEIGHT, f"max({WARM}, mean + {slack / 2:g})"),

@@ -1,4 +1,4 @@
-"""The search for balance with measured usage. Replicas differ there, so each service is split into groups by usage."""
+"""Local search for balance by measured usage. Replicas differ in usage, so each service is split into groups."""
 
 import math
 from collections.abc import Callable, Iterator, Sequence
@@ -24,30 +24,32 @@ from .balance_search import BalanceSearch, StepMoves, read_node_scores
 from .leveling import ServicePlan
 from .measured_load import MeasuredLoad
 
-#: Tasks within this factor, or this share of the smallest node, form a group. Single tasks would make the search slow.
+#: Tasks form a group if their usage differs by less than about the factor RATIO, or is tiny: near TINY of the smallest
+#: node. A group per task would make the search slow.
 RATIO, TINY = 1.05, 0.001
-#: The factor grows until there are at most so many pairs of a group and a node. More would take too much memory.
+#: Maximum number of (group, node) pairs, which limits memory. Above it, groups are made coarser.
 MAX_PAIRS = 2_000_000
 
 
 class _UsageGroup(NamedTuple):
-    """Tasks of one plan with about the same usage, by node. Those that must stay are a group without a list."""
+    """Movable tasks of one service with similar usage, by node. A group with empty `tasks` holds the unmovable ones."""
 
     plan: int
     tasks: dict[int, list[TaskView]]
 
 
 class MeasuredSearch(BalanceSearch):
-    """The last search of a plan. It names the tasks that move, also for the moves that the plans have so far."""
+    """The final search of a plan under measured usage. It chooses individual tasks, also for moves already planned."""
 
     def __init__(
         self, plans: Sequence[ServicePlan], branch: ClusterView, load: MeasuredLoad, *, is_exact: bool
     ) -> None:
         super().__init__(plans, branch, None, is_exact=is_exact)
         self._load = load
-        #: The loads without the tasks of the problem, once that is split.
+        #: The node loads without the tasks that the search may move. Set by `relieve`.
         self._others = load.amounts
-        #: The nodes that tasks may leave, and whether they are the overloaded ones.
+        #: A mask of the nodes that tasks may leave, and whether the search is in its last phase, which only ends
+        #: overloads.
         self._is_giving, self._ends_overload = branch.nodes.ready, False
         ratio = RATIO
         while len(groups := [*self._divide(ratio)]) * len(branch.nodes) > MAX_PAIRS and ratio < 1 / TINY:
@@ -73,10 +75,10 @@ class MeasuredSearch(BalanceSearch):
                 yield _UsageGroup(at, {})
 
     def relieve(self, price: float, leveling: float) -> float:
-        """Lower the cost, change the plans, and return the highest cost of a node that is left.
+        """Search for moves that lower the load cost, update the plans, and return the highest remaining node cost.
 
-        `leveling` is the weight of a service's squared tasks on a node.
-        A service gets less level only to end an overload that is left after all other moves.
+        `price` is the cost of a move, and `leveling` the weight of a service's (task count)^2 on a node. A service
+        becomes less even only to end an overload that remains after all other moves.
         """
         load, plans, owners = self._load, self._plans, np.array([group.plan for group in self._groups])
         self._keep_preferences()
@@ -113,7 +115,7 @@ class MeasuredSearch(BalanceSearch):
         return float(load.measure(np.arange(len(counts)), self._others + needs @ counts.T).max())
 
     def _add_lack(self, is_refilled: Flags) -> None:
-        """Let a lack of usage on these nodes cost. Leveling counts tasks, and may have brought only small ones."""
+        """Add a cost for low usage on the refilled nodes. Spreading counts tasks, and may have sent only idle ones."""
         cost = self._problem.node_cost
         assert cost is not None
 
@@ -124,7 +126,11 @@ class MeasuredSearch(BalanceSearch):
         self._problem.node_cost = node_cost
 
     def _read_groups(self) -> tuple[Counts, Counts, Floats, Floats]:
-        """Return the groups' tasks at the start and after the plans, their largest usage, and their loads."""
+        """Return four arrays about the usage groups.
+
+        They are the [node, group] task counts at the start, the counts after the plans so far, each group's highest CPU
+        and memory usage, and the load that one of its tasks adds to a node.
+        """
         room, shape = self._load.room, (len(self._numbers), len(self._groups))
         home, counts = np.zeros(shape, np.int32), np.zeros(shape, np.int32)
         sizes, needs = np.zeros((2, shape[1])), np.ones((3, shape[1]))
@@ -158,7 +164,10 @@ class MeasuredSearch(BalanceSearch):
 
 
 def find_waking_move(load: MeasuredLoad, plans: Sequence[ServicePlan]) -> Move | None:
-    """Return a move from an overloaded node to a sleeping one. The plan after its boot decides what goes there."""
+    """Return a move from an overloaded node to a sleeping node, to boot it; None if there is no such move.
+
+    The next plan, after the boot, decides which tasks really go there.
+    """
     view, shares = load.room.view, load.shares(load.amounts)
     by_service, ids = {plan.service.id: plan for plan in plans}, view.nodes.ids
     for source in np.flatnonzero((shares > OVERLOADED).any(axis=0) & load.usable).tolist():

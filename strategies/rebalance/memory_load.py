@@ -1,4 +1,4 @@
-"""The memory that tasks take on each node, from the best source that there is."""
+"""The memory load of nodes and tasks, from the best available source."""
 
 from collections.abc import Sequence
 from functools import cached_property
@@ -7,29 +7,30 @@ import numpy as np
 
 from swarmlab.plugin import ClusterView, Floats, Group
 
-#: A task without a reservation counts as this part of a mean node. Otherwise any number of them would be no load.
+#: A task without a memory reservation counts as this fraction of a mean node. Otherwise such tasks would be no load.
 UNKNOWN_SHARE = 0.01
 
 
 class MemoryLoad:
-    """Memory of the nodes and of single tasks, in bytes: measured, else reserved, else the same for each task."""
+    """Memory of nodes and tasks in bytes: measured if possible, else reserved, else a fixed amount per task."""
 
     def __init__(self, view: ClusterView, *, measures: bool = True) -> None:
         self._view = view
         total = view.nodes.memory_total.astype(np.float64)
         known = int(np.count_nonzero(total))
         mean = float(total.sum()) / known if known else 1 / UNKNOWN_SHARE
-        #: Memory of each node. One that reports none counts as a mean one.
+        #: The memory capacity of each node. A node that reports none gets the mean capacity.
         self.size: Floats = total if known == len(total) else np.where(total > 0, total, mean)
-        #: What a task without a reservation takes. It is a whole number, so that sums do not depend on their order.
+        #: The bytes assumed for a task without a reservation. A whole number, so that sums do not depend on their
+        #: order.
         self.unknown = float(max(1, int(mean * UNKNOWN_SHARE)))
-        #: Whether a plugin has samples of any node.
+        #: Whether measured memory is used: a usage plugin has samples of at least one node.
         self.is_measured = measures and view.usage_source == "plugin" and bool(view.usage().known.any())
         self._of_group: dict[str, float] = {}
 
     @cached_property
     def used(self) -> Floats:
-        """What the tasks of each node take."""
+        """The memory load of each node, in bytes."""
         nodes = self._view.nodes
         if self.is_measured:
             return self._view.usage().memory_bytes.astype(np.float64)
@@ -37,7 +38,7 @@ class MemoryLoad:
         return used
 
     def sum_assumed(self, groups: Sequence[Group], counts: Sequence[int]) -> float:
-        """Return the memory that is assumed for tasks without a reservation, with `counts` new ones of the groups."""
+        """Return the bytes assumed for all tasks without a reservation, including `counts` new tasks of `groups`."""
         tasks = int(self._view.nodes.unreserved.sum())
         for group, count in zip(groups, counts, strict=True):
             if not group.reservation.memory_bytes:
@@ -45,7 +46,7 @@ class MemoryLoad:
         return tasks * self.unknown
 
     def of_task(self, group: Group) -> float:
-        """Return what one task of the group's service takes."""
+        """Return the memory load of one task of the group, in bytes."""
         found = self._of_group.get(group.id)
         if found is None:
             found = self._view.usage(group).need_memory_bytes if self.is_measured else group.reservation.memory_bytes

@@ -1,4 +1,4 @@
-"""Moves of misplaced tasks: those that violate a constraint or hard term, and those that follow a worse choice."""
+"""Moves of misplaced tasks: those that violate a constraint or hard term, or run on the fallback of "A else B"."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -34,7 +34,7 @@ from .refusal_texts import format_count, shortage
 
 #: Service label that controls whether tasks return to a better ranked choice: `true` or `false`.
 RETURN = "swarmlab.rebalance.return"
-#: Most passes over tasks that make room for each other. Without it, a long chain of them delays the manager.
+#: Maximum passes in which moves use capacity freed by earlier moves. A long chain would delay the manager.
 PASSES = 8
 
 
@@ -44,13 +44,13 @@ class MisplacedTasks(NamedTuple):
     service: ServiceView
     #: {task: reason why it leaves its node}
     causes: Mapping[TaskId, str]
-    #: Allowed targets.
+    #: A mask of the nodes that the tasks may move to.
     open: Flags
-    #: Allowed change of the number of violations.
+    #: The highest allowed change in the cluster's number of violations: -1 if the moves must remove one, else 0.
     most: int
-    #: Whether the service lets them move.
+    #: Whether the service's label allows these moves. If not, they are only reported.
     allowed: bool = True
-    #: Whether they are pods that break their hard spread.
+    #: Whether the tasks are pods that violate a hard topology spread constraint.
     breaks_spread: bool = False
 
 
@@ -66,7 +66,7 @@ def find_violations(plan: RestoringPlan) -> Iterator[MisplacedTasks]:
 
 
 def find_returns(plan: RestoringPlan, default: bool) -> Iterator[MisplacedTasks]:
-    """Find the tasks that could follow a better ranked choice. `default`: whether they move if no label says it."""
+    """Find the tasks that could move to a better choice of "A else B". `default` applies without the label."""
     for service in plan.view.services.values():
         state = plan.state
         terms = [term for term in state.terms(service.id) if term.otherwise and term.hard]
@@ -100,9 +100,9 @@ class RestoringPlan:
 
     def __init__(self, view: ClusterView, trigger: Trigger, min_age: int) -> None:
         self.view = view
-        #: `view` after the moves.
+        #: The cluster after the moves planned so far.
         self.state = view
-        #: The moves, by task.
+        #: {task id: its planned move}
         self.moved: dict[TaskId, Move] = {}
         #: {service: why some of its tasks were not moved}
         self.unmoved: dict[ServiceId, str] = {}
@@ -110,7 +110,7 @@ class RestoringPlan:
         self._tasks: dict[ServiceId, ServiceTasks] = {}
 
     def objection(self, service: ServiceView) -> str:
-        """Return why no task of the service may move now, or an empty text."""
+        """Return why no task of the service may move now; an empty string if tasks may move."""
         return self.view.move_rules.service_exclusion(service, self.trigger)
 
     def why_staying(self, service: ServiceView, node: NodeId) -> str:
@@ -135,12 +135,12 @@ class RestoringPlan:
         return found
 
     def keep(self, service: ServiceView, reason: str) -> None:
-        """Store why some tasks of the service are not moved."""
+        """Record a reason why some tasks of the service are not moved, in addition to any earlier reason."""
         known = self.unmoved.get(service.id)
         self.unmoved[service.id] = reason if known is None or known == reason else f"{known}; {reason}"
 
     def restore(self, find: Callable[[RestoringPlan], Iterator[MisplacedTasks]]) -> None:
-        """Move the misplaced tasks that `find` returns. Each pass may enable further ones."""
+        """Plan moves for the misplaced tasks that `find` returns, in several passes: one move may enable others."""
         kept = self.unmoved
         passes = 0
         while passes < PASSES:
@@ -148,7 +148,8 @@ class RestoringPlan:
             restored = [misplaced for misplaced in find(self) if self._restore(misplaced)]
             if not restored:
                 break
-            # Several empty domains take only as many pods in one pass as the skew allows. No task moves twice.
+            # Passes that repair pod spread do not count, since each fills empty domains only as far as the skew allows.
+            # The loop still ends, because no task moves twice.
             passes += not any(misplaced.breaks_spread for misplaced in restored)
 
     def _restore(self, misplaced: MisplacedTasks) -> bool:
@@ -169,7 +170,7 @@ class RestoringPlan:
         group = self.view.group_of(service.id, len(free))
         places = {task.id: place for task in free if (place := nodes.index(task.node_id)) is not None}
         leaving = np.bincount([*places.values()], minlength=len(nodes))
-        # The rules of pods must also hold while the old ones run.
+        # A pod's rules must also hold while the old pods still run, so do not remove those first.
         rest = state if state.pod_preferences(group) else state.after(Placement.of(group.id, -leaving))
         left = leaving > 0
         added = _spread(group, state, rest.move_capacity(group) * (open_ & ~left))
@@ -186,7 +187,7 @@ class RestoringPlan:
             return False
         short = len(free) - len(moves)
         if short:
-            # If none of them has room, every refused node counts.
+            # Explain the shortage with the refusals of all candidate nodes.
             full = open_ & nodes.ready & ~left
             texts = [shortage(refusal, full, nodes) for refusal in rest.refusals(group)]
             lacking = "; ".join(text for text in texts if text) or "no node has free capacity"
@@ -199,7 +200,7 @@ class RestoringPlan:
     def _pair(
         self, leaving: Sequence[TaskView], places: Mapping[TaskId, int], added: Ints, causes: Mapping[TaskId, str]
     ) -> tuple[Move, ...]:
-        """Return moves of the tasks to the nodes that get `added` tasks."""
+        """Return one move for each `leaving` task, so that each node receives its number in `added`."""
         movable: dict[int, list[TaskView]] = {}
         for task in leaving:
             movable.setdefault(places[task.id], []).append(task)
@@ -216,7 +217,7 @@ class RestoringPlan:
 
 
 def _spread(group: Group, view: ClusterView, room: Ints) -> Ints:
-    """Return the tasks of the group for each node, spread evenly in `room`. The node with fewer guests wins a tie."""
+    """Return the group's new task count per node, spread evenly within `room`. The emptier node wins a tie."""
     nodes = view.nodes
     own = nodes.tasks_of(group.service)
     key = nodes.guests - own
@@ -239,7 +240,7 @@ def _spread_evenly(group: Group, nodes: NodeTable, own: Counts, key: Counts, roo
 
 
 def _cause(causes: Mapping[TaskId, str], tasks: Sequence[TaskView]) -> str:
-    """Return the first cause, and the number of further tasks."""
+    """Return a text with the first task's reason for leaving, and the number of further tasks."""
     more = len(tasks) - 1
     return causes[tasks[0].id] + (f" (and {format_count(more, 'task')} more)" if more else "")
 

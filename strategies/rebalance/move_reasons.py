@@ -12,7 +12,7 @@ from .resource_kinds import free_resources, needed_resources, total_resources
 
 
 class MoveReasons:
-    """Reasons of the moves of a plan, service by service. The loads are those before the first of these moves."""
+    """Words the reason for each balancing move. The loads that it quotes are those before any of these moves."""
 
     def __init__(self, nodes: NodeTable, memory: MemoryLoad, measured: MeasuredLoad | None) -> None:
         self._measured = measured
@@ -20,7 +20,7 @@ class MoveReasons:
         self._nodes = nodes
 
     def of(self, plan: ServicePlan, steps: Sequence[tuple[int, int]]) -> list[str]:
-        """Return the reason of each move of a service, from its source and target."""
+        """Return the reason for each (source, target) move of one service."""
         numbers, names, name = plan.start.copy(), self._names, plan.service.name
         needs = [kind for kind, need in needed_resources(plan.group).items() if need]
         reasons, rest = [], f"; {name} stays level" if plan.service.replicas > 1 else ""
@@ -41,7 +41,7 @@ class MoveReasons:
         return reasons
 
     def _compare_loads(self, source: int, target: int, kinds: Collection[str]) -> str:
-        """Name the resource in which the source is fullest, compared with the target."""
+        """Return a text that compares the two nodes in the resource where the source exceeds the target most."""
         memory, tasks, old, new = self._memory, self._tasks, self._names[source], self._names[target]
         widest, text = 0, ""
         if memory.is_measured:

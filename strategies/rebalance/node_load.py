@@ -1,4 +1,4 @@
-"""Cost of the nodes' `GuestLoad`, with one term for each resource.
+"""The cost of uneven node load (`GuestLoad`), with one term for each resource.
 
 A node's *target* is the cluster's share of a resource, unless moves cannot reach that; see `ReachableLoad`. Its
 *distance* is its own share minus the target, divided by a scale. For memory, the scale is the target. For reserved CPUs
@@ -15,26 +15,29 @@ from swarmlab.plugin import Counts, Flags, Floats, Group, Ints, NodeTable, NodeT
 from .guest_load import GuestLoad
 from .resource_kinds import free_resources, total_resources
 
-#: Smaller differences of shares are ignored. Otherwise rounding errors would count as gains.
+#: Tolerance for comparing shares and costs, so that rounding errors do not count as gains.
 NOTHING = 1e-9
-#: A lighter node is worth this part of a move's price. Without it, all nodes within the slack would tie.
+#: Load within the slack is weighted by the move price / TIE_DIVISOR. That breaks ties in favor of lighter nodes.
 TIE_DIVISOR = 100
-#: Least scale of the resources other than memory. Without it, a few small reservations would outweigh memory.
+#: Minimum divisor of the distance from the target for resources other than memory. Without it, a few small reservations
+#: would outweigh memory.
 MIN_SCALE = 0.5
-#: Least scale of memory, as a part of the highest target. Without it, a target of 0 would divide by zero.
+#: Minimum divisor of the memory distance, as a fraction of the highest target. It avoids division by a target of 0.
 MIN_MEMORY_SCALE = 0.005
-#: No load moves to a node with so many times the target of its own. Otherwise it would join a database's full node.
+#: No load moves to a node whose target exceeds that of the service's nodes by this factor. Otherwise tasks would move
+#: to a node that a database fills.
 CLEARLY_FULLER = 1.25
-#: Leveling fills a small node at most so far above the cluster's share. Equal task counts would fill it completely.
+#: Spreading may fill a small node at most this far above the cluster's reserved share. Equal task counts would fill it
+#: completely.
 SMALL_NODE_MARGIN = 0.2
 
 
 class NodeLoadModel(ABC):
-    """Loads of the nodes, and their cost. No move changes the loads that the nodes should have."""
+    """The nodes' loads, and the cost (excess) of their distance from the targets. Moves do not change the targets."""
 
     def __init__(self, usable: Flags, amounts: Floats) -> None:
         self.usable = usable
-        #: What the tasks of each node take, with a row for each kind.
+        #: [resource, node]: the load of the node's tasks.
         self.amounts = amounts
         #: Number of usable nodes, at least 1.
         self.width = max(1, int(usable.sum()))
@@ -42,31 +45,34 @@ class NodeLoadModel(ABC):
 
     @property
     def excess(self) -> float:
-        """Mean excess of the nodes; 0 if all are within the slack."""
+        """The mean cost of the usable nodes; 0 if all loads are within the slack of their targets."""
         return float(self._excess.sum()) / self.width
 
     @property
     def highest_excess(self) -> float:
-        """Excess of the node that has most."""
+        """The highest cost of any single node."""
         return float(self._excess.max(initial=0.0))
 
     @abstractmethod
     def heights(self, amounts: Floats) -> Floats:
-        """Return how far each node is above its target with these amounts."""
+        """Return how far each node would be above its target load with the loads `amounts`; negative if below."""
 
     @abstractmethod
     def measure(self, nodes: Ints, amounts: Floats, within: float = 0.0) -> Floats:
-        """Return the excess of these nodes with these amounts, plus `within` x a term that has no slack."""
+        """Return the cost of each of `nodes` with the loads `amounts`. `within` weights a tie-breaker without slack."""
 
     @abstractmethod
     def need(self, group: Group, task: TaskView | None = None) -> Floats:
-        """Return what a task of the group adds to `amounts`."""
+        """Return the load that one task of the group adds to a node, with an entry for each row of `amounts`."""
 
     def changes(self, needs: Floats, sources: Ints, targets: Ints) -> Floats:
-        """Return the change of the excess with each of some moves that are made one after the other."""
+        """Return how much each move changes the mean node cost, if the moves are made in order.
+
+        Move i takes a task with the load `needs[i]` from `sources[i]` to `targets[i]`.
+        """
         if not len(sources):
             return np.zeros(0)
-        # Two steps for each move, sorted by node: one task less on the source, one more on the target.
+        # Split each move into two load changes, one on the source and one on the target, and sort them by node.
         nodes = np.stack((sources, targets), axis=1).ravel()
         order = nodes.argsort(kind="stable")
         nodes = nodes[order]
@@ -81,15 +87,15 @@ class NodeLoadModel(ABC):
 
 
 class ReservedLoad(NodeLoadModel):
-    """Loads of the guests by memory and reservations. `amounts` has a row for memory, and one for each other kind.
+    """Node loads by memory and reservations, without global services. Row 0 of `amounts` is memory.
 
     Args:
-        guests: The source of sizes and needs.
+        guests: The source of node sizes and task loads.
         nodes: Node table of the branch.
         usable: Nodes that count.
         slack: Allowed distance from the target, >= 0.
         taken: Memory that all tasks of each node take.
-        targets: What the nodes should hold; by default the cluster's mean.
+        targets: The target loads; by default the cluster's mean.
     """
 
     def __init__(
@@ -108,16 +114,18 @@ class ReservedLoad(NodeLoadModel):
         counts = usable & (sizes > 0)
         self._factors, self._offsets = counts / np.maximum(sizes, 1.0) / scales, counts * fair / scales
         self._target_offsets = counts * shares / scales
-        #: The distances that cost nothing, on the nodes that immovable load alone fills above their target.
+        #: Extra distance from the target that costs nothing, on nodes that unmovable tasks alone fill above their
+        #: target.
         self._tolerated = self._find_tolerated(amounts, nodes.guests) if (shares > fair).any() else None
-        #: The higher one of each node's targets of memory and CPU.
+        #: For each node, the higher of its target shares of memory and CPU.
         self._fullness = fair[:2].max(axis=0)
         super().__init__(usable, amounts)
 
     def _find_tolerated(self, amounts: Floats, guests: Counts) -> Floats:
         targets, is_above = self._target_offsets, self._target_offsets > self._offsets
         if 2 * guests[is_above.any(axis=0)].sum() < guests.sum():
-            # A small task beside a database is not worth a restart. A further one there has its full cost.
+            # Tolerate small tasks that already run beside a database: they are not worth a restart. Any additional task
+            # there has its full cost.
             targets = (amounts * self._factors).clip(targets, (1 + self._slack) * targets)
         tolerated: Floats = is_above * (targets - self._offsets)
         return tolerated
@@ -138,9 +146,9 @@ class ReservedLoad(NodeLoadModel):
         return found
 
     def find_fuller(self, held: Counts) -> Flags | None:
-        """Return which nodes should be clearly fuller than all that run a group; None if all have one target.
+        """Return a mask of the nodes whose target is clearly above the targets of all nodes that run a group.
 
-        `held` and the result have a row for each node, and a column for each group.
+        `held` (task counts) and the result are [node, group]. The result is None if all nodes have the same target.
         """
         if not np.ptp(self._fullness[self.usable]):
             return None
@@ -153,16 +161,17 @@ class ReservedLoad(NodeLoadModel):
 
 
 def find_scales(shares: Floats, levels: Floats) -> Floats:
-    """Return what the distances from these `NodeTargets` are divided by."""
+    """Return [resource, node]: the divisor that normalizes a node's distance from its target share."""
     scales = np.tile(levels.max(axis=0, initial=MIN_SCALE), (len(levels), 1))
     scales[0] = np.maximum(levels[0], MIN_MEMORY_SCALE * shares[0].max(initial=1e-16))
     return scales
 
 
 def find_reserves(nodes: NodeTable) -> dict[str, Ints]:
-    """Return {kind: what leveling leaves free on each node}, if a node has at most a third of the median of it.
+    """Return {resource: amount that spreading must leave free on each node}, for resources with very small nodes.
 
-    As many tasks as on the other nodes would fill such a small node.
+    A node is very small if it has at most a third of the median capacity. As many tasks as on the other nodes would
+    fill it. The amount is 0 for all other nodes.
     """
     reserves = {}
     for kind in ("cpu", "memory") if nodes.ready.any() else ():

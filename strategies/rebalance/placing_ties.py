@@ -1,7 +1,8 @@
 """Breaks the ties of an even placement, between nodes and between zones, by keys that change with each task.
 
-Two even placements of the same tasks differ by at most one task on each node. So only the last task of a node, and one
-more, are in question. These are the node's *offers*. Sorting them gives the result of placing one task at a time.
+Two even placements of the same tasks differ by at most one task on each node. So each node has only two candidate
+slots, its *offers*: its last task, and one more. Sorting the offers gives the same result as placing one task at a
+time.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,7 +22,7 @@ def break_ties(
         held: The tasks of the service that each node has already.
         capacity: Maximum number of further tasks for each node.
         domains: The domain of each node for each spread preference, outermost first.
-        read_keys: Returns the sort keys of the nodes after so many further tasks on each.
+        read_keys: Returns the sort keys of the nodes after adding the given number of tasks to each.
     """
     certain = np.maximum(counts - 1, 0)
     with_last, with_room = counts.nonzero()[0], (counts < capacity).nonzero()[0]
@@ -30,7 +31,7 @@ def break_ties(
     keys = [np.concatenate((last[with_last], further[with_room])) for last, further in pairs]
     offers = nodes[np.lexsort((nodes, *keys[::-1]))]
     for codes in reversed(domains):
-        # The tasks that the domain has when it is the turn of each offer.
+        # The number of tasks in the offer's domain at the point when that offer would be taken.
         heights = np.bincount(codes, held + certain)[codes[offers]] + _count_earlier(codes[offers])
         offers = offers[heights.argsort(kind="stable")]
     return certain + np.bincount(offers[: len(with_last)], minlength=len(counts))

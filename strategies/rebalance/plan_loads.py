@@ -22,12 +22,12 @@ _NONE_STAYS = frozenset[ServiceId]()
 
 
 class PlanLoads:
-    """Finds the loads on the branches of a plan.
+    """Computes the node loads and their targets on the what-if branches of one rebalancing plan.
 
     Args:
         restored: The moves of misplaced tasks, with which the plan begins.
         group_of: Returns a group of a service.
-        planned: The further services that the plan may have changed. It grows with the plan.
+        planned: The other services that the plan may have changed; a live collection that grows with the plan.
         slack: Allowed distance from the target.
         by_usage: Whether measured usage is balanced.
     """
@@ -48,7 +48,7 @@ class PlanLoads:
         self._by_mean = (
             MeasuredLoad(self.room, self.usable, slack, self.memory.size) if self.room and by_usage else None
         )
-        #: Caches, by the services that stay.
+        #: Caches: {(branch, slack, unmovable services): loads}, and {unmovable services: target loads}.
         self._reserved: dict[tuple[ClusterView, float, frozenset[ServiceId] | None], ReservedLoad] = {}
         self._reserved_targets: dict[frozenset[ServiceId], NodeTargets] = {}
 
@@ -58,7 +58,7 @@ class PlanLoads:
 
     @cached_property
     def usable(self) -> Flags:
-        """Nodes that accept tasks of a replicated service if they have room, whether or not its tasks may move."""
+        """A mask of the ready nodes that could run some replicated service, ignoring free capacity and move rules."""
         view = self._view
         usable = view.nodes.ready & ~view.nodes.on_hold
         found: Flags = np.zeros(len(usable), np.bool_)
@@ -71,7 +71,7 @@ class PlanLoads:
 
     @cached_property
     def _targets(self) -> LoadTargets | None:
-        """None if all nodes are near the cluster's mean. That saves most plans the rules of each service."""
+        """The reachable target loads; None if all nodes are near the mean, to avoid reading each service's rules."""
         state = self._restored.state
         if (self._by_mean or self._read_reserved(state, self._slack, None)).highest_excess <= NOTHING:
             return None
@@ -79,23 +79,26 @@ class PlanLoads:
 
     @cached_property
     def measured(self) -> MeasuredLoad | None:
-        """The loads that moves balance, before the first one, if they are measured."""
+        """The measured node loads before any balancing move; None if usage is not balanced."""
         if self._by_mean and self._targets:
             return self._by_mean.within_reach(self._targets.reach, self._targets.staying)
         return self._by_mean
 
     def reserved(self, branch: ClusterView, *, has_slack: bool = True) -> ReservedLoad:
-        """Return the loads that moves balance, if they are not measured."""
+        """Return the node loads by reservations on `branch`, with the targets that the movable tasks can reach."""
         return self._read_reserved(branch, self._slack * has_slack, self._targets.staying if self._targets else None)
 
     def reported(self, branch: ClusterView) -> NodeLoadModel:
-        """Return the loads of the imbalance. Measured ones lack the moves for balance."""
+        """Return the node loads for the reported imbalance, with targets as if all tasks could move.
+
+        Measured loads ignore `branch`, so they do not include the balancing moves.
+        """
         if self.measured and self._targets and self._targets.staying:
             return self.measured.within_reach(self._targets.reach, _NONE_STAYS)
         return self.measured or self._read_reserved(branch, self._slack, _NONE_STAYS if self._targets else None)
 
     def _read_reserved(self, branch: ClusterView, slack: float, staying: frozenset[ServiceId] | None) -> ReservedLoad:
-        """Return the loads if these services stay. With None, the target is the cluster's mean."""
+        """Return the loads on `branch`, with targets that assume that `staying` cannot move; None: the mean."""
         if known := self._reserved.get((branch, slack, staying)):
             return known
         view, taken = self._view, self.memory.used.copy()

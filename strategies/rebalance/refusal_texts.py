@@ -1,4 +1,4 @@
-"""Words for the reasons why tasks stay: which nodes lack what, with counts and names."""
+"""Texts that explain why tasks cannot move: which nodes lack which resource, with counts and names."""
 
 from collections.abc import Iterable
 
@@ -8,12 +8,12 @@ from swarmlab.plugin import Flags, NodeTable, Refusals
 
 #: {unit of refusals: (divisor, unit in messages)}
 UNITS = {"nano-CPUs": (10**9, "CPUs"), "bytes": (2**20, "MiB")}
-#: Names that a reason lists, so that it stays one line in a large cluster.
+#: Maximum number of names in a reason, so that it stays one line in a large cluster.
 MAX_NAMES = 3
 
 
 def shortage(refusal: Refusals, among: Flags, nodes: NodeTable) -> str:
-    """Return why nodes `among` accept no more tasks, with the first one as an example; empty if none is refused."""
+    """Return a text on how many nodes in `among` the refusal excludes, with one example; empty if it excludes none."""
     refused = np.flatnonzero(refusal.mask & among)
     if not len(refused):
         return ""
@@ -32,7 +32,7 @@ def format_count(count: int, noun: str) -> str:
 
 
 def format_names(names: Iterable[str]) -> str:
-    """Return at most `MAX_NAMES` names, and the number of the others."""
+    """Join up to `MAX_NAMES` names and count the rest, as in "a, b, c and 2 more"."""
     every = list(names)
     more = len(every) - MAX_NAMES
     return ", ".join(every[:MAX_NAMES]) + (f" and {more} more" if more > 0 else "")

@@ -4,7 +4,7 @@ from swarmlab.plugin import Group, Ints, NodeTable
 
 
 def list_other_kinds(nodes: NodeTable) -> tuple[str, ...]:
-    """Return the resources beside memory that count for the load."""
+    """Return the resources other than memory that count as load: CPU, and the generic kinds that are not devices."""
     devices = {kind for kinds in nodes.device_families.values() for kind in kinds}
     return ("cpu", *(kind for kind in nodes.generic_kinds if kind not in devices))
 

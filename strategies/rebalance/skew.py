@@ -13,33 +13,33 @@ import numpy as np
 
 from swarmlab.plugin import Counts, Flags, Ints
 
-#: A tree keeps the excess of its latest services, with so many numbers in all. That limits its memory.
+#: Size of each tree's cache of excess values, in stored per-node task counts. It limits the memory.
 KEPT_NUMBERS = 50_000
 
 
 def codes_of_pairs(parents: Ints, codes: Counts) -> Ints:
-    """Return a code for each pair of parent and code, in ascending order of the pairs."""
+    """Return one code per distinct (parent, code) pair, numbered in ascending order of the pairs."""
     pairs = parents * (int(codes.max(initial=0)) + 1) + codes
     pair_codes: Ints = np.unique(pairs, return_inverse=True)[1].astype(np.int64)
     return pair_codes
 
 
 class TreeLayer(NamedTuple):
-    """One layer of the tree."""
+    """One level of the topology tree: its children (domains or nodes) and their parents."""
 
-    #: Child that each node belongs to, and the parent of that child.
+    #: For each node: the child of this level that contains the node, and that child's parent.
     child: Ints
     parent: Ints
     #: Parent of each child.
     above: Ints
-    #: Whether the child has a usable node.
+    #: For each child, whether it contains a usable node.
     counts: Flags
     #: Number of children with usable nodes, for each parent.
     size: Ints
 
 
 class ServiceSkew:
-    """Skew of one service.
+    """Measures how unevenly one service's tasks are spread over a tree of topology domains and nodes.
 
     Args:
         usable: Nodes that count. The tasks of other nodes count only in a domain that has a usable node.
@@ -56,7 +56,7 @@ class ServiceSkew:
             self._layers.append(_siblings(children, parents, usable))
             parents = children
         self._layers.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
-        # Most services have the same tasks on the same nodes as in the last plan.
+        # Cache the results: most services have the same task counts as in the last plan.
         self._find_excess = lru_cache(KEPT_NUMBERS // max(1, n))(self._compute_excess)
 
     @property
@@ -65,7 +65,7 @@ class ServiceSkew:
         return [each.child for each in self._layers[:-1]]
 
     def excess(self, numbers: Ints) -> int:
-        """Return the excess of `numbers`, one for each node; 0 if they are as level as possible."""
+        """Return the unevenness of the per-node task counts: their sum of squares above the minimum; 0 if even."""
         return self._find_excess(numbers.astype(np.int64, copy=False).tobytes())
 
     def _compute_excess(self, packed: bytes) -> int:
@@ -79,7 +79,7 @@ class ServiceSkew:
         return total
 
     def widest_gap(self, numbers: Ints) -> int:
-        """Return the largest difference between two siblings: domains, or nodes of one domain."""
+        """Return the largest difference in task count between two sibling domains, or two nodes of one domain."""
         widest = 0
         for each in self._layers:
             held, above = _held(each, numbers)[each.counts], each.above[each.counts]
@@ -91,7 +91,7 @@ class ServiceSkew:
         return widest
 
     def changes(self, numbers: Ints, source: int) -> tuple[Ints, Flags]:
-        """Return the change of the excess if a task moves from `source` to each node, and if no layer gets worse."""
+        """For a move from `source` to each node, return the change in unevenness, and whether no level gets worse."""
         total = np.zeros(len(numbers), np.int64)
         not_worse = np.ones(len(numbers), np.bool_)
         for each in self._layers:
@@ -113,12 +113,12 @@ class ServiceSkew:
         return total, not_worse
 
     def change(self, numbers: Ints, source: int, target: int) -> int:
-        """Return the change of the excess if a task moves from `source` to `target`."""
+        """Return the change in unevenness (excess) if a task moves from `source` to `target`."""
         return int(self.changes(numbers, source)[0][target])
 
 
 def find_skew(usable: Flags, domains: Sequence[Counts], tiers: Ints | None = None) -> ServiceSkew:
-    """Return the `ServiceSkew` of these arguments. Most services share their tree with others, so it is cached."""
+    """Return a `ServiceSkew` for this topology, cached because most services share their topology with others."""
     codes = tuple(each.astype(np.int32, copy=False).tobytes() for each in domains)
     return _build_skew(usable.tobytes(), codes, None if tiers is None else tiers.astype(np.int64).tobytes())
 
@@ -142,6 +142,6 @@ def _siblings(child: Ints, parent: Ints, usable: Flags) -> TreeLayer:
 
 
 def _held(layer: TreeLayer, numbers: Ints) -> Ints:
-    """Return the tasks of each child with a usable node, 0 for the others."""
+    """Return the task count of each child of the layer; 0 for children without a usable node."""
     held = np.bincount(layer.child, numbers, len(layer.counts)).astype(np.int64)
     return np.where(layer.counts, held, 0)

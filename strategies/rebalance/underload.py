@@ -17,49 +17,49 @@ from .refusal_texts import format_count
 
 
 class _ComparedLoad(NamedTuple):
-    """The load that the strategy balances. The arrays are those of `GuestLoad`, with a row for each of `kinds`."""
+    """The node loads that the strategy balances. Arrays are [resource, node], with the meanings of `GuestLoad`."""
 
     model: MeasuredLoad | ReservedLoad
-    #: The names of the resources; empty for the number of tasks.
+    #: The resource name of each row; an empty name stands for the task count.
     kinds: list[str]
     amounts: Floats
     sizes: Floats
     totals: Floats
     bound: Floats
-    #: What a task without a reservation adds to the first row; 0 if that is measured.
+    #: The memory assumed for a task without a reservation; 0 if loads are measured.
     unknown: float
-    #: The sum of that on each node.
+    #: The total assumed memory on each node.
     assumed: Floats
 
     @property
     def shares(self) -> Floats:
-        """The share of each resource that the guests of each node take."""
+        """[resource, node]: the fraction of the node that its tasks take, without global services."""
         shares: Floats = self.amounts / self.sizes.clip(1)
         return shares
 
 
 class _MovableTasks(NamedTuple):
-    """The services whose tasks another node accepts. Each is a row."""
+    """The services whose tasks another node would accept. Each array has a row per service."""
 
-    #: What one task takes of each resource.
+    #: [service, resource]: the load of one task.
     needs: Floats
-    #: The tasks on each node.
+    #: [service, node]: the number of tasks.
     counts: Counts
-    #: All tasks of the service, for each node to which a move of one would even out the loads.
+    #: [service, node]: the service's total task count if moving a task to that node would even out the loads, else 0.
     offered: Ints
 
 
 class _Heights(NamedTuple):
-    """The load of each node after one task has left it, and after one has arrived. Each service is a row."""
+    """[service, node]: the node's load after one task of the service leaves it, and after one arrives."""
 
     as_source: Floats
     as_target: Floats
 
 
 def find_underloaded(view: ClusterView, part: float, *, by_usage: bool) -> dict[int, tuple[int, str]]:
-    """Return {place of a node with at most `part` of its target: about how many tasks it lacks, and both figures}."""
+    """Return {node index: (about how many tasks it lacks, description)} for nodes at or below `part` of target."""
     load, ready = _read_usage(view) if by_usage else _read_reservations(view), view.nodes.ready
-    # Targets are slow to find, and none is above the fullest node.
+    # Exit early if possible: targets are slow to compute, and no target exceeds the load of the fullest node.
     fullest = load.shares.max(axis=1, where=ready, initial=0.0, keepdims=True)
     if not (ready & _find_low(load, fullest, part)).any():
         return {}
@@ -96,7 +96,7 @@ def _read_usage(view: ClusterView) -> _ComparedLoad:
     model = MeasuredLoad(MeasuredRoom(view, has_cpu=True), nodes.ready, 0.0, memory.size)
     totals = np.vstack((model.room.total, memory.size / memory.unknown))
     bound = np.zeros(totals.shape)
-    for service in list_node_bound(view):  # The last row counts only guests.
+    for service in list_node_bound(view):  # The last row, the task count, already omits global services.
         bound[:2] += np.outer(model.need(view.group_of(service.id))[:2], nodes.tasks_of(service.id))
     bound = np.minimum(bound, model.amounts)
     return _ComparedLoad(
@@ -112,13 +112,13 @@ def _read_usage(view: ClusterView) -> _ComparedLoad:
 
 
 def _find_low(load: _ComparedLoad, wanted: Floats, part: float) -> Flags:
-    """Return the nodes whose fullest resource has at most `part` of the highest wanted share."""
+    """Return a mask of the nodes whose highest resource share is at most `part` of their highest target share."""
     is_low: Flags = load.shares.max(axis=0) <= part * (wanted * (load.sizes > 0)).max(axis=0) + NOTHING
     return is_low
 
 
 def _find_distant(load: _ComparedLoad, targets: LoadTargets, wanted: Floats, part: float) -> Flags:
-    """Return the nodes that are as far below their targets by the strategy's cost. It would refill no others."""
+    """Return a mask of the nodes at most `part` of their target by the strategy's own cost: it refills no others."""
     if isinstance(load.model, MeasuredLoad):
         return load.model.within_reach(targets.reach, ()).heights(load.model.amounts) <= part - 1
     distances = (wanted - load.shares) / find_scales(wanted, wanted)
@@ -126,7 +126,7 @@ def _find_distant(load: _ComparedLoad, targets: LoadTargets, wanted: Floats, par
 
 
 def _find_movable(view: ClusterView, load: _ComparedLoad, targets: LoadTargets, part: float) -> _MovableTasks:
-    """Return the tasks that could move, and the nodes that would gain from them."""
+    """Return the services that could move, and for each the nodes where a task of it would even out the loads."""
     nodes, accepting, shares = view.nodes, targets.reach.accepting, load.shares
     groups = [view.group_of(service) for service in accepting]
     needs = np.array([load.model.need(group) for group in groups])
@@ -140,7 +140,7 @@ def _find_movable(view: ClusterView, load: _ComparedLoad, targets: LoadTargets, 
 
 
 def _group_by_preferences(groups: Sequence[Group], view: ClusterView) -> list[list[int]]:
-    """Return the indices of the groups, in one list for all that have the same spread preferences."""
+    """Partition the indices of the groups into lists with equal spread preferences."""
     found: dict[tuple[str, ...], list[int]] = {}
     for at, group in enumerate(groups):
         found.setdefault(view.spread_preferences(group), []).append(at)
@@ -148,9 +148,10 @@ def _group_by_preferences(groups: Sequence[Group], view: ClusterView) -> list[li
 
 
 def _list_sources(domains: Sequence[Ints], counts: Counts) -> Iterator[tuple[Flags, Flags]]:
-    """Yield the nodes of each innermost domain, and those whose tasks can move there and leave the domains as even.
+    """Yield two masks for each innermost topology domain: its nodes, and the possible sources of moves into it.
 
-    `counts` and the second array have a row for each service.
+    A node is a source for a service if a move from it makes the domains no less even. `counts` and the mask of sources
+    are [service, node].
     """
     leaves = domains[-1] if domains else np.zeros(counts.shape[1], np.int64)
     levels = [(codes, _count_in_domains(counts, codes)) for codes in reversed(domains)]
@@ -162,23 +163,25 @@ def _list_sources(domains: Sequence[Ints], counts: Counts) -> Iterator[tuple[Fla
 
 
 def _count_in_domains(counts: Counts, codes: Ints) -> Floats:
-    """Return the tasks of each service in the domain of each node."""
+    """Return [service, node]: the service's task count in the node's domain."""
     return np.array([np.bincount(codes, row)[codes] for row in counts])
 
 
 def _find_heights(needs: Floats, shares: Floats, sizes: Floats, part: float) -> _Heights:
-    """Return the loads around the move of a task, with a row for each row of `needs`."""
+    """Return each node's load with one task less and one task more, for each service's task load in `needs`."""
     weights = needs / sizes.sum(axis=1).clip(1)
     heights = np.einsum("sr,rn->sn", weights, shares)
     steps = np.einsum("sr,rn->sn", weights * needs, 1 / sizes.clip(1))
-    # A move may reverse the difference of two nodes, but only up to `part` of it. Otherwise it just swaps their loads.
+    # A move may make the target fuller than the source, but by at most `part` of their former difference. Otherwise it
+    # would only swap their loads.
     steps /= 1 + part
     return _Heights(as_source=heights - steps, as_target=(heights + steps) * (1 + NOTHING))
 
 
 def _find_gains(heights: _Heights, counts: Counts, sources: Flags) -> Flags:
-    """Return for each service the nodes to which a move makes the loads more even, and the service no less level."""
-    highest = np.full((len(counts), counts.max() + 2), -np.inf)  # By the number of tasks that a source has at least.
+    """Return [service, node]: whether a move to the node evens out the loads without making the service less even."""
+    # [service, k]: the highest load of a source with at least k tasks of the service.
+    highest = np.full((len(counts), counts.max() + 2), -np.inf)
     services = sources.nonzero()[0]
     np.maximum.at(highest, (services, counts[sources]), heights.as_source[sources])
     highest = np.maximum.accumulate(highest[:, ::-1], axis=1)[:, ::-1]
@@ -186,12 +189,12 @@ def _find_gains(heights: _Heights, counts: Counts, sources: Flags) -> Flags:
 
 
 def _bound_targets(load: _ComparedLoad, targets: LoadTargets, movable: _MovableTasks) -> Floats:
-    """Return the target share of each node: its part of a level load, or less if too few tasks can come to it."""
+    """Return each node's target share: its part of an even load, or less if too few tasks can move to it."""
     needs, counts, offered = movable
     staying = {service for service, row in zip(targets.reach.accepting, offered, strict=True) if not row.any()}
     wanted = targets.find(load.amounts, load.sizes, load.model.need, staying).shares * (load.sizes > 0)
-    # A target divides load freely, but a node gets only whole tasks, and no more of a service than any other node has.
-    # With 3, 3 and 1 tasks of a service on three nodes, the last one can get two more.
+    # Targets treat load as divisible. But a node gets only whole tasks, and no more tasks of a service than the fullest
+    # node has. With 3, 3 and 1 tasks on three nodes, the last node can get two more.
     arrivals = (offered > 0) * (counts.max(axis=1, keepdims=True) - counts)
     bounded: Floats = np.minimum(wanted, load.shares + needs.T @ arrivals / load.sizes.clip(1))
     return bounded
@@ -200,13 +203,13 @@ def _bound_targets(load: _ComparedLoad, targets: LoadTargets, movable: _MovableT
 def _word_note(
     load: _ComparedLoad, movable: _MovableTasks, at: int, gaps: Floats, guests: int
 ) -> tuple[int, str] | None:
-    """Return the tasks that a node lacks, and the figures of its widest gap; None if no offered task narrows a gap."""
+    """Return (tasks that the node lacks, text about its largest shortfall); None if no movable task would help."""
     needs, offered = movable.needs, movable.offered[:, at]
     need = np.average(needs, axis=0, weights=offered)
     row = np.where(need > 0, gaps, -np.inf).argmax()
     if gaps[row] <= NOTHING:
         return None
-    # A percentage is that of the whole node, with its global services, and without assumed memory.
+    # Percentages refer to the whole node: they include global services, and exclude assumed memory.
     has, gap, assumed = load.amounts[row, at] + load.bound[row, at], gaps[row] * load.sizes[row, at], 0.0
     lacking = max(1, round(gap / need[row]))
     if row == 0:

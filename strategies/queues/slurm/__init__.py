@@ -2,7 +2,7 @@
 
 `config` has the settings and partitions, and `accounting` the exports of `sacctmgr` and `sshare`. `priority` and
 `fair_share` order the jobs, and `limits` holds some back. `main_scheduler` and `backfill` start them on the nodes that
-`node_selection` chooses. `controller` runs all these at their times.
+`node_selection` chooses. `controller` runs the priority calculation and both schedulers at their intervals.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,7 +19,7 @@ is_site_model = True
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the options: the exports, and each setting that is modelled."""
+    """Return the options: the files exported from Slurm, and each Slurm setting that is modeled."""
     return (
         Option("associations", "", "file with the output of `sacctmgr -P show associations`"),
         Option("qos", "", "file with the output of `sacctmgr -P show qos`"),

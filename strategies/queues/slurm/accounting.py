@@ -1,4 +1,4 @@
-"""The tree of associations, and the classes of service (QOS), with their shares, priorities and limits."""
+"""Slurm's association tree and its quality-of-service (QOS) classes, with their shares, priorities and limits."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -8,7 +8,8 @@ from swarmlab.plugin import InvalidSpec
 from .exports import ExportRow, read_export
 from .values import MODELLED_TRES, parse_count, parse_factor, parse_list, parse_time, parse_tres
 
-#: {column of a limit: (who shares it, what it counts)}. "own" is the association of a job.
+#: {`sacctmgr` column of a limit: (the scope that shares the limit, the quantity that it caps)}. The scope "own" is a
+#: job's own association.
 LIMITS = {
     **{
         f"{prefix}{measure}{suffix}": (scope, measure)
@@ -30,18 +31,18 @@ _QOS_FLAGS = (
     *("denyonlimit", "noreserve", "overpartqos", "relative"),
     *("partitionmaxnodes", "partitionminnodes", "partitiontimelimit"),
 )
-#: Maximum depth of the tree.
+#: Maximum depth of the association tree.
 MAX_LEVELS = 100
 _NO_ROW = ExportRow("", {})
 
 
 class LimitOwner:
-    """An association or a QOS."""
+    """Base class of what can define limits and a priority: an association or a QOS."""
 
     def __init__(self, name: str, row: ExportRow) -> None:
         self.name = name
         self.priority = parse_count(f"{row.where}: Priority", row.get("Priority", "0"))
-        #: {(column, resource or ""): its limit}
+        #: {(`sacctmgr` column, resource name or ""): the value of the limit}
         self.limits: dict[tuple[str, str], float] = {}
         for column in filter(row.get, LIMITS):
             what, text = f"{row.where}: {column}", row.get(column)
@@ -57,7 +58,7 @@ class LimitOwner:
 
 
 class SlurmQos(LimitOwner):
-    """A class of service."""
+    """A Slurm quality of service (QOS)."""
 
     def __init__(self, name: str, row: ExportRow) -> None:
         super().__init__(f"QOS {name}", row)
@@ -68,10 +69,10 @@ class SlurmQos(LimitOwner):
         self.unmodelled += [f"Flags={flag}" for flag in flags if flag.lower() not in _QOS_FLAGS]
 
     def resolve_percentages(self, totals: Mapping[str, float]) -> None:
-        """Convert the limits of a QOS with the flag Relative to amounts. Drop those of which no total is known."""
+        """Convert the percentage limits of a Relative QOS to amounts. Drop limits on resources without a total."""
         for column, tres in [key for key in self.limits if key[1]]:
             if LIMITS[column][1] == "TRES" and tres in totals:
-                # A limit of 0 would hold no job back.
+                # Round up to at least 1, because a limit of 0 is not enforced here.
                 percent = self.limits[column, tres]
                 self.limits[column, tres] = percent and max(percent * totals[tres] // 100, 1)
             else:
@@ -80,30 +81,32 @@ class SlurmQos(LimitOwner):
 
 
 class Association(LimitOwner):
-    """An account, or a user in an account."""
+    """A Slurm association: an account, or a user in an account."""
 
     def __init__(self, account: str, user: str, row: ExportRow, parent: Association | None) -> None:
         super().__init__(f"user {user}" if user else f"account {account}", row)
         self.account, self.user = account, user
         shares = row.get("Share") or row.get("RawShares", "1")
-        #: `Fairshare=parent`, which the database stores as the largest number.
+        #: Whether it has `Fairshare=parent`, which Slurm's database stores as 2**31 - 1.
         self.uses_parent = parent is not None and shares.lower() in ("parent", str(2**31 - 1))
         self.shares = 0 if self.uses_parent else parse_count(f"{row.where}: Share", shares)
-        #: It and all above it.
+        #: This association, followed by its ancestors up to the root.
         self.path: list[Association] = [self, *(parent.path if parent else ())]
-        #: For fair share, in which accounts with `uses_parent` are skipped.
+        #: The children for the fair-share calculation. An account with `uses_parent` is skipped, and its children
+        #: attach to the account above it.
         self.children: list[Association] = []
         if parent and (user or not self.uses_parent):
             next(above for above in parent.path if not above.uses_parent).children.append(self)
         if parent and not row.get("Priority"):
             self.priority: int = parent.priority
-        #: Billed seconds after their decay, also of all below it; and those in the export of `sshare`.
+        #: `usage`: the decayed billed seconds of this association and its descendants. `first_usage`: the initial value
+        #: from the `sshare` export.
         self.usage = self.first_usage = 0.0
         self.fair_share = 1.0
 
 
 class SlurmAccounting:
-    """The exports of a site. What they lack is added at its first use. Raises InvalidSpec."""
+    """A site's associations and QOS, read from its exports. Missing ones are added at first use. Raises InvalidSpec."""
 
     def __init__(self, options: Mapping[str, Any]) -> None:
         command = "sacctmgr -P show associations format=Account,User,ParentName,Share,..."
@@ -112,18 +115,21 @@ class SlurmAccounting:
         classes = read_export(options["slurm.qos"], "sacctmgr -P show qos", "Name")
         self.has_associations, self.has_qos, self.has_usage = bool(associations), bool(classes), bool(shares)
         self.classes = {row.get("Name").lower(): SlurmQos(row.get("Name"), row) for row in classes}
-        #: Notes that the controller has yet to pass on.
+        #: Notes for the user that the controller has not reported yet.
         self.notes: list[str] = []
         #: {(account, user, partition): association}
         self.associations: dict[tuple[str, str, str], Association] = {}
         self._build_tree(associations or shares, _find_parents(shares) | _find_parents(associations))
         self.root = self.associations["root", "", ""]
-        #: {user: first account}, for a log without accounts.
+        #: {user: the user's first account}, the default for job logs without accounts.
         self._accounts = {user: account for account, user, _ in reversed(self.associations) if user}
         self._read_usage(shares)
 
     def _read_usage(self, shares: Sequence[ExportRow]) -> None:
-        """Set `first_usage`. Only `sshare -m` shows which of a user's partitions a row is about."""
+        """Set each association's initial usage from the `sshare` rows.
+
+        Only `sshare -m` names partitions. Without it, a user's usage is split evenly among the user's partitions.
+        """
         has_partitions = any(row.get("Partition") for row in shares)
         meant: dict[tuple[str, str, str], list[Association]] = {}
         for (account, user, partition), association in self.associations.items():
@@ -156,7 +162,7 @@ class SlurmAccounting:
             add(key)
 
     def find(self, account: str, user: str, partition: str) -> Association:
-        """Return the association of a job."""
+        """Return the association for a job's account, user and partition. Create one if none is known."""
         known, user = self.associations, user or "unknown"
         account = account.lower() or self._accounts.get(user, "root")
         if association := known.get((account, user, partition)) or known.get((account, user, "")):
@@ -168,7 +174,7 @@ class SlurmAccounting:
         return known.setdefault((account, user, ""), Association(account, user, _NO_ROW, known[account, "", ""]))
 
     def find_qos(self, name: str) -> SlurmQos:
-        """Return a QOS; `normal` for no name."""
+        """Return the QOS with this name, `normal` if the name is empty. Create it if it is unknown."""
         name = name.lower() or "normal"
         if name not in self.classes:
             self.classes[name] = SlurmQos(name, _NO_ROW)
@@ -177,11 +183,11 @@ class SlurmAccounting:
         return self.classes[name]
 
     def list_owners(self) -> list[LimitOwner]:
-        """Return all associations and classes."""
+        """Return all associations and all QOS."""
         return [*self.associations.values(), *self.classes.values()]
 
     def list_notes(self) -> Iterator[str]:
-        """Yield what is assumed."""
+        """Yield a note for each missing export, which says what is assumed instead."""
         if not self.has_associations:
             shares = "the shares of slurm.sshare" if self.has_usage else "one share each, from their first job on"
             yield f"Without slurm.associations, accounts and users have no limits, and {shares}"
@@ -198,7 +204,7 @@ def _to_key(row: ExportRow) -> tuple[str, str, str]:
 
 
 def _find_parents(rows: Sequence[ExportRow]) -> dict[str, str]:
-    """Return {account: its parent}, by the column or else by the indents."""
+    """Return {account: its parent account}, from the column ParentName or else from the indentation."""
     parents, latest = {}, dict[int, str]()
     for row in rows:
         if not row.get("User"):

@@ -13,7 +13,7 @@ from .config import SlurmPartition
 from .job import SlurmJob
 from .job_table import SlurmJobTable
 
-#: {parameter: the group in which it limits the number of tested jobs}
+#: {scheduler parameter: function that returns a job's group}. The parameter limits the jobs tested per group.
 _GROUPS: dict[str, Callable[[SlurmJob], Hashable]] = {
     "bf_max_job_assoc": lambda job: job.association,
     "bf_max_job_part": lambda job: job.partition,
@@ -23,23 +23,23 @@ _GROUPS: dict[str, Callable[[SlurmJob], Hashable]] = {
 
 
 class BackfillCycle:
-    """One pass over the queue. A job that cannot start reserves whole nodes, however little it needs of them.
+    """One backfill pass over the queue. A job that cannot start reserves whole nodes, however little it needs.
 
-    Reservations take nearly all the time, and matter only to a job that has room now. So they are made only when the
-    pass reaches such a job, and only until that job has lost its room.
+    Reservations take nearly all of the computing time, and matter only to a later job that fits now. So they are made
+    lazily: when the pass reaches such a job, and only until that job no longer fits.
     """
 
     def __init__(self, turn: Turn, table: SlurmJobTable) -> None:
         self._turn, self._table, self._parameters = turn, table, table.config.parameters
-        #: Tested jobs whose reservations are yet to be made, in order, for each `SlurmPartition.island`.
+        #: {`SlurmPartition.island`: the tested jobs whose reservations have not been made yet, in order}
         self._deferred: dict[int, deque[SlurmJob]] = defaultdict(deque)
-        #: Tested jobs that have not started, as an ordered set, and their number in each array and partition.
+        #: The tested jobs that have not started, as an ordered set, and their count for each (job array, partition).
         self._unstarted: dict[QueuedJob, None] = {}
         self._of_arrays: Counter[tuple[str, SlurmPartition]] = Counter()
         self._of_partitions: Counter[SlurmPartition] = Counter()
 
     def run(self) -> None:
-        """Start the jobs that can start."""
+        """Start each job that fits now without delaying the reservations of the jobs before it."""
         turn, table = self._turn, self._table
         starts_left = self._parameters["bf_max_job_start"] or math.inf
         for job in islice(self._list_tested(), self._parameters["bf_max_job_test"]):
@@ -57,7 +57,7 @@ class BackfillCycle:
                 self._of_arrays[job.array, job.partition] += 1
 
     def _list_tested(self) -> Iterator[SlurmJob]:
-        """Yield the jobs that no limit and no parameter excludes at their turn."""
+        """Yield the jobs to test, in queue order, skipping those that a limit or a `bf_max_job_*` setting excludes."""
         parameters, limits, now = self._parameters, self._table.limits, self._turn.now
         groups = [(group_of, parameters[name]) for name, group_of in _GROUPS.items() if parameters[name]]
         most_of_array = max(1, parameters["bf_max_job_array_resv"])
@@ -75,7 +75,7 @@ class BackfillCycle:
             yield job
 
     def _keeps_room(self, job: SlurmJob) -> bool:
-        """Return whether a job has room beside the reservations of all jobs before it."""
+        """Return whether the job still fits now, once all jobs before it have their reservations."""
         batch, deferred = 1, self._deferred[job.partition.island]
         while _is_enough(self._turn.room(job.queued), job.queued.tasks):
             if not deferred:
@@ -86,9 +86,9 @@ class BackfillCycle:
         return False
 
     def _has_overflowed(self) -> bool:
-        """Return whether a reservation has found the table of time slots full, which ends the pass.
+        """Return whether the reservations have filled Slurm's table of time slots, which ends the pass.
 
-        The table begins with one slot, and gets another for each time at which a reservation begins or ends.
+        The table starts with one slot, and gets another for each time at which a reservation begins or ends.
         """
         size = self._parameters["bf_node_space_size"] or self._parameters["bf_max_job_test"]
         if 2 * len(self._unstarted) - 1 < size:
@@ -110,7 +110,7 @@ class BackfillCycle:
             and self._table.can_reserve(job, self._turn.now)
             and "noreserve" not in job.qos.flags
             and self._of_partitions[partition] < (parameters["bf_job_part_count_reserve"] or math.inf)
-            # A job has one reservation, so one with several partitions reserves in only one of them.
+            # A job can have only one reservation, even if it was submitted to several partitions.
             and not len(job.queued.nodes)
         ):
             self._of_partitions[partition] += self._turn.reserve_nodes(
@@ -123,5 +123,5 @@ class BackfillCycle:
 
 
 def _is_enough(room: Ints, tasks: int) -> bool:
-    nodes = np.count_nonzero(room)  # Several times faster than the sum.
+    nodes = np.count_nonzero(room)  # Several times faster than `room.sum()`.
     return bool(nodes >= tasks or (nodes and room.sum() >= tasks))

@@ -11,10 +11,10 @@ from swarmlab.plugin import Ints, InvalidSpec, NodeTable, natural_sort_key
 
 from .values import MODELLED_TRES, parse_count, parse_list, parse_time, parse_tres
 
-#: Value of an option that overrides nothing.
+#: The default of the options. It means: use the site's own setting.
 OF_SITE = "site"
 FACTORS = ("Age", "Assoc", "Fairshare", "JobSize", "Partition", "QOS")
-#: {setting of slurm.conf that is modelled: its default}
+#: {modeled setting of slurm.conf: its default}
 SETTINGS = {
     "AccountingStorageEnforce": "",
     "FairShareDampeningFactor": "1",
@@ -30,7 +30,7 @@ SETTINGS = {
     "SchedulerParameters": "",
     "SchedulerType": "sched/backfill",
 }
-#: {item of SchedulerParameters that is modelled: (default, least value)}
+#: {modeled item of SchedulerParameters: (default, minimum)}
 PARAMETERS = {
     "assoc_limit_stop": (0, 0),
     "batch_sched_delay": (3, 0),
@@ -41,7 +41,7 @@ PARAMETERS = {
     "bf_max_job_test": (500, 1),
     "bf_min_age_reserve": (0, 0),
     "bf_min_prio_reserve": (0, 0),
-    "bf_node_space_size": (0, 0),  # 0: as bf_max_job_test.
+    "bf_node_space_size": (0, 0),  # 0: use bf_max_job_test.
     "bf_resolution": (60, 1),
     "bf_window": (1440, 1),
     "default_queue_depth": (100, 0),
@@ -57,14 +57,14 @@ _FLAGS = re.compile(
     "|no_normal_(all|assoc|part|qos|tres)|small_relative_to_time"
 )
 _SELECT_PARAMETERS = re.compile("cr_(cpu|core)(_memory)?|cr_lln|none")
-#: Settings that are not modeled, of the cluster or of a partition.
+#: Settings of the cluster or of a partition that are not modeled.
 _NOT_MODELLED = (
     *("BurstBufferType", "CompleteWait", "Epilog", "EpilogSlurmctld", "Exclusive", "ExclusiveTopo", "ExclusiveUser"),
     *("FederationParameters", "JobSubmitPlugins", "Licenses", "MaxCPUsPerSocket", "MCSPlugin", "NodeFeaturesPlugins"),
     *("OverSubscribe", "OverTimeLimit", "PreemptMode", "PreemptType", "PriorityParameters", "PrioritySiteFactorPlugin"),
     *("Prolog", "PrologSlurmctld", "ReqResv", "State", "SuspendTime", "TopologyParam", "TopologyPlugin"),
 )
-#: Their values that change nothing, or that the reader of the site applies.
+#: Values of unmodeled settings that need no warning: they have no effect, or are applied when slurm.conf is read.
 _HARMLESS = re.compile(
     r"|no|off|up|exclusive|node|(\w+/)?(none|default|flat)|0( \w+)?|-1|infinite|unlimited", re.IGNORECASE
 )
@@ -79,16 +79,17 @@ class SlurmPartition:
             return 0 if text.lower() in ("unlimited", "infinite") else parse_count(f"{key} of partition {name}", text)
 
         self.name, self.values, self.nodes = name, values, nodes
-        #: Partitions that share nodes, also through others or through a job without a partition, have the same number.
+        #: Identifies the connected set of partitions that share nodes, directly or through other partitions. A job
+        #: without a partition connects all of them.
         self.island = 0
-        # Old versions have one setting for both.
+        # Old Slurm versions have the single setting `Priority` for both the tier and the job factor.
         self.tier = count("PriorityTier", values.get("priority", "1"))
         self.job_factor = count("PriorityJobFactor", values.get("priority", "1"))
-        #: 0: no limit.
+        #: For these limits, 0 means no limit.
         self.max_cpus_per_node, self.max_nodes = count("MaxCPUsPerNode", "0"), count("MaxNodes", "0")
         self.max_time = parse_time(f"MaxTime of partition {name}", values.get("maxtime", ""))
         self.min_nodes = count("MinNodes", "0")
-        #: {setting such as AllowQos: its names}. A list of allowed names switches that of denied ones off.
+        #: {setting such as AllowQos: the names that it lists}. An Allow list disables the matching Deny list.
         self.access: dict[str, set[str]] = {}
         for names in (("AllowAccounts", "DenyAccounts"), ("AllowQos", "DenyQos")):
             for key in names:
@@ -100,7 +101,7 @@ class SlurmPartition:
         weights = values.get("tresbillingweights", "")
         self.billing = parse_tres(f"TRESBillingWeights of partition {name}", weights, is_weight=True)
         gpus = table.generic_total("gpu")[nodes]
-        #: {resource: the amount of each node}
+        #: {resource: its amount on each node of the partition}, in CPUs, MiB and GPUs.
         self.sizes = {"cpu": table.cpu_total[nodes] / 10**9, "mem": table.memory_total[nodes] / 2**20, "gres/gpu": gpus}
         self.tres = {"node": float(len(nodes)), **{name: float(each.sum()) for name, each in self.sizes.items()}}
         for kinds, number in zip(table.label("node.labels.model")[nodes], gpus.tolist(), strict=True):
@@ -109,7 +110,7 @@ class SlurmPartition:
 
 
 class SlurmConfig:
-    """The settings of a run. Raises InvalidSpec."""
+    """The Slurm settings and partitions of a run. Raises InvalidSpec if one is invalid."""
 
     def __init__(self, table: NodeTable, options: Mapping[str, Any]) -> None:
         described = table[0].labels.get("slurm.site")
@@ -120,7 +121,7 @@ class SlurmConfig:
         self._settings: dict[str, str] = site["settings"] | {
             name.lower(): value for name, value in overrides.items() if name in SETTINGS
         }
-        #: Whether the machines are from a slurm.conf. On others, exclusive jobs share nodes.
+        #: Whether the nodes come from a slurm.conf. If not, exclusive jobs share nodes like other jobs.
         self.is_site = bool(described)
         self._has_settings = bool(site["settings"])
         items = _parse_items(self.text("SchedulerParameters")) | overrides
@@ -136,7 +137,7 @@ class SlurmConfig:
 
         weights, names = table.label("node.labels.slurm.weight"), table.hostnames
         self.node_weights = np.array([int(weight or 1) for weight in weights])
-        #: The place of each node in the order of the names.
+        #: Each node's position when the nodes are sorted by name.
         self.node_places = np.argsort(np.argsort(list(map(natural_sort_key, names)), kind="stable"))
         order = np.lexsort((self.node_places, self.node_weights)).tolist()
         members: dict[str, list[int]] = {name: [] for name in site["partitions"]}
@@ -158,7 +159,7 @@ class SlurmConfig:
             partition.island = int(islands[partition.nodes[0]])
 
     def text(self, name: str) -> str:
-        """Return one of `SETTINGS`."""
+        """Return the value of a setting in `SETTINGS` as a string, or its default."""
         return self._settings.get(name.lower(), SETTINGS[name])
 
     def count(self, name: str, least: int = 0) -> int:
@@ -170,13 +171,13 @@ class SlurmConfig:
         return parse_time(name, self.text(name))
 
     def choice(self, name: str, *choices: str) -> str:
-        """Return a setting that is one of these words, in lower case."""
+        """Return a setting in lower case. Raises InvalidSpec unless it is one of `choices`."""
         if self.text(name).lower() not in choices:
             raise InvalidSpec(f"{name} is {self.text(name)!r}, wanted: one of {', '.join(choices)}")
         return self.text(name).lower()
 
     def list_notes(self) -> Iterator[str]:
-        """Yield what is assumed."""
+        """Yield notes for the user about settings that are assumed or have no effect."""
         if not self._has_settings:
             yield "The cluster has no settings of Slurm, so its defaults hold; --cluster takes a slurm.conf"
         if any(self.weights.values()) and not self.is_multifactor:
@@ -185,7 +186,7 @@ class SlurmConfig:
             yield "PriorityType is not set, and is assumed to be priority/multifactor"
 
     def _group_partitions(self, setting: str) -> dict[str, str]:
-        """Return {value of a setting: the name of the partition that has it, or their number}."""
+        """Return {value of the setting: the name of the only partition with that value, or "N partitions"}."""
         groups: dict[str, list[str]] = {}
         for name, partition in self.partitions.items():
             groups.setdefault(partition.values.get(setting.lower(), ""), []).append(name)
@@ -220,7 +221,7 @@ def _parse_items(text: str) -> dict[str, str]:
 
 
 def _check_overrides(overrides: Mapping[str, str], settings: Mapping[str, str]) -> None:
-    """Raise InvalidSpec if an option changes an item that nothing acts on: the run would show no effect."""
+    """Raise InvalidSpec if an option changes an unmodeled parameter or flag, since the run would show no effect."""
     for name, is_modelled in (("SchedulerParameters", PARAMETERS.get), ("PriorityFlags", _FLAGS.fullmatch)):
         of_site = parse_list(settings.get(name.lower(), ""))
         for item, value in _parse_items(overrides.get(name, "")).items():

@@ -1,8 +1,8 @@
-"""Runs the calculation of priorities, the main scheduler and backfill at their times, as slurmctld does.
+"""Runs the priority calculation, the main scheduler and backfill at their intervals, as slurmctld does.
 
-Slurm decides in periodic passes, and in a short one after a submission or an end. Most passes of a long log would
-change nothing. So a cycle pauses until a change requests it, and then sets a timer for its next pass. There are no
-turns while no job waits: the next turn catches up on the ends and on the decay of usage, in the order of their times.
+Slurm schedules in periodic passes, and in a short pass after a job is submitted or ends. Most passes of a long log
+would change nothing. So a cycle pauses until a change requests it, and then sets a timer for its next pass. The queue
+is not called while no job waits. The next call (a *turn*) catches up on job ends and usage decay, in time order.
 """
 
 from collections.abc import Mapping
@@ -20,18 +20,18 @@ from .fair_share import FairShare
 from .job_table import SlurmJobTable
 from .main_scheduler import run_main_scheduler
 
-#: The cycles pause if no job has changed for so long, and none runs that has to end. So a run ends even if some jobs
-#: can never start.
+#: The periodic passes stop if no job has changed for this long, and no running job has a time limit. So a run ends even
+#: if some jobs can never start.
 _LONGEST_STANDSTILL = 24 * 60 * MINUTE
-#: Chance that a pass is a second late, about as in the recordings of a real Slurm.
+#: Probability that a pass is one second late, about as in recordings of a real Slurm.
 _DRIFT = 0.25
 
 
 class SlurmCycle:
-    """A periodic pass. No log says when the first one was, so the seed chooses that.
+    """The timer of a periodic pass. Job logs do not record its phase, so the seed chooses it.
 
-    The passes of a real Slurm keep no fixed beat: they drift, and resume at other seconds after a pause. With a fixed
-    beat, one number would decide a whole run, and seeds that draw similar ones would give equal runs.
+    The passes of a real Slurm drift, and resume with another phase after a pause. With a fixed phase, one random number
+    would decide a whole run, and seeds that draw similar numbers would give equal runs.
     """
 
     def __init__(self, name: str, seconds: int, now: int, rng: Random) -> None:
@@ -39,17 +39,17 @@ class SlurmCycle:
             raise InvalidSpec(f"{name} is 0, wanted: at least 1")
         self._is_on, self.period, self._rng = seconds > 0, abs(seconds) * SECOND, rng
         self.next = now + self._draw_delay()
-        #: A pass is skipped if nothing has changed since the last one.
+        #: Whether anything has changed since the last pass. If not, the next pass is skipped.
         self.is_needed = False
 
     def request(self, now: int) -> None:
-        """Let the next pass take place."""
+        """Request the next pass. If the cycle was paused, draw a new time for that pass."""
         self.is_needed = self._is_on
         if self.next < now:
             self.next = now + (self.next - now) % SECOND + self._draw_delay()
 
     def pop_due(self, now: int) -> bool:
-        """Return whether a pass takes place now."""
+        """Return whether a requested pass is due now. If so, clear the request and advance to the next period."""
         if not self.is_needed or self.next > now:
             return False
         self.next, self.is_needed = self.next + self.period + SECOND * (self._rng.random() < _DRIFT), False
@@ -60,7 +60,7 @@ class SlurmCycle:
 
 
 class SlurmController:
-    """The state of a run. Raises InvalidSpec if a setting or an export is invalid."""
+    """The simulated slurmctld of one run. Raises InvalidSpec if a setting or an export is invalid."""
 
     def __init__(self, turn: Turn, options: Mapping[str, Any]) -> None:
         config, accounting = SlurmConfig(turn.nodes, options), SlurmAccounting(options)
@@ -77,9 +77,10 @@ class SlurmController:
                 ("bf_interval", config.parameters["bf_interval"] if has_backfill else -1),
             )
         )
-        #: A submission or an end causes a short pass of the main scheduler, but not before this time.
+        #: Whether a submission or job end is waiting for a short pass of the main scheduler, and the earliest time for
+        #: that pass.
         self._has_event, self._next_short_pass = False, int(turn.now)
-        #: Whether the jobs that ran at the beginning of the log have all arrived.
+        #: Whether all jobs that were already running at the start of the log have been submitted.
         self._has_begun = False
         self._free, self._last_change = turn.free, turn.now
         accounting.notes += [*config.list_notes(), *accounting.list_notes()]
@@ -91,7 +92,7 @@ class SlurmController:
                 turn.note(f"Settings of {owner} that are not modeled: {listed}", is_unmodelled=True)
 
     def run_turn(self, turn: Turn) -> None:
-        """Follow the changes since the last turn, run the passes that are due, and set the timers."""
+        """Process the job arrivals and ends since the last call, run the passes that are due, and set the timers."""
         table, now, parameters = self.table, turn.now, self._config.parameters
         self._follow_ends(turn)
         self._calculate_until(turn, now)
@@ -132,7 +133,7 @@ class SlurmController:
         self._backfill.request(now)
 
     def _follow_ends(self, turn: Turn) -> None:
-        """Release the jobs that have ended, each at its time: there are no turns while no job waits."""
+        """Release each ended job as of its real end time, since the queue is not called while no job waits."""
         table = self.table
         ends = {job: table.running[job].origin + job.ran for job in turn.just_ended if job in table.running}
         for job in turn.just_ended:
@@ -143,11 +144,11 @@ class SlurmController:
             table.release(job, min(ends[job], turn.now))
 
     def _follow_arrivals(self, turn: Turn) -> bool:
-        """Add the jobs that have begun to wait. Return whether there are any."""
+        """Submit the jobs that have started to wait since the last call. Return whether there are any."""
         table = self.table
         arrivals = list(takewhile(lambda job: job not in table.pending, reversed(turn.waiting)))
         for job in reversed(arrivals):
-            if job in table.running:  # Its node has failed.
+            if job in table.running:  # Requeued after a node failure.
                 table.release(job, turn.now)
             if not self._has_begun and not _ran_at_beginning(job):
                 self._begin(turn)

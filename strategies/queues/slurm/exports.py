@@ -6,28 +6,28 @@ from typing import NamedTuple
 
 from swarmlab.plugin import InvalidSpec, decode_text
 
-#: {part of a header: the part that replaces it}. The headers follow the names in `format=`.
+#: {substring of a header: its replacement}. Headers vary with the names given in `format=`, so they are normalized.
 _SHORT = {" ": "", "peruser": "pu", "peraccount": "pa", "peracct": "pa", "perjob": "", "duration": ""}
 _SHORT |= {"parname": "parentname", "submitjobs": "submit", "threshold": "thres"}
 
 
 class ExportRow(NamedTuple):
-    """A row of an export."""
+    """A row of a table that `sacctmgr` or `sshare` printed."""
 
-    #: FILE:LINE
+    #: The row's location for error messages, as FILE:LINE.
     where: str
-    #: {header in lower case: cell}, without the empty cells, and without -1, with which `sacctmgr` clears a value.
+    #: {header in lower case: cell}. Empty cells are left out, and so is -1, which `sacctmgr` uses to clear a value.
     cells: dict[str, str]
-    #: Blanks before the account, which show its place in the tree.
+    #: The number of spaces before the account name, which shows the account's depth in the tree.
     depth: int = 0
 
     def get(self, column: str, default: str = "") -> str:
-        """Return a cell."""
+        """Return the cell in a column, or `default` if it is empty or missing."""
         return self.cells.get(column.lower(), default)
 
 
 def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
-    """Return the rows of a file, or none without a name. Raises InvalidSpec if it is no table with these columns."""
+    """Return the rows of an export; no rows if `file` is empty. Raises InvalidSpec if one of `columns` is missing."""
     if not file:
         return []
     try:
@@ -58,5 +58,5 @@ def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
 def _split(line: str, delimiter: str) -> list[str]:
     try:
         return next(csv.reader([line], delimiter=delimiter, strict=True))
-    except csv.Error:  # Slurm itself quotes nothing, so a description may have a single quotation mark.
+    except csv.Error:  # Slurm quotes nothing, so a description may contain an unmatched quotation mark.
         return line.split(delimiter)

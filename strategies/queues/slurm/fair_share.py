@@ -10,7 +10,7 @@ from swarmlab.plugin import SECOND
 from .accounting import Association, SlurmAccounting
 from .config import SlurmConfig
 
-#: {PriorityUsageResetPeriod: a function whose value changes at each reset}. Weeks begin on Sunday.
+#: {PriorityUsageResetPeriod: a function of the date whose value changes at each reset}. Weeks begin on Sunday.
 _PERIODS: dict[str, Callable[[datetime], int]] = {
     "none": lambda _: 0,
     "now": lambda _: 0,
@@ -23,7 +23,7 @@ _PERIODS: dict[str, Callable[[datetime], int]] = {
 
 
 class FairShare:
-    """Keeps `usage` and `fair_share` of all associations."""
+    """Keeps the decayed usage and the fair-share factor of every association up to date."""
 
     def __init__(self, config: SlurmConfig, accounting: SlurmAccounting, now: int, date: datetime) -> None:
         self._accounting, self._flags = accounting, config.flags
@@ -31,17 +31,18 @@ class FairShare:
         self._dampening = config.count("FairShareDampeningFactor", 1)
         self._period_of = _PERIODS[config.choice("PriorityUsageResetPeriod", *_PERIODS)]
         self._period, self._updated = self._period_of(date), now
-        #: {user: billing of its running jobs}, and {user: correction for those that started or ended since the update}
+        #: {user: total billing rate of the running jobs}, and {user: correction in billed seconds for the jobs that
+        #: started or ended since the last update}.
         self._rates: dict[Association, float] = defaultdict(float)
         self._corrections: dict[Association, float] = defaultdict(float)
 
     def charge(self, user: Association, billing: float, since: int) -> None:
-        """Bill a user for a job from this time on. A negative amount ends that."""
+        """Add `billing` per second to a user's usage from `since` on. Pass the negated amount when the job ends."""
         self._rates[user] += billing
         self._corrections[user] -= billing * (since - self._updated) / SECOND
 
     def restore_usage(self, now: int) -> None:
-        """Replace all usage with that of `sshare`."""
+        """Reset the usage of all associations to the values of the `sshare` export."""
         self._updated = now
         self._corrections.clear()
         for association in self._accounting.associations.values():
@@ -49,7 +50,7 @@ class FairShare:
         self.set_factors()
 
     def update_usage(self, now: int, date: datetime) -> None:
-        """Let the usage decay, and add that since the last update."""
+        """Apply the decay or periodic reset to all usage, and add the usage since the last update."""
         elapsed, period = now - self._updated, self._period_of(date)
         decay = 0.5 ** (elapsed / self._half_life) if self._half_life else 1.0
         for association in self._accounting.associations.values():
@@ -61,14 +62,17 @@ class FairShare:
         self._updated, self._period = now, period
 
     def set_factors(self) -> None:
-        """Compute the factors from the usage."""
+        """Compute each association's fair-share factor from its usage, with the configured algorithm."""
         if "no_fair_tree" in self._flags or "depth_oblivious" in self._flags:
             self._set_classic_factors(self._accounting.root, 1, 1)
         else:
             rank_by_fair_tree(self._accounting.root)
 
     def _set_classic_factors(self, parent: Association, shares: float, ratio: float) -> None:
-        """Set the factors of a subtree, whose top has these normalized shares, and `ratio` times that usage."""
+        """Set the classic or depth-oblivious fair-share factors of a subtree.
+
+        `shares` is the normalized share of `parent`, and `ratio` is its effective usage divided by that share.
+        """
         root = self._accounting.root
         parent.fair_share = 2 ** (-ratio / self._dampening) if shares else 0
         total = sum(child.shares for child in parent.children)
@@ -90,7 +94,7 @@ class FairShare:
 
 
 def rank_by_fair_tree(root: Association) -> None:
-    """Visit siblings by their shares over their usage, and rank the users in that order. Ties share a rank."""
+    """Set the users' factors by Fair Tree: rank siblings by shares / usage, depth first. Ties share a rank."""
     #: {user: number of users with a better rank}
     ahead: dict[Association, int] = {}
 

@@ -1,4 +1,4 @@
-"""A job in one of its partitions."""
+"""A job as a queue entry in one of the partitions that it was submitted to."""
 
 import numpy as np
 
@@ -10,7 +10,7 @@ from .values import Tres
 
 
 class SlurmJob:
-    """An entry of the queue. A job that was submitted to several partitions has one for each."""
+    """An entry of the queue. A job that was submitted to several partitions has one entry for each."""
 
     def __init__(
         self, queued: QueuedJob, partition: SlurmPartition, config: SlurmConfig, accounting: SlurmAccounting
@@ -19,7 +19,7 @@ class SlurmJob:
         self.association = accounting.find(queued.account, queued.user, partition.name)
         self.qos = accounting.find_qos(queued.qos)
         need = queued.need
-        # The tasks of a job may have a third of a CPU, which is rounded down.
+        # Round the CPUs: a job's tasks may have a third of a CPU each, so their sum can be slightly too low.
         self.tres: Tres = {
             "cpu": round(need.cpus, 3),
             "mem": round(need.memory / 2**20),
@@ -28,21 +28,21 @@ class SlurmJob:
         }
         if kind := queued.details.gpu_kind:
             self.tres[f"gres/gpu:{kind.lower()}"] = need.gpus
-        if queued.details.least_nodes:  # It has a task for each processor.
+        if queued.details.least_nodes:  # Such a job has one task per processor, not per node.
             fewest = int(np.sort(self._count_room())[::-1].cumsum().searchsorted(queued.tasks)) + 1
             self.tres["node"] = max(queued.details.least_nodes, fewest)
         self._set_billing(config)
-        #: Whether the whole nodes that it was last offered exceeded a limit.
+        #: Whether the job's last start failed because the whole nodes that it would get exceeded a limit.
         self.is_held_on_nodes = False
-        #: Its age counts from then; None while a limit prevents that.
+        #: The time from which the job's age counts for its priority; None while an accrual limit prevents that.
         self.accrues_since: int | None = None
-        #: The part of its priority that does not change, and the whole.
+        #: The part of the job's priority that is constant while it waits, and its total priority.
         self.fixed_priority, self.priority = 0.0, 0
-        #: The queue is sorted by this key: tier, priority, submission and job id.
+        #: The sort key in the queue: (-partition tier, -priority, submission time, job id).
         self.rank: tuple[int, int, int, str] = 0, 0, queued.arrived, natural_sort_key(queued.name)
 
     def can_ever_fit(self) -> bool:
-        """Return whether its partition has enough nodes of its size, and its kind of GPU."""
+        """Return whether the job would fit into its partition if that were empty, including its type of GPU."""
         room = self._count_room()
         tasks = room.sum() if self.queued.details.least_nodes else np.count_nonzero(room)
         kinds = (name for name in self.tres if name.startswith("gres/gpu:"))
@@ -51,7 +51,7 @@ class SlurmJob:
         )
 
     def count_allocation(self, config: SlurmConfig, nodes: Ints) -> None:
-        """Replace its request with what it gets on these nodes."""
+        """Replace the job's requested resources with those that it is allocated on `nodes`, and update its billing."""
         self.tres = self.tres | {"node": len(nodes)}
         if self.queued.details.exclusive and config.is_site:
             is_own = np.isin(config.cluster.nodes, nodes)
@@ -59,7 +59,7 @@ class SlurmJob:
         self._set_billing(config)
 
     def _count_room(self) -> Ints:
-        """Return how many of its tasks each empty node of its partition holds."""
+        """Return how many of the job's tasks each node of its partition could hold if it were empty."""
         tasks, room = self.queued.tasks, np.full(len(self.partition.nodes), self.queued.tasks)
         for name, each in self.partition.sizes.items():
             if need := self.tres[name] // tasks:
@@ -69,7 +69,7 @@ class SlurmJob:
     def _set_billing(self, config: SlurmConfig) -> None:
         billing = self._bill(config) if self.partition.billing else self.tres["cpu"]
         self.tres["billing"] = int(billing)
-        #: Usage of each second that it runs.
+        #: The fair-share usage that the job adds for each second that it runs.
         self.usage_rate = billing * self.qos.usage_factor
 
     def _bill(self, config: SlurmConfig) -> float:

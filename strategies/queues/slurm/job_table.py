@@ -1,8 +1,9 @@
-"""The jobs that wait, in the order of their priorities, and those that run.
+"""The pending jobs in order of priority, and the running jobs.
 
-A job is `pending` from when it is eligible, and then `running` until it ends. If its node fails, it is pending again.
-A pending job has an entry in `queue` for each of its partitions. Of an array, only the first jobs are listed there, and
-each one that leaves brings in the next. So a pass costs no more for an array of thousands than for one of twenty.
+A job is `pending` from when it is eligible, and then `running` until it ends. If its node fails, it is pending again. A
+pending job has an entry in `queue` for each of its partitions. Only the first jobs of a job array are in the queue, and
+each one that leaves is replaced by the next. So a pass costs no more for an array of thousands than for an array of
+twenty.
 """
 
 from bisect import bisect_left, insort
@@ -26,18 +27,18 @@ _RANK = attrgetter("rank")
 
 
 class SlurmAllocation(NamedTuple):
-    """A job that runs."""
+    """A running job with its nodes."""
 
     job: SlurmJob
     nodes: Ints
-    #: It ends at this time plus its `ran`.
+    #: The start time minus any earlier run time. The job's end time is `origin` + its total run time (`ran`).
     origin: int
-    #: End of its time limit.
+    #: The time at which the job's time limit expires.
     deadline: int
 
 
 class SlurmJobTable:
-    """Keeps priorities, limits and usage in step with the jobs."""
+    """The pending and running jobs. Updates priorities, limit counters and usage as jobs arrive, start and end."""
 
     def __init__(self, config: SlurmConfig, accounting: SlurmAccounting, fair_share: FairShare) -> None:
         self.config, self._accounting, self._fair_share = config, accounting, fair_share
@@ -45,17 +46,18 @@ class SlurmJobTable:
         self._priority = MultifactorPriority(config, accounting)
         self.queue: list[SlurmJob] = []
         self._pass: list[SlurmJob] = []
-        #: No pass gets beyond the first jobs of an array, so only these are in `queue`: {array: their number}, and
-        #: {array: {further job: when it became eligible}}.
+        #: Only the first jobs of an array are in `queue`, since no pass gets beyond them. `_listed` is {array: its jobs
+        #: in `queue`}, and `_unlisted` is {array: {each further job: when it became eligible}}.
         self._listed = Counter[str]()
         self._unlisted: dict[str, OrderedDict[QueuedJob, int]] = defaultdict(OrderedDict)
         self._not_accruing: dict[QueuedJob, None] = {}
         #: Time of the last `update_priorities`.
         self._updated = 0
-        #: {waiting job: its entries}
+        #: {pending job: its queue entries, one per partition}
         self.pending: dict[QueuedJob, list[SlurmJob]] = {}
         self.running: dict[QueuedJob, SlurmAllocation] = {}
-        #: {array: when its first job became eligible}. Those that its throttle holds back age, too.
+        #: {job array: when its first job became eligible}. Jobs that the array's throttle holds back age from that time
+        #: too.
         self._array_starts: dict[str, int] = {}
 
     def submit(self, queued: QueuedJob, now: int) -> None:
@@ -91,12 +93,12 @@ class SlurmJobTable:
             insort(queue, job, key=_RANK)
 
     def begin_pass(self) -> list[SlurmJob]:
-        """Return a copy of the queue. Started jobs stay in it, and each start adds the next job of its array."""
+        """Return a copy of the queue for one pass. Started jobs stay in it, and an array's next job is inserted."""
         self._pass = self.queue.copy()
         return self._pass
 
     def update_priorities(self, now: int) -> None:
-        """Compute all priorities again, and sort the queue."""
+        """Recompute the priorities of all queued jobs, and sort the queue."""
         delayed, self._not_accruing, self._updated = self._not_accruing, {}, now
         for queued in delayed:
             self._accrue(self.pending[queued], now)
@@ -104,13 +106,13 @@ class SlurmJobTable:
         self.queue.sort(key=_RANK)
 
     def start(self, turn: Turn, job: SlurmJob, nodes: Ints) -> bool:
-        """Start a job on some of these nodes. Return whether it runs."""
+        """Try to start a job on a subset of `nodes`. Return whether it has started."""
         chosen = select_nodes(turn, job, nodes, self.config, self.limits)
         job.is_held_on_nodes = chosen is not None and self._is_held_on(job, chosen, turn.now)
         if job.is_held_on_nodes:
             return False
         if chosen is None and job.queued.tasks > 1 and not job.queued.details.least_nodes:
-            # Unequal tasks may have room although not all have that of the largest one.
+            # Node selection assumes that each task is as large as the largest. Unequal tasks may still fit.
             chosen = self.limits.restrict(job, nodes)
         if chosen is None or not turn.start(job.queued, on=chosen):
             return False
@@ -118,9 +120,9 @@ class SlurmJobTable:
         return True
 
     def _is_held_on(self, job: SlurmJob, nodes: Ints, now: int) -> bool:
-        """Return whether an exclusive job would exceed a limit with all resources of these nodes."""
+        """Return whether an exclusive job would exceed a limit if it were charged for the whole of `nodes`."""
         details = job.queued.details
-        if not details.exclusive or details.node_list:  # With a list, it already ran when the log began.
+        if not details.exclusive or details.node_list:  # A job with a node list was running when the log began.
             return False
         whole = copy(job)
         whole.count_allocation(self.config, nodes)
@@ -130,7 +132,7 @@ class SlurmJobTable:
         return is_held
 
     def _allocate(self, job: SlurmJob, now: int) -> None:
-        """Count a job that has started."""
+        """Move a started job from pending to running, and charge it to its limits and its fair-share usage."""
         queued = job.queued
         self.withdraw(queued, but=job)
         if queued.details.exclusive or queued.details.least_nodes:
@@ -141,14 +143,14 @@ class SlurmJobTable:
         self._fair_share.charge(job.association, job.usage_rate, now)
 
     def release(self, queued: QueuedJob, end: int) -> None:
-        """Remove a job that has stopped running."""
+        """Remove a job that has stopped running, and stop charging it to limits and fair-share usage."""
         job, nodes, _, deadline = self.running.pop(queued)
         self.limits.count_running(job, nodes, deadline, -1)
         self.limits.remove(job)
         self._fair_share.charge(job.association, -job.usage_rate, end)
 
     def withdraw(self, queued: QueuedJob, but: SlurmJob | None = None) -> None:
-        """Remove a job from the queue. The entry `but` keeps its limits."""
+        """Remove all entries of a pending job from the queue. Only the entry `but` keeps its limit claims."""
         jobs = self.pending.pop(queued)
         if jobs[0].accrues_since is not None:
             self.limits.count_accruing(jobs[0], -1)
@@ -167,7 +169,7 @@ class SlurmJobTable:
             self._enqueue(*unlisted.popitem(last=False), self.queue, self._pass)
 
     def can_reserve(self, job: SlurmJob, now: int) -> bool:
-        """Return whether a job that lacks room may hold up those behind it."""
+        """Return whether a job that does not fit may reserve nodes, and so delay the jobs behind it."""
         parameters = self.config.parameters
         return (
             job.priority >= parameters["bf_min_prio_reserve"]

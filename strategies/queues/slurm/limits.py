@@ -1,7 +1,7 @@
 """Limits of QOS, associations and partitions.
 
-Of each limit, the first definition counts: in the QOS of the partition, in that of the job, or in its association and
-those above it. The limits of a group, such as GrpTRES, hold at each level of the tree.
+If a limit is defined several times, the first definition applies, in this order: the partition's QOS, the job's QOS,
+the job's association, and its ancestors. Group limits, such as GrpTRES, apply at every level of the tree.
 """
 
 from collections import defaultdict
@@ -19,16 +19,16 @@ from .values import parse_list
 
 
 class LimitCounter:
-    """What the jobs under one limit hold, in thousandths, so that sums are exact."""
+    """The total that the jobs under one limit currently use, in thousandths so that sums are exact."""
 
     def __init__(self) -> None:
         self.held = 0
-        #: Sum of each amount times the end of its job's time limit.
+        #: The sum over the jobs of amount x the time at which the job's time limit expires. Run-minute limits need it.
         self.weighted_ends = 0
 
 
 class LimitClaim(NamedTuple):
-    """What a job adds to a counter, and the most that this may reach."""
+    """A job's claim under one limit: the counter, the amount that the job adds, and the limit, in thousandths."""
 
     counter: LimitCounter
     amount: int
@@ -36,17 +36,18 @@ class LimitClaim(NamedTuple):
 
 
 class JobClaims(NamedTuple):
-    """The claims of a job, by what they count."""
+    """A job's claims under its limits, grouped by what the limit counts."""
 
     running: list[LimitClaim]
     run_minutes: list[LimitClaim]
     accruing: list[LimitClaim]
-    #: (jobs on each node, most nodes). A node counts once, however many of these jobs it runs.
+    #: For each limit on nodes: (number of its jobs on each node, maximum nodes). A node counts once, however many of
+    #: those jobs it runs.
     nodes: list[tuple[Ints, float]]
 
 
 class SlurmLimits:
-    """Counts what jobs hold, and finds those that a limit holds back."""
+    """Tracks usage under each limit, and finds the jobs that a limit holds back."""
 
     def __init__(self, config: SlurmConfig, accounting: SlurmAccounting) -> None:
         self._accounting = accounting
@@ -58,20 +59,20 @@ class SlurmLimits:
         self._is_enforced = bool({"limits", "safe", "all", "2"} & set(enforced))
         if not self._is_enforced and any(owner.limits for owner in accounting.list_owners()):
             accounting.notes.append("Limits of associations and QOS are off: AccountingStorageEnforce lacks `limits`")
-        #: Notes about the rules that jobs have broken in this turn.
+        #: Notes for the user about the Slurm rules that jobs have broken since the last report.
         self.unmodelled: list[str] = []
         self._counters: dict[Hashable, LimitCounter] = defaultdict(LimitCounter)
         self._on_nodes: dict[Hashable, Ints] = defaultdict(lambda: np.zeros(len(config.cluster.nodes), np.int64))
         self._claims: dict[SlurmJob, JobClaims] = {}
-        #: Set when a limit on run minutes holds a job back. Such a hold ends without any event.
+        #: Set when a limit on run minutes holds a job back. Such a hold ends as time passes, without any event.
         self.has_timed_hold = False
         self._has_held = False
 
     def add(self, job: SlurmJob, *, has_started: bool = False) -> None:
-        """Find the limits of a job; again after its start, if it got more than it requested.
+        """Look up and store the limits that apply to a job. Call it again if the job gets more than it requested.
 
-        One that exceeds a limit by itself did run, so it waits only until it is alone. A limit of 0 holds no job back:
-        it has closed the account after its jobs ran.
+        The log shows that each job did run. So a job that alone exceeds a limit waits only until no other job counts
+        against that limit. A limit of 0 is ignored: it must have closed the account after its jobs ran.
         """
         claims = self._claims[job] = JobClaims([], [], [], [])
         queued = job.queued
@@ -96,7 +97,7 @@ class SlurmLimits:
             self._note_excess(name, f"partition {job.partition.name}")
 
     def remove(self, job: SlurmJob) -> None:
-        """Forget a job that holds nothing."""
+        """Drop the stored limits of a job, which must no longer count against any of them."""
         del self._claims[job]
 
     def is_held(self, job: SlurmJob, now: int) -> bool:
@@ -115,7 +116,7 @@ class SlurmLimits:
         return False
 
     def restrict(self, job: SlurmJob, nodes: Ints) -> Ints:
-        """Return those of these nodes that the limits on nodes leave to a job, in the same order."""
+        """Return the subset of `nodes`, in order, that the job may use under node limits and MaxCPUsPerNode."""
         offered = len(nodes)
         if most_cpus := job.partition.max_cpus_per_node:
             nodes = nodes[self._on_nodes[job.partition][nodes] <= max(0, most_cpus - _cpus_per_node(job))]
@@ -128,12 +129,12 @@ class SlurmLimits:
         return nodes
 
     def lacks_nodes(self, job: SlurmJob) -> bool:
-        """Return whether a limit leaves fewer further nodes than a job needs."""
+        """Return whether a limit on the number of nodes leaves fewer additional nodes than the job needs."""
         claims = self._claims[job].nodes
         return bool(claims) and any(np.count_nonzero(jobs) + job.tres["node"] > most for jobs, most in claims)
 
     def count_running(self, job: SlurmJob, nodes: Ints, end: int, sign: int) -> None:
-        """Count a job that has started, or with the sign -1 one that has ended. `end` is that of its time limit."""
+        """Add a started job to its limit counters, or remove it with `sign=-1`. `end`: when its time limit expires."""
         claims = self._claims[job]
         for counter, amount, _ in claims.running + claims.run_minutes:
             counter.held += sign * amount
@@ -144,16 +145,16 @@ class SlurmLimits:
             self._on_nodes[job.partition][nodes] += sign * _cpus_per_node(job)
 
     def can_accrue(self, job: SlurmJob) -> bool:
-        """Return whether the age of one more job may count."""
+        """Return whether the JobsAccrue limits allow this job to start accruing age priority."""
         return all(counter.held + amount <= most for counter, amount, most in self._claims[job].accruing)
 
     def count_accruing(self, job: SlurmJob, sign: int) -> None:
-        """Count a job whose age begins to count, or with the sign -1 one that waits no more."""
+        """Add a job that starts accruing age priority to its JobsAccrue counters, or remove it with `sign=-1`."""
         for counter, amount, _ in self._claims[job].accruing:
             counter.held += sign * amount
 
     def _list_limits(self, job: SlurmJob) -> Iterator[tuple[LimitOwner, str, str, float]]:
-        """Yield (owner, column, resource, limit). A limit that another one overrides still counts the job."""
+        """Yield (owner, column, resource, limit) for a job. An overridden limit is infinite, but still counts jobs."""
         classes = [self._accounting.find_qos(job.partition.qos), job.qos] if job.partition.qos else [job.qos]
         if "overpartqos" in job.qos.flags:
             classes.reverse()
@@ -170,7 +171,7 @@ class SlurmLimits:
                     defined.add(key)
 
     def _note_hold(self) -> None:
-        """Add the note from which a comparison concludes that other queues have an advantage."""
+        """Note once that limits held jobs back. An A/B test uses this note to warn that other queues ignore limits."""
         if not self._has_held:
             self._has_held = True
             self._accounting.notes.append("Limits of the site held back some jobs")
@@ -180,7 +181,7 @@ class SlurmLimits:
 
 
 def list_broken_rules(job: SlurmJob) -> Iterator[str]:
-    """Yield the settings by which its partition refuses a job."""
+    """Yield the name of each partition setting under which Slurm would reject the job."""
     queued, partition = job.queued, job.partition
     for name, is_broken, flag in (
         ("MaxTime", 0 < partition.max_time < (queued.requested or 0), "partitiontimelimit"),

@@ -11,10 +11,11 @@ from .job_table import SlurmJobTable
 
 
 def run_main_scheduler(turn: Turn, table: SlurmJobTable, depth: float = math.inf) -> None:
-    """Try at most `depth` jobs.
+    """Try to start the pending jobs in order of priority, at most `depth` of them.
 
-    One that lacks room closes its partition, and also the nodes that this shares with others. One that a limit holds
-    back closes nothing. The waiting jobs of an array count as one.
+    A job that does not fit blocks its partition for the rest of the pass, including the nodes shared with other
+    partitions. A job that a limit holds back blocks nothing, unless `assoc_limit_stop` is set. The waiting jobs of an
+    array count as one.
     """
     parameters = table.config.parameters
     starts_left = parameters["sched_max_job_start"] or math.inf

@@ -10,12 +10,12 @@ from .limits import SlurmLimits
 
 
 def select_nodes(turn: Turn, job: SlurmJob, nodes: Ints, config: SlurmConfig, limits: SlurmLimits) -> Ints | None:
-    """Return as many of these nodes, which are sorted by weight, as the job needs; None if too few have room."""
+    """Choose the nodes for a job from `nodes`, which are sorted by weight; None if too few have free capacity."""
     room, tasks = turn.room(job.queued), job.queued.tasks
     if not np.count_nonzero(room):
         return None
     nodes = nodes[room[nodes] > 0]
-    if job.queued.details.least_nodes:  # If it may have only some nodes, it needs those with the most room.
+    if job.queued.details.least_nodes:  # If its node count is limited, it needs the nodes with most capacity.
         roomiest = limits.restrict(job, nodes[np.argsort(-room[nodes], kind="stable")])
         most = job.partition.max_nodes and max(job.partition.max_nodes, int(job.tres["node"]))
         nodes = nodes[np.isin(nodes, roomiest[: most or None])]
@@ -38,7 +38,10 @@ def select_nodes(turn: Turn, job: SlurmJob, nodes: Ints, config: SlurmConfig, li
 
 
 def _fit_neighbours(places: Ints, idle: Ints, room: Ints, tasks: int) -> list[int]:
-    """Return the run of neighbours with the fewest idle CPUs that is enough; while none is, the largest comes first."""
+    """Choose runs of consecutive nodes for `tasks` tasks by best fit, and return the indices of their nodes.
+
+    Take the sufficient run with the fewest idle CPUs. While no run is sufficient, take the largest.
+    """
     bounds = np.concatenate(([True], places[1:] != places[:-1] + 1, [True])).nonzero()[0]
     idle, room = np.add.reduceat(idle, bounds[:-1]), np.add.reduceat(room, bounds[:-1])
     chosen: list[int] = []

@@ -10,7 +10,7 @@ from .job import SlurmJob
 
 
 class MultifactorPriority:
-    """Computes priorities. Under priority/basic, all are equal, so the submission decides."""
+    """Computes job priorities. Under priority/basic, they differ only by `nice`, so submission order decides."""
 
     def __init__(self, config: SlurmConfig, accounting: SlurmAccounting) -> None:
         self._config = config
@@ -36,7 +36,7 @@ class MultifactorPriority:
         )
 
     def update(self, jobs: Iterable[SlurmJob], now: int) -> None:
-        """Set `priority` and `rank`."""
+        """Recompute each job's priority from its age and fair share, and its sort key in the queue."""
         config = self._config
         of_age, of_share = config.weights["Age"], config.weights["Fairshare"]
         only_grows = "incr_only" in config.flags

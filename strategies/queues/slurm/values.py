@@ -4,9 +4,9 @@ import re
 
 from swarmlab.plugin import SECOND, InvalidSpec
 
-#: {name in lower case, such as "gres/gpu": amount}. Memory is in megabytes.
+#: Trackable resources: {name in lower case, such as "gres/gpu": amount}. Memory is in megabytes.
 Tres = dict[str, float]
-#: The resources that jobs have here.
+#: The names of the trackable resources (TRES) that the model supports.
 MODELLED_TRES = re.compile(r"cpu|mem|node|billing|gres/gpu(:.+)?")
 #: Slurm's priorities and counts have 32 bits.
 _MAX_VALUE = 2**32 - 1
@@ -45,7 +45,7 @@ def parse_list(text: str) -> dict[str, str]:
 
 
 def parse_tres(what: str, text: str, *, is_weight: bool = False) -> Tres:
-    """Parse `cpu=16,mem=64G`. The unit of a weight divides: `mem=0.25G` is 0.25 for each gigabyte."""
+    """Parse `cpu=16,mem=64G`. With `is_weight`, a unit divides: `mem=0.25G` is a weight of 0.25 per gigabyte."""
     amounts = {}
     for name, value in parse_list(text).items():
         match = re.fullmatch(r"(-?(?:[0-9]{1,20}(?:\.[0-9]*)?|\.[0-9]+))([kmgtp]?)", value)
