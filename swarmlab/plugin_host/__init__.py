@@ -1,4 +1,4 @@
-"""The host of strategies and plugins. Their authors need nothing from here.
+"""Plugin host: loads and calls strategies and plugins. Plugin authors import nothing from this package.
 
 Duty: finds and loads strategies and plugins, calls them within their deadlines, and validates their results.
 For a queue, it also keeps the jobs and the reservations.

@@ -79,84 +79,91 @@ from swarmlab.plugin_host.notes.scale_down_notes import ScaleDownNotes
 from swarmlab.plugin_host.notes.slow_hooks import TIMED_HOOKS, SlowHooks
 from swarmlab.plugin_host.queues.job_placer import JobPlacer, TurnUpdate
 
-#: Most notes of a queue, and most characters of one.
+#: Maximum number of notes that a queue may add, and maximum characters per note.
 MAX_NOTES, LONGEST_NOTE = 100, 2000
-#: A timed filter is called again after a twentieth of the wait so far, between these times.
+#: Minimum and maximum delay until a filter that depends on time is called again. The delay is 1/20 of the time that the
+#: task has been pending. After `LAST_RETRY` of waiting, no more retries are requested.
 FIRST_RETRY, LAST_RETRY = 5 * api.SECOND, 24 * api.HOUR
-#: In `missing_hooks`: the leader had no copy of the plugin, or another one; or its code was not loaded.
+#: Markers that replace the hook name in `missing_hooks`. `_LACKING`: the leader had no copy of the plugin, or a
+#: different version. `_UNLOADED`: the plugin's rules were required, but its code was not loaded.
 _LACKING, _UNLOADED = "lacking", "unloaded"
 
 
 class FailedImport(NamedTuple):
-    """The call that imports a strategy or plugin, and its last error."""
+    """A function that retries the import of a strategy or plugin, and the error of the last attempt."""
 
     load: Callable[[], object]
     error: api.PluginError
 
 
 class HookCalls:
-    """The half of `Host` that calls hooks. The result of a plugin that fails is left out.
+    """The base class of `Host` that calls the plugins' hooks. The result of a plugin that fails is left out.
 
-    If that is a hard rule, `find_rule_states` names it, and no node may take the group.
+    If the failed hook is a hard rule, `find_rule_states` reports it, and no node may take the task group.
     """
 
-    #: The first round that a plan or a timed refusal has requested since the scheduler has cleared it.
+    #: The earliest time for which a plan or a filter has requested another round. The scheduler resets it.
     retry_at: api.Instant | None = None
-    #: Whether a failed rule has refused a group since the scheduler has cleared this.
+    #: Whether a task group is pending because a rule has failed. The scheduler resets it.
     awaits_rule = False
-    #: `GroupLadders.recall`, while the tasks of a group are placed one by one.
+    #: Serves filter and score calls from precomputed results (`GroupLadders.recall`). Set only while the tasks of a
+    #: group are placed one by one.
     recall: Callable[[HookFunction, Group, ClusterView, Callable[[], Any]], Any] | None = None
-    #: The plugins with a ladder that has read single tasks. No decision depends on it.
+    #: Plugins whose precomputed results (ladders) have read individual tasks, which makes them expensive. This affects
+    #: only speed, never a decision.
     task_readers = frozenset[str]()
     #: The time limit of the running live round, while its groups are placed.
     pause: RoundPause | None = None
     #: Whether time passes during calls; see `ClusterView.real_time`.
     real_time: bool = False
-    #: Whether it places the tasks of a simulated workload.
+    #: Whether this host places the tasks of a simulated workload.
     is_of_workload = False
-    #: Title of the simulated platform, if that chooses the replicas of a scale-down itself.
+    #: Display name of the simulated platform if it has its own scale-down policy; empty for swarmlab itself.
     scaling_platform = ""
     #: Whether a strategy has read the cost functions.
     has_read_costs = False
-    #: Those of the strategy that has placed last.
+    #: Cached traits of the strategy that was last passed to `traits_of`.
     _traits: StrategyTraits | None = None
 
     def __init__(self, caller: PluginCaller, registry: PluginRegistry) -> None:
         self.caller = caller
         self.registry = registry
-        #: Texts of `Turn.note`.
+        #: The notes that the queue has added with `Turn.note`.
         self.notes: list[str] = []
-        #: Those of them that name an input which the queue ignores.
+        #: The subset of `notes` that report an input which the queue ignores.
         self.unmodelled: list[str] = []
         self.measure_names, self.plugin_notes = MeasureNames(), PluginNotes()
-        #: Only the host of a run has them.
+        #: Finds slow hooks by timing their calls. Set only on the main host of a simulation run.
         self.slow_hooks: SlowHooks | None = None
-        #: Other hosts whose measures replace the own ones, so that the arms of a comparison have the same.
+        #: Other hosts whose custom metrics replace this host's, so that all arms of an A/B test measure alike.
         self.measuring_hosts: list[HookCalls] = []
-        #: {hook that defines a number: the host whose results count in all arms of a comparison}
+        #: {hook that models or measures the workload: the host whose results all arms of an A/B test use}
         self.shared_hooks: dict[str, HookCalls] = {}
-        #: The models of simulations for which the own plugins have had a result, and another one than that host.
+        #: `own_models`: the model hooks (speed, start delay) for which this host's plugins have returned a result.
+        #: `unequal_models`: the model hooks whose result has differed from that of the host in `shared_hooks`.
         self.own_models: set[str] = set()
         self.unequal_models: set[str] = set()
-        #: {model: the first error of that host}
+        #: {model hook: first error that the host in `shared_hooks` raised for it}
         self.failed_models: dict[str, str] = {}
-        #: {plugin: the first error of its observer}, if this is one of the `measuring_hosts` of another.
+        #: {plugin: first error of its observer}. Filled only if this host is in another host's `measuring_hosts`.
         self.failed_observers: dict[str, str] = {}
-        #: The plugins with rules that the policy of the cluster has, but this manager lacks.
+        #: Plugins with placement rules that the cluster's policy lists, but that this manager lacks.
         self.lacking_rules: tuple[str, ...] = ()
-        #: Strategies and plugins of that policy which this manager lacks, or has with other code. It moves no task.
+        #: Strategies and plugins of the cluster's policy that this manager lacks or has in another version. While there
+        #: are any, this manager moves no task.
         self.differing_plugins: tuple[str, ...] = ()
         #: {plugin with hard rules: why its code is gone after a failed reload}. No node takes a task meanwhile.
         self.unloaded_rules: Mapping[str, str] = {}
-        #: {strategy or plugin whose code is gone after a failed reload: how it is imported, and why that fails}
+        #: {strategy or plugin that a failed reload has left unloaded: function that retries its import, and error}
         self.unloaded_code: Mapping[str, FailedImport] = {}
-        #: Those of `lacking_rules` that it has no copy of, although most managers have. No node takes a task either.
+        #: The subset of `lacking_rules` that most managers have, but that this manager has no copy of. While there are
+        #: any, no node takes a task.
         self.absent_rules: tuple[str, ...] = ()
         self.hard_terms = HardTermHistory()
-        #: The plugins that have given a hard term despite `has_only_soft_terms`. Their declaration has no effect.
+        #: Plugins that returned a hard term although they declare `has_only_soft_terms`. The declaration is ignored.
         self._falsely_soft: set[str] = set()
         self.scale_down_notes = ScaleDownNotes()
-        #: Usage samples, and when they were read.
+        #: Cache of `usage`: (time of the read, the samples).
         self._samples: tuple[api.Instant, Samples | None] | None = None
 
     @property
@@ -166,11 +173,11 @@ class HookCalls:
 
     @property
     def is_unwatched(self) -> bool:
-        """Whether it simulates a workload, which any fault ends, and nobody traces its calls."""
+        """Whether this host simulates a workload, raises on any fault, and has no callback that traces calls."""
         return self.is_of_workload and self.caller.strict and self.caller.on_call is None
 
     def traits_of(self, strategy: Strategy) -> StrategyTraits:
-        """Return the traits of a strategy with the plugins in use."""
+        """Return the cached scheduling properties that follow from the strategy and the plugins in use."""
         traits, hooks = self._traits, self.registry.hooks
         if traits is None or traits.strategy is not strategy or traits.hooks is not hooks:
             traits = self._traits = StrategyTraits(strategy, hooks)
@@ -188,12 +195,12 @@ class HookCalls:
         self.measure_names = MeasureNames()
 
     def preset_state(self, now: api.Instant, samples: Samples | None, left_out: Iterable[tuple[str, str]]) -> None:
-        """Set the usage samples and blocked hooks for a decision at `now`, to repeat one of another host."""
+        """Set the usage samples and the failed hooks (`left_out`) that another host had, to replay its decision."""
         self._samples = (now, samples)
         self.block_hooks(left_out)
 
     def block_hooks(self, left_out: Iterable[tuple[str, str]]) -> None:
-        """Let the next decision lack the `missing_hooks` of another host."""
+        """Treat the hooks that another host could not call (its `missing_hooks`) as failed in the next decision."""
         pairs = tuple(left_out)
         self.lacking_rules = tuple(plugin for plugin, hook in pairs if hook == _LACKING)
         self.absent_rules = tuple(plugin for plugin, hook in pairs if hook == _UNLOADED)
@@ -201,7 +208,7 @@ class HookCalls:
 
     @property
     def missing_hooks(self) -> tuple[tuple[str, str], ...]:
-        """The argument `left_out` with which `preset_state` repeats a decision of this host."""
+        """(plugin, hook, scope or marker) for each hook that is blocked or not loaded, to replay a decision with."""
         lacking = [(plugin, _LACKING) for plugin in self.lacking_rules]
         unloaded = [(plugin, _UNLOADED) for plugin in self._find_unloaded_rules()]
         blocked = sorted({*self.caller.blocked_hooks, *self.caller.list_failed_rules()})
@@ -209,11 +216,14 @@ class HookCalls:
 
     @property
     def may_lack_rules(self) -> bool:
-        """Whether a rule can have the state `FAILED`."""
+        """Whether any placement rule may be failed or not loaded. False means that no rule is `FAILED`."""
         return bool(self.caller.has_blocks or self.unloaded_rules or self.absent_rules)
 
     def find_rule_states(self, group: Group) -> dict[str, tuple[RuleState, str]]:
-        """Return {plugin: (state, error)} of the rules that have no result for the group. The last state outranks."""
+        """Return {plugin: (state, error)} for the placement rules that have no result for the group.
+
+        If several states apply to a plugin, `FAILED` overrides `DISABLED`, which overrides `SKIPPED`.
+        """
         if not (self.may_lack_rules or self.lacking_rules or self.registry.disabled):
             return {}
         skipped = (*self.lacking_rules, *self.caller.find_errors("swarmlab_affinity", group.service_name))
@@ -230,7 +240,7 @@ class HookCalls:
         return dict(sorted(states.items()))
 
     def _find_hard_errors(self, hook: str, service: str) -> dict[str, str]:
-        """Return {plugin: error} of the calls of a hook for the service that have failed, except for soft terms."""
+        """Return {plugin: error} of the hook's failed calls for the service, except those with only soft terms."""
         errors = {}
         for plugin, error in self.caller.find_errors(hook, service).items():
             if hook != "swarmlab_affinity" or plugin in self._falsely_soft:
@@ -250,11 +260,14 @@ class HookCalls:
         return {plugin: why for plugin, why in found.items() if plugin not in self.registry.disabled}
 
     def retry_failed_rules(self, began: api.Instant) -> None:
-        """End a round that began then: request another one if a task waits for a rule. A forecast would never end."""
+        """After a round that started at `began`, request another round if a task is pending on a failed rule.
+
+        This happens only in real time, since a forecast would otherwise retry forever.
+        """
         if self.awaits_rule and self.real_time:
             deadlines = self.caller.deadlines
             ended = began if deadlines is None else max(began, deadlines.now())
-            # The next round may take as long, and the manager has other work.
+            # Wait at least as long as this round took: the next may be as slow, and the manager has other work.
             self._request_round(ended + max(RULE_REST, ended - began))
 
     def has_hard_rules(self, plugin: str) -> bool:
@@ -264,7 +277,7 @@ class HookCalls:
         return any(each.plugin == plugin for each in (*hooks.filters, *hooks.limits, *hooks.gangs, *terms))
 
     def explain_distrust(self, group: Group) -> str:
-        """Return why the results for the group are no ground for a move; empty if they are."""
+        """Return why the group's tasks must not be moved, such as a failed or disabled rule; "" if they may."""
         if self.differing_plugins:
             return f"the leader differs from the cluster in {self.differing_plugins[0]}; see 'swarmlab doctor'"
         for plugin, (state, _) in self.find_rule_states(group).items():
@@ -272,7 +285,7 @@ class HookCalls:
         return ""
 
     def filter(self, group: Group, view: ClusterView, plugins: Container[str] = ()) -> tuple[Refusals, ...]:
-        """Return the refusals of these plugins, by default of all, in their order."""
+        """Call the filters of `plugins`, by default of all plugins, and return their refusals in call order."""
         filters = [each for each in self.hooks.filters if each.plugin in plugins] if plugins else self.hooks.filters
         results = self._call_hooks(filters, "swarmlab_filter", validate_refusals, group, view)
         found = tuple(refusals for _, several in results for refusals in several)
@@ -281,7 +294,7 @@ class HookCalls:
         return found
 
     def _request_round(self, at: float) -> None:
-        """Set `retry_at`, unless an earlier round is requested."""
+        """Request a scheduling round at the instant `at`, unless an earlier one is already requested."""
         self.retry_at = api.Instant(int(min(at, self.retry_at or at)))
 
     def limit(self, group: Group, view: ClusterView) -> tuple[Limit, ...]:
@@ -295,7 +308,7 @@ class HookCalls:
         return next((name for _, name in results if name), "")
 
     def schedule(self, update: TurnUpdate, placer: JobPlacer) -> int | None:
-        """Give the queue a turn. Return the time of its timer, if it has set one."""
+        """Call the queue's `swarmlab_schedule` once, and return when it wants to be called again; None if unset."""
         [queue] = self.hooks.queues
         arguments = {"update": update, "placer": placer, "options": self.hooks.options, "nodes": None}
         call = partial(_call_hook, queue, arguments, _check_timer)
@@ -303,7 +316,7 @@ class HookCalls:
         return self.caller.call(call, queue.plugin, "swarmlab_schedule", None, timeout=timeout, arguments=arguments)
 
     def add_note(self, text: str, is_unmodelled: bool) -> None:
-        """Store a note of the queue, once and as one line. Raises InvalidResult if there are too many."""
+        """Store a queue's note as one line, unless it is a duplicate. Raises InvalidResult if there are too many."""
         line = "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_NOTE])
         if line not in self.notes:
             if len(self.notes) == MAX_NOTES:
@@ -319,14 +332,14 @@ class HookCalls:
         return (*parts, *self.score_by_plugins(group, view)) if scorers else parts
 
     def score_by_plugins(self, group: Group, view: ClusterView, only: Sequence[HookFunction] = ()) -> Iterable[Scores]:
-        """Return the scores of each plugin, or `only` of these functions, without calling the strategy."""
+        """Return the plugins' scores without the strategy's. If `only` is given, call just those functions."""
         check = partial(_check_scores, group, view)
         return _join_scores(self._call_hooks(only or self.registry.hooks.scorers, "swarmlab_score", check, group, view))
 
     def _call_own_score(self, strategy: Strategy, group: Group, view: ClusterView) -> tuple[Scores, ...]:
-        """Return the scores of a strategy. They never decide: they break the ties of the plugins."""
+        """Call the strategy's `score`. Its result never takes precedence: it breaks ties of the plugins' scores."""
         check = partial(_check_scores, group, view)
-        if self.is_unwatched and is_shipped(type(strategy)):  # It gets no notes, so the call needs no wrappers.
+        if self.is_unwatched and is_shipped(type(strategy)):  # Built-ins get no notes, so skip the wrappers.
             given = strategy.score(group, view.nodes, view)
             scores = None if given is None else check(given, len(view.nodes), strategy.name)
         else:
@@ -348,7 +361,10 @@ class HookCalls:
     def scale_down(
         self, group: Group, tasks: Sequence[api.TaskId], node_indexes: Ints, view: ClusterView
     ) -> list[Scores]:
-        """Return the scores of each plugin that prefers any of the replicas, then those of the group's strategy."""
+        """Return scores for choosing which replicas to remove: first the plugins', then the strategy's.
+
+        Scores that are equal for all replicas are left out.
+        """
 
         def check(given: object, _: int, plugin: str) -> Scores | None:
             scores = validate_scores(replace(to_scores(given), decides=True), len(tasks), plugin, "task")
@@ -360,7 +376,10 @@ class HookCalls:
         return [*parts, *(replace(scores, decides=False) for _, scores in own)]
 
     def cost(self, contents: NodeContents, view: ClusterView, *, is_metric: bool = False) -> Floats:
-        """Return the sum of the plugins' costs for each candidate. `is_metric`: no decision depends on it."""
+        """Return the sum of the plugins' costs for each candidate set of tasks on a node.
+
+        `is_metric`: the costs are read only for a metric, so the call does not set `has_read_costs`.
+        """
         self.has_read_costs |= not is_metric
         count = len(contents.node)
         results = self._call_hooks(
@@ -383,7 +402,7 @@ class HookCalls:
         return tuple(named)
 
     def _check_terms(self, group: Group, given: object, _: int, plugin: str) -> tuple[Term, ...]:
-        """Return the validated terms that the group has."""
+        """Validate a plugin's affinity result, and return the terms that apply to the group."""
         terms = to_terms(given).terms
         if has_only_soft_terms(self.hooks.plugins[plugin]) and any(term.hard for term in terms):
             self._falsely_soft.add(plugin)
@@ -391,7 +410,7 @@ class HookCalls:
         own = _select_terms(group, terms)
         if not self.caller.strict:
             self.hard_terms.record(plugin, group, own)
-        # In a cluster, an invalid term holds only its own service. A test reports it, whichever service has it.
+        # In a cluster, an invalid term blocks only its own service. In strict mode, any invalid term is reported.
         validate_terms(terms if self.caller.strict else own)
         return own
 
@@ -405,7 +424,7 @@ class HookCalls:
         return self._samples[1]
 
     def follow_usage(self, other: HookCalls, now: api.Instant) -> None:
-        """Read the usage at the instant of the other host's cached samples, so that equal plugins give equal ones."""
+        """Read usage for the same instant as `other` last did, so that equal plugins return equal samples."""
         if other._samples is None:
             return
         at, _ = other._samples
@@ -415,7 +434,7 @@ class HookCalls:
             self.usage(at)
 
     def speed(self, job: PlacedJob) -> float:
-        """Return the product of the speeds that the plugins give a simulated job; without any, it follows the size."""
+        """Return the product of the plugins' speed factors for a simulated job; by default `size / count`."""
         speeds = self._call_model("swarmlab_speed", validate_speed, job=job)
         return math.prod(speeds) if speeds else job.size / job.count
 
@@ -424,7 +443,11 @@ class HookCalls:
         return api.seconds(sum(self._call_model("swarmlab_start_delay", validate_start_delay, start=start)))
 
     def _call_model(self, hook: str, check: Callable[[Any, int, str], float], **arguments: Any) -> list[float]:
-        """Return the results of a model, or of the shared one. The own plugins are called anyway: they keep state."""
+        """Call a hook that models the workload, such as `swarmlab_speed`, and return the plugins' results.
+
+        If the arms of an A/B test share the hook, return the results of the shared host. This host's plugins are called
+        anyway, because they may keep state.
+        """
         own = [value for _, value in self._call_hooks(self.hooks.by_hook[hook], hook, check, **arguments)]
         if own:
             self.own_models.add(hook)
@@ -434,7 +457,7 @@ class HookCalls:
             shared = self.shared_hooks[hook]._call_model(hook, check, **arguments)
         except LimitExceeded:
             raise
-        except api.PluginError as error:  # It may read the state of a hook that only the original runs.
+        except api.PluginError as error:  # The shared copy may lack state that other hooks of the plugin build.
             self.failed_models.setdefault(hook, str(error))
             return own
         if shared != own:
@@ -442,7 +465,7 @@ class HookCalls:
         return shared
 
     def power(self, power: NodePower, view: ClusterView) -> PowerPlan | None:
-        """Return the plan of the plugin that switches machines, with masks of those whose state changes."""
+        """Return the power plugin's plan, with masks of the nodes to switch on and off; None if there is no plan."""
 
         def check(given: object, _: int, __: str) -> PowerPlan:
             return validate_power_plan(given, power, view.nodes)
@@ -463,7 +486,7 @@ class HookCalls:
         return list(self._call_hooks(functions, "swarmlab_metrics", validate_metrics, **rows))
 
     def sample_measures(self, view: ClusterView, functions: Sequence[HookFunction] = ()) -> dict[str, float]:
-        """Return {name: value} of these implementations of `swarmlab_measure`, by default of all."""
+        """Return {metric name: value} from the given `swarmlab_measure` functions, by default from all of them."""
         functions = functions or self.hooks.measures
         results = self._call_hooks(functions, "swarmlab_measure", self.measure_names.validate, view=view)
         return {name: value for _, values in results for name, value in values.items()}
@@ -482,14 +505,14 @@ class HookCalls:
                 list(self._call_hooks([observer], "swarmlab_observe", _check_observer, decision=decision))
             except LimitExceeded:
                 raise
-            except api.PluginError as error:  # It may read the state of a hook that only the original runs.
+            except api.PluginError as error:  # This copy may lack state that other hooks of the plugin build.
                 self.failed_observers.setdefault(observer.plugin, str(error))
         for host in self.measuring_hosts:
             host._observe_separately(decision)
 
     @property
     def has_observers(self) -> bool:
-        """Whether `observe` reaches any plugin."""
+        """Whether any plugin of this host or of its `measuring_hosts` implements `swarmlab_observe`."""
         if self.registry.hooks.observers:
             return True
         return bool(self.measuring_hosts) and any(one.hooks.observers for one in self.measuring_hosts)
@@ -532,7 +555,7 @@ class HookCalls:
         arguments = {"group": group, "nodes": nodes, "view": view, "options": self.registry.hooks.options, **others}
         scope = to_scope(hook, group.service_name) if group is not None and hook in GROUP_HOOKS else ""
         for one in functions:
-            if one.plugin in self.unloaded_rules:  # Each call would import it again, and fail.
+            if one.plugin in self.unloaded_rules:  # Each call would retry the plugin's import, and fail.
                 continue
             call = partial(_call_hook, one, arguments, check)
             is_own = not is_shipped(one.function)
@@ -540,7 +563,7 @@ class HookCalls:
                 call = partial(self.slow_hooks.call, one, hook, call)
             if self.recall is not None and group is not None and view is not None:
                 call = partial(self.recall, one, group, view, call)
-            if is_own or hook != "score":  # Shipped strategies read labels that a cluster need not have.
+            if is_own or hook != "score":  # Built-ins get no notes: they read labels that a cluster need not have.
                 call = partial(self.plugin_notes.names.record, one.plugin, call)
             result = self.caller.call(
                 call, one.plugin, hook, None, arguments=arguments, is_last=one.is_last, scope=scope
@@ -554,13 +577,13 @@ class HookCalls:
 
 
 def find_own_score(strategy: Strategy) -> HookFunction | None:
-    """Return the method `score` of the strategy as a hook; None if it has none of its own."""
+    """Return the strategy's `score` method wrapped as a `HookFunction`; None if it does not override `score`."""
     has_score = type(strategy).score is not Strategy.score
     return HookFunction(strategy.name, strategy.score, ("group", "nodes", "view")) if has_score else None
 
 
 def _select_terms(group: Group, terms: Sequence[Term]) -> tuple[Term, ...]:
-    """Return the terms that the group has, and record the names in all of them."""
+    """Return the terms that apply to the group, and record the names that any term uses, for typo warnings."""
     for term in (choice for each in terms for choice in (each, *each.otherwise)):
         record_name("service", term.owner)
         record_name("service", term.service != OWN and term.service)
@@ -572,7 +595,7 @@ def _select_terms(group: Group, terms: Sequence[Term]) -> tuple[Term, ...]:
 
 
 def _check_scores(group: Group, view: ClusterView, given: object, nodes: int, plugin: str) -> Scores:
-    """Return `validate_scores`. A node that takes no task of the group may have NaN."""
+    """Validate a score result and return it. NaN is accepted for nodes that cannot take a task of the group."""
     try:
         return validate_scores(given, nodes, plugin)
     except InvalidResult:
@@ -584,7 +607,10 @@ def _check_scores(group: Group, view: ClusterView, given: object, nodes: int, pl
 
 
 def _join_scores(results: Iterable[tuple[str, Scores]]) -> Iterable[Scores]:
-    """Return one part for each plugin, with the same weighted sum: explanations show scores by plugin."""
+    """Merge the scores of each plugin into one, keeping their weighted sum, since explanations list plugins.
+
+    Scores that take precedence are merged separately from the others.
+    """
     joined: dict[tuple[str, bool], Scores] = {}
     for plugin, scores in results:
         before = joined.setdefault((plugin, scores.decides), scores)

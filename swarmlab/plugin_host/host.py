@@ -4,8 +4,8 @@
 simulation has to end with the cause.
 
 **The idea.** Each call takes the same path: `registry` selects the strategy, `caller` runs it under its deadline, and
-`validation` checks the result within that call. So an invalid result is a fault like any other. This module has the
-calls of strategies, and `hook_calls` those of plugins.
+`validation` checks the result within that call. So an invalid result is a fault like any other. This module calls
+strategies, and `hook_calls` calls plugins.
 """
 
 import copy
@@ -93,25 +93,26 @@ class StrategyPlan(NamedTuple):
 class Host(HookCalls):
     """Calls the strategies and plugins of one cluster, or of one arm of an experiment.
 
-    `registry` has the strategies and plugins in use, `caller` makes the calls. If one fails, the host decides without
-    that score, or with the fallback strategy. Without a hard rule, it places no task of the service.
+    `registry` holds the strategies and plugins in use, and `caller` makes the calls. If a score fails, the host decides
+    without it. If a strategy fails, the fallback strategy decides. If a hard rule fails, the service's tasks stay
+    pending.
     """
 
-    #: See `ClusterView.is_estimate`.
+    #: Whether plans only count how many tasks fit, for a metric; see `ClusterView.is_estimate`.
     is_estimate: bool = False
-    #: Whether a strategy or plugin has read `ClusterView.run_times`. Then the cluster counts them.
+    #: Whether a strategy or plugin has read `ClusterView.run_times`. The cluster collects run times only if so.
     reads_run_times: bool = False
-    #: Run times that replace those of the store, for the shadow of a cluster that counts none.
+    #: Run times to use instead of the store's, for a shadow scheduler whose live cluster collects none.
     preset_run_times: RunTimeHistory | None = None
-    #: Samples of the workers or of a workload, which clones share; None if the cluster measures no tasks.
+    #: Usage samples from the workers or a simulated workload, shared with clones; None if tasks are not measured.
     usage_history: UsageHistory | None = None
     #: How often strategies and plugins have read the usage.
     usage_reads: int = 0
-    #: Number of jobs of services that its queue may preempt in ten minutes.
+    #: Maximum number of service jobs that the queue may preempt in ten minutes.
     preemption_budget: int = PREEMPTION_BUDGET
-    #: Nodes without a task whose scores or refusals each decision records, for a simulation that explains; 0: a few.
+    #: For how many unchosen nodes each decision records scores or refusals, to explain a simulation; 0: a few.
     explained_nodes: int = 0
-    #: Seed and calendar for its queue.
+    #: The random seed and the calendar that the queue plugin receives.
     run_facts: RunFacts = RunFacts()
 
     def __init__(
@@ -138,7 +139,7 @@ class Host(HookCalls):
         check_power_plugins(hooks, is_live=watch is not None)
         self.evaluator = yardstick or NO_EVALUATION
         self.fallback = fallback
-        #: Number of plans in a row that have requested a round within a millisecond.
+        #: Number of consecutive plans whose `retry_at` was less than a millisecond ahead.
         self._quick_retries = 0
         for point, why in catalog.broken.items():
             self.caller.add_fault(api.PluginError(point, "", why))
@@ -169,7 +170,7 @@ class Host(HookCalls):
                 moves tasks.
             plugins: Names of plugins, "./file.py" or "./file.py:Class"; called in this order.
             parameters: {"parameter": value} of the strategy, {"plugin.option": value} of the plugins; strings are
-                converted. `mover` gets those that only it has.
+                    converted. `mover` gets the parameters that only its constructor has.
             strict: Raise faults.
             fallback: Strategy that decides if the selected one fails.
             catalog: Catalog for names; by default the installed one.
@@ -179,8 +180,8 @@ class Host(HookCalls):
             mover: Rebalance strategy, if another strategy than `strategy` moves tasks.
             watch: Runs calls with a deadline in a live cluster; without it there are no timeouts and circuit breakers.
             limits: Timeouts and circuit breaker settings for those calls.
-            queue: Name or file of the plugin that decides when jobs start; empty: each one as soon as it fits.
-            preemption_budget: Number of jobs of services that it may preempt in ten minutes.
+            queue: Name or file of the plugin that decides when jobs start; empty: each job starts as soon as it fits.
+            preemption_budget: Maximum number of service jobs that the queue may preempt in ten minutes.
 
         Raises:
             UnknownPlugin: There is no strategy or plugin of that name.
@@ -269,7 +270,7 @@ class Host(HookCalls):
             return create_strategy(type(old), given, old.name) if loaded else copy.deepcopy(old)
 
         origin, sources = own.origin, own.sources
-        if strategy:  # It overrides the cluster's choice.
+        if strategy:  # A given strategy overrides the cluster's choice.
             cls, origin = load_strategy_class(strategy, own.catalog)
             initial = create_strategy(cls, parameters or {}, strategy if isinstance(strategy, str) else cls.name)
             sources = PluginSources(
@@ -304,7 +305,7 @@ class Host(HookCalls):
 
     @property
     def strategy(self) -> Strategy:
-        """Strategy of the cluster: places everything without a choice of its own."""
+        """The cluster's default strategy, which places all tasks whose service and pool select no other."""
         return self.registry.strategy
 
     def strategies(self) -> tuple[api.StrategyInfo, ...]:
@@ -327,23 +328,23 @@ class Host(HookCalls):
         return tuple(rows)
 
     def list_aims(self) -> list[str]:
-        """Return the aims of the plugins, with their custom metrics so far; without any, that of the strategy."""
+        """Return the plugins' objectives and their custom metrics as "name:direction"; if none, the strategy's aim."""
         aims = [f"{name}:{better}" for name, better in self.measure_names.directions.items() if better]
         return [*aims, *filter(None, map(read_aim, self.hooks.plugins.values()))] or [self.strategy.aim]
 
     def list_notes(self) -> list[tuple[str, str]]:
-        """Return (strategy or plugin, note) for all that has run without a fault, but probably not as it was meant."""
+        """Return (strategy or plugin name, note) for code that runs without a fault, but probably not as intended."""
         return [(note.plugin, note.text) for note in self.list_coded_notes()]
 
     def list_coded_notes(self) -> list[PluginNote]:
-        """Return the same notes with their codes."""
+        """Return the warnings about strategies and plugins as `PluginNote`s, which also have a code for their kind."""
         real_inputs = [] if self.real_time else self.registry.real_inputs
         of_source = [PluginNote(plugin, text) for plugin, text in (*self.registry.uncalled_hooks, *real_inputs)]
         of_moves = warn_of_movers(self.registry) if self.real_time else self.scale_down_notes.list_notes()
         return [*of_source, *self.plugin_notes.list_notes(), *self._explain_idle_scale_downs(), *of_moves]
 
     def _explain_idle_scale_downs(self) -> Iterator[PluginNote]:
-        """Yield a note for each plugin of a simulation that has chosen no replica."""
+        """Yield a note for each scale-down plugin that has never influenced which replica a simulation removes."""
         hook, why = "swarmlab_scale_down", "it acts only if a service shrinks, and its replicas get different results"
         if self.scaling_platform:
             why = f"{self.scaling_platform} chooses for itself, unlike --platform swarmlab"
@@ -353,13 +354,16 @@ class Host(HookCalls):
 
     @property
     def shortcuts(self) -> PlanShortcuts | None:
-        """Which plans of the cluster's strategy may be left out; None: none."""
+        """The properties that let the scheduler skip planning calls of the cluster's strategy; None: skip no call."""
         if self.real_time or self.registry.pools or self.evaluator is not NO_EVALUATION:
             return None
         return self.traits_of(self.strategy).shortcuts
 
     def find_simple_traits(self) -> StrategyTraits | None:
-        """Return the traits for all groups without labels, if a round may do without their plans; else None."""
+        """Return the strategy's traits if a simulated round may use the fast path for groups without labels.
+
+        Return None if each group needs a full plan, for example with node pools, tracing or plan evaluation.
+        """
         if not self.is_unwatched or self.registry.pools:
             return None
         traits = self.traits_of(self.registry.strategy)
@@ -368,10 +372,10 @@ class Host(HookCalls):
     def plan_groups(
         self, groups: Sequence[Group], view: ClusterView, priorities: Mapping[str, int] | None = None
     ) -> tuple[StrategyPlan, ...]:
-        """Return a plan of each strategy for its groups; later plans use the room that earlier ones leave.
+        """Return one plan per strategy for its groups. Each plan uses the capacity that earlier plans leave free.
 
         Higher priorities come first. Within a priority, strategies run in the order of their oldest group.
-        `priorities`: {group id: the priority whose turn it takes instead of its own}.
+        `priorities`: {group id: priority to use for this ordering instead of the group's own}.
         """
         parts = self._by_strategy(groups, priorities)
         plans: list[StrategyPlan] = []
@@ -419,7 +423,10 @@ class Host(HookCalls):
         return Plan(), chosen
 
     def place_alone(self, strategy: Strategy, group: Group, view: StepwiseView) -> Sequence[Placement]:
-        """Return what `place` would for one task, if the strategy `follows_order` and no term relates to the task."""
+        """Place a single task on the first node of the strategy's `order`, without calling `place`.
+
+        The result equals that of `place` if the strategy `follows_order` and no affinity term involves the task.
+        """
         work = partial(StepwisePlanner(self, strategy, is_trial=False).place_alone, group, view)
         placement = self._call_strategy(strategy, work, "place", None)
         return () if placement is None else (placement,)
@@ -427,7 +434,7 @@ class Host(HookCalls):
     def would_place(self, groups: Sequence[Group], view: ClusterView) -> Plan | None:
         """Return the plan that the strategies in use would make for the groups; None if one fails.
 
-        It is neither evaluated nor reported to `on_call`.
+        This is a dry run: the plan is neither evaluated nor reported to `on_call`.
         """
         placements: list[Placement] = []
         for strategy, own in self._by_strategy(groups):
@@ -473,7 +480,10 @@ class Host(HookCalls):
     def _plan_until_rules_settle(
         self, strategy: Strategy, groups: Sequence[Group], view: ClusterView, *, is_trial: bool
     ) -> Plan:
-        """Return the plan. A rule that fails meanwhile takes back room that the strategy has seen: it plans again."""
+        """Return the strategy's plan, and plan again if planning raised after a hook had newly been blocked.
+
+        A rule that fails during planning closes nodes that the strategy saw as feasible, which invalidates its plan.
+        """
         while True:
             blocks = self.caller.blocks
             try:
@@ -483,16 +493,17 @@ class Host(HookCalls):
                     raise
 
     def _keep_retry(self, at: float, now: api.Instant) -> None:
-        """Store a plan's request for a round. Raises InvalidResult if time nearly stands."""
+        """Request a round at a plan's `retry_at`. Raises InvalidResult after too many retries less than 1 ms ahead."""
         self._quick_retries = self._quick_retries + 1 if at - now < api.MILLISECOND else 0
         if self._quick_retries > MAX_QUICK_TURNS:
             raise InvalidResult(f"retry_at was less than 1 ms ahead {MAX_QUICK_TURNS:,} times; it is nanoseconds")
         self._request_round(at)
 
     def think(self, groups: Sequence[Group], view: ClusterView, called: set[Strategy] | None = None) -> DeferredGroups:
-        """Return the groups that their strategies plan in the background; none if a strategy fails.
+        """Start the strategies' background planning, and return the groups that are deferred until it is done.
 
-        `called` collects the strategies of a round. Each gets one batch, since a second one would cancel its search.
+        `called` collects the strategies that were already called in this round. Each gets only one batch, since a
+        second batch would cancel its search. A strategy that fails defers no group.
         """
         parts: list[DeferredGroups] = []
         called = set() if called is None else called
@@ -534,7 +545,7 @@ class Host(HookCalls):
         )
 
     def describe_placement(self, group: Group, view: ClusterView) -> tuple[str, str]:
-        """Return the name of the group's strategy, and how it places the group; empty if it does not say."""
+        """Return the name of the group's strategy, and its `describe_placement` text, which may be empty."""
         strategy = self.registry.select(group).strategy
         return strategy.name, self._call_strategy(
             strategy, lambda: check_type(strategy.describe_placement(group, view), str), "describe_placement", ""
@@ -559,5 +570,5 @@ class Host(HookCalls):
 
 
 def _choose_strategy(plugins: Mapping[str, Any]) -> str:
-    """Return the strategy that places as `spread`, and moves tasks unless a plugin does."""
+    """Return the default strategy's name: `rebalance`, or `spread` if a plugin already moves tasks."""
     return "spread" if any("swarmlab_rebalance" in hooks_of(plugin) for plugin in plugins.values()) else MOVER

@@ -13,7 +13,7 @@ type ServiceChanges = tuple[int, tuple[ServiceView, ...], tuple[api.ServiceId, .
 
 
 class HostView(ClusterView):
-    """A view in the manager or in the plugin process. The names of its members are part of their protocol."""
+    """A cluster view in the manager or the plugin process. Member names are part of the wire protocol between them."""
 
     @abstractmethod
     def after(self, change: Plan | Placement | Moves | Move) -> HostView: ...
@@ -21,7 +21,7 @@ class HostView(ClusterView):
     @property
     @abstractmethod
     def _serials(self) -> tuple[int, int, int]:
-        """Three cache keys: `serial`, a number that changes with the nodes, and one that changes with the services."""
+        """Three cache keys: the view's `serial`, a version of the nodes, and a version of the services."""
 
     @abstractmethod
     def _find_services(self, name: str | None = None, stack: str = "") -> tuple[ServiceView, ...]:

@@ -1,4 +1,4 @@
-"""Evaluation of plans: how far they are from the best ones."""
+"""Evaluates plans: measures how far a strategy's plans are from the optimum."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -33,13 +33,13 @@ class PlanEvaluator:
 
     Args:
         strategy: Strategy that evaluates; None: no plan is evaluated.
-        objective: Its objective, for reports.
+        objective: Name of the evaluating strategy's objective, for reports.
         sample: Share of a live cluster's plans to evaluate, above 0 to 1: the first, then every n-th. Plans that are
             made during an evaluation are skipped.
     """
 
     def __init__(self, strategy: Strategy | None = None, objective: str = "", sample: float = 1.0) -> None:
-        #: A simulation that evaluates only some of its plans pauses in between.
+        #: While True, no plan is evaluated. A simulation sets it to evaluate only some of its plans.
         self.paused = False
         #: Result for each plan of a simulation, oldest first; None if the strategy gave none.
         self.proofs: list[Proof | None] = []
@@ -91,7 +91,7 @@ class PlanEvaluator:
         return caller.call(pop, strategy.name, "judging", None)
 
 
-#: Evaluates nothing.
+#: The shared evaluator without a strategy, which evaluates no plan.
 NO_EVALUATION = PlanEvaluator()
 
 
@@ -105,7 +105,7 @@ def choose_objective(placing: Strategy) -> str:
 def load_evaluator(
     name: str, parameters: Mapping[str, Any], sample: float, placing: Strategy, catalog: Catalog
 ) -> PlanEvaluator:
-    """Return an evaluator with the named strategy. Its `objective` is by default that for `placing`."""
+    """Return an evaluator that uses the strategy `name`. The default objective follows from `placing`."""
     cls, given = load_strategy_class(name, catalog)[0], dict(parameters)
     if "objective" in constructor_parameters(cls, name):
         given.setdefault("objective", choose_objective(placing))

@@ -29,7 +29,7 @@ from swarmlab.plugin_host.host import Host
 
 #: Maximum number of services in a dry run.
 DRY_RUN_SERVICES = 20
-#: Time to free replaced code, after its exit handlers.
+#: Time limit for freeing replaced code, in addition to the limit for its exit handlers.
 _RELEASE_TIME = 3 * api.SECOND
 #: {name of a strategy or plugin: the call that loads its code}
 CodeLoads = Mapping[str, Callable[[], object]]
@@ -37,16 +37,16 @@ CodeLoads = Mapping[str, Callable[[], object]]
 
 @runtime_checkable
 class ReloadingLoader(Protocol):
-    """A `PluginLoader` that keeps all code until its caller releases it."""
+    """A plugin loader that keeps code loaded until it is explicitly released, as a plugin process does."""
 
     def release_code(self, specs: Sequence[tuple[str, bool]], seconds: float) -> CodeLoads:
-        """Finalize the running version of each (spec, is_strategy), and return the calls that load it again.
+        """Unload the running version of each (spec, is_strategy), and return {name: function that loads it again}.
 
-        Its exit handlers get these seconds.
+        `seconds` is the time limit for the exit handlers of that code.
         """
 
     def restore_plugin(self, plugin: Any) -> None:
-        """Load the code of a plugin that it has returned earlier, unless that is still loaded."""
+        """Load the code of `plugin`, a proxy that this loader returned earlier, unless it is still loaded."""
 
 
 class ReloadedPlugins(NamedTuple):
@@ -72,9 +72,9 @@ class ReloadedPlugins(NamedTuple):
 def replace_code(
     host: Host, name: str, view_for: Callable[[Host], ClusterView], *, is_leader: bool = True
 ) -> tuple[str, ...]:
-    """Try the result of `reload_plugins` in a dry run, and then use it. Return its names.
+    """Reload the file of `name`, or all files, test them in a dry run, and use them. Return the reloaded names.
 
-    The old code ends before the new one is imported beside the other plugins, since both may use the same files.
+    The old code is unloaded before the new code is imported into the same process, since both may use the same files.
     """
 
     def try_files() -> ReloadedPlugins:
@@ -109,14 +109,17 @@ def _switch_code(
     except api.PluginError as error:
         _release_code(host, loader, specs)
         outcome = _describe_return(host, names, error, _load_old_code(host, loader, old_loads), is_leader)
-        error.message += f"; {outcome}"  # In place, since its class decides the exit code.
+        error.message += f"; {outcome}"  # Changed in place, since the error's class decides the exit code.
         error.args = (f"{error}; {outcome}",)
         raise
     return reloaded
 
 
 def _restore_other_rules(host: Host, loader: ReloadingLoader, names: Collection[str]) -> None:
-    """Raise PluginError if the reload of `names` has ended the plugin process, and other hard rules no longer load."""
+    """Load the other plugins with hard rules again, in case the reload of `names` restarted the plugin process.
+
+    Raises PluginError if one of them no longer loads.
+    """
     for name in host.registry.sources.plugins:
         if name not in (*names, *host.unloaded_rules, *host.registry.disabled) and host.has_hard_rules(name):
             load = partial(loader.restore_plugin, host.hooks.plugins[name])
@@ -124,10 +127,11 @@ def _restore_other_rules(host: Host, loader: ReloadingLoader, names: Collection[
 
 
 def _load_old_code(host: Host, loader: ReloadingLoader, released: CodeLoads) -> dict[str, api.PluginError]:
-    """Load the code that was in use, and set `host.unloaded_rules`. Return {name: error} of what does not load.
+    """After a failed reload, load the previous code again, and return {name: error} for code that fails to load.
 
-    The next call would load it, too, but a hook has less time than an import. If the failed reload has ended the plugin
-    process, the files of all other plugins are imported again as well.
+    Also sets `host.unloaded_code` and `host.unloaded_rules`. The next hook call would load the code too, but a hook has
+    a shorter timeout than an import. If the failed reload killed the plugin process, all other plugin files are
+    imported again as well.
     """
     in_use = {name: host.hooks.plugins[name] for name in host.registry.sources.plugins}
     loads = {name: code.load for name, code in host.unloaded_code.items()} | dict(released)
@@ -139,7 +143,7 @@ def _load_old_code(host: Host, loader: ReloadingLoader, released: CodeLoads) -> 
 
 
 def restore_unloaded(host: Host, *, after_timeouts: bool = False) -> list[str]:
-    """Import the old code again that a failed reload has left unloaded. Return the names of what works again.
+    """Retry the import of old code that a failed reload has left unloaded. Return the names that load again.
 
     `after_timeouts`: also try imports that have hung or crashed, which stalls the manager and resets all plugins.
     """
@@ -162,7 +166,7 @@ def restore_unloaded(host: Host, *, after_timeouts: bool = False) -> list[str]:
 
 
 def _try_loads(host: Host, loads: CodeLoads) -> dict[str, api.PluginError]:
-    """Make each call, and return {name: error} of those that fail."""
+    """Run each load function with the import timeout, and return {name: error} of those that fail."""
     errors = {}
     for name, load in loads.items():
         try:
@@ -175,7 +179,10 @@ def _try_loads(host: Host, loads: CodeLoads) -> dict[str, api.PluginError]:
 def _describe_return(
     host: Host, names: Collection[str], first: api.PluginError, errors: Mapping[str, api.PluginError], is_leader: bool
 ) -> str:
-    """Return the state after the failed reload of `names`. `errors`: as `_load_old_code` returns them."""
+    """Return the part of the error message that describes the cluster's state after a failed reload of `names`.
+
+    `first` is the error of the reload. `errors` is {name: error} of the old code that no longer loads either.
+    """
     if not errors:
         return f"the old code of {', '.join(names)} is kept, but its state was reset"
     cause = "".join(f": {error}" for error in errors.values() if error.message != first.message)
@@ -209,7 +216,7 @@ def _release_code(host: Host, loader: ReloadingLoader, specs: Sequence[tuple[str
     work = partial(loader.release_code, specs, limit / api.SECOND)
     try:
         return host.caller.call_with_timeout(work, "plugins", "reload", api.Duration(limit + _RELEASE_TIME))
-    except api.PluginError as error:  # The process has ended, which has released the code, too.
+    except api.PluginError as error:  # The plugin process has ended, which has released the code, too.
         host.caller.add_fault(error)
         return {}
 
@@ -228,7 +235,7 @@ def reload_plugins(host: Host, name: str = "") -> ReloadedPlugins:
 
 
 def _select_files(host: Host, name: str) -> tuple[str, ...]:
-    """Return that name; if it is empty, those of all strategies and plugins that were loaded from files."""
+    """Return `(name,)`, or if `name` is empty, the names of all strategies and plugins that came from files."""
     registry = host.registry
     files = dict.fromkeys((*registry.sources.plugins, *(one.name for one, spec in registry.started_strategies if spec)))
     if not files or (name and name not in files):
@@ -242,7 +249,7 @@ def _select_files(host: Host, name: str) -> tuple[str, ...]:
 
 
 def _with_current_files(host: Host, names: Collection[str]) -> Host:
-    """Return a host like this one, with the current files of the strategies and plugins that have these names."""
+    """Return a new host like `host`, in which the strategies and plugins `names` are loaded again from disk."""
     registry, caller, sources = host.registry, host.caller, host.registry.sources
 
     def load(function: Callable[[str, Catalog], tuple[Any, str]], name: str, spec: str) -> Any:

@@ -31,24 +31,26 @@ import numpy as np
 
 from swarmlab.plugin_host.discovery.loading import SHIPPED
 
-#: Most values in the record of one strategy or plugin. That takes a fraction of a second.
+#: Maximum number of values saved for one strategy or plugin. Saving that many takes a fraction of a second.
 MAX_VALUES = 200_000
-#: Bytes of an array that count as one value, and the values of a `Random`.
+#: Costs against `MAX_VALUES`: this many bytes of an array count as one value, and a random generator as this many
+#: values.
 _ARRAY_BYTES, _RANDOM_VALUES = 1000, 625
-#: Packages whose classes may be the bases of a recorded object.
+#: Library packages whose classes a saved object may inherit from. Objects with other library bases are not saved.
 _BASE_PACKAGES = frozenset({"abc", "builtins", "collections", "msgspec", "types", "typing"})
 _PRODUCT = ("swarmlab", *SHIPPED)
 _CONTAINERS = (OrderedDict, dict, list, deque, set, tuple, frozenset)
 _ATOMS = frozenset({bool, bytes, float, int, str, type(None)})
-#: Modules whose iterators are replayed. Those of other libraries may be files or cursors.
+#: Modules whose iterators are wrapped so that they can be rewound. Iterators of other libraries may be files or
+#: cursors.
 _ITERATOR_MODULES = frozenset({"builtins", "collections", "itertools"})
-#: The value of a slot that is not set.
+#: Sentinel for a slot or closure cell that has no value.
 _EMPTY = object()
 _CELL_CONTENTS = vars(CellType)["cell_contents"]
 
 
 class ReplayingIterator:
-    """Takes the place of an iterator, which cannot be rewound. It repeats the values that a dry run has taken."""
+    """Wraps an iterator so that it can be rewound: the values that a dry run has consumed are yielded again."""
 
     def __init__(self, source: Iterator[object]) -> None:
         self._source = self._values = source
@@ -60,7 +62,7 @@ class ReplayingIterator:
         return next(self._values)
 
     def __getattr__(self, name: str) -> object:
-        """Return a method of the iterator, such as `send` of a generator."""
+        """Forward any other attribute to the wrapped iterator, such as `send` of a generator."""
         return getattr(object.__getattribute__(self, "_source"), name)
 
     def mark(self) -> Callable[[], None]:
@@ -73,32 +75,33 @@ class ReplayingIterator:
 
 
 class StateRecord:
-    """The contents of all that the attributes and the code of `owner` lead to, the nearest first.
+    """A snapshot of every object that is reachable from the attributes and code of `owner`, for undoing changes.
 
-    A container that would exceed `MAX_VALUES` is left out, with all that it holds.
+    Objects are saved breadth-first. A container that would exceed `MAX_VALUES` is left out, with all its contents.
     """
 
     def __init__(self, owner: object, thread_globals: dict[int, set[str]] | None = None) -> None:
         self._owner = owner
         self._room = MAX_VALUES
         self._undo: list[Callable[[], object]] = []
-        #: These follow the others, since the hash of a key may depend on its attributes.
+        #: Functions that refill sets and dicts with user-defined keys. They run last, since a key's hash may depend on
+        #: attributes that must be restored first.
         self._refills: list[Callable[[], object]] = []
-        #: {id: an object of a library that is no mere value, such as a file or a thread}
+        #: {id: object} of the library objects that are resources rather than values, such as files and threads.
         self._resources: dict[int, object] = {}
         self._own_packages: dict[str, bool] = {}
         self._package = _to_package(owner.__name__ if isinstance(owner, ModuleType) else type(owner).__module__)
-        #: {id of an iterator: its replacement}
+        #: {id of an iterator: the rewindable wrapper that replaces it}
         self._iterators: dict[int, ReplayingIterator] = {}
         #: Ids of the globals of the recorded modules.
         self._namespaces: set[int] = set()
         self._thread_globals = _find_thread_globals() if thread_globals is None else thread_globals
         self._threads = set(threading.enumerate())
-        #: These give the globals their values back.
+        #: Functions that restore the global variables of the recorded modules.
         self._bindings: list[Callable[[], object]] = []
         self._undo.append(partial(random.setstate, random.getstate()))
         self._undo.append(partial(np.random.set_state, np.random.get_state(legacy=False)))
-        # It holds the objects, so that no id is used twice.
+        # `seen` keeps the objects alive, so that no id is reused.
         seen = {id(owner): owner}
         waiting = deque([owner])
         while waiting:
@@ -106,17 +109,18 @@ class StateRecord:
                 if type(value) not in _ATOMS and id(value) not in seen:
                     seen[id(value)] = value
                     waiting.append(value)
-        if self._iterators:  # The record has their replacements.
+        if self._iterators:  # Install the rewindable wrappers, which the record has in place of the iterators.
             self._apply()
 
     def restore(self) -> None:
-        """Give each recorded object its contents back, unless the owner has acquired a resource meanwhile.
+        """Restore the saved contents of each object, unless the owner has acquired a resource since the snapshot.
 
-        A server that it has started cannot be undone, and the owner must not forget it.
+        Starting a server, for example, cannot be undone, and the owner must not lose its reference to the server.
         """
         if StateRecord(self._owner, self._thread_globals)._resources.keys() - self._resources.keys():
             return
-        if set(threading.enumerate()) - self._threads:  # A global such as `is_started` prevents a second thread.
+        # Keep the globals: a flag like `is_started` prevents a second thread.
+        if set(threading.enumerate()) - self._threads:
             self._bindings.clear()
         self._apply()
 
@@ -125,14 +129,14 @@ class StateRecord:
             undo()
 
     def _reserve(self, values: int) -> bool:
-        """Count these values if they fit, and return whether they do."""
+        """Subtract `values` from the remaining size budget if they fit, and return whether they do."""
         fits = values <= self._room
         if fits:
             self._room -= values
         return fits
 
     def _record(self, value: Any) -> Iterable[object]:
-        """Record one object, and return those that it refers to."""
+        """Save the contents of one object, and return the objects that it refers to."""
         kind = type(value)  # `isinstance` may run the code of a proxy.
         if kind in _CONTAINERS:
             return self._record_container(value, kind)
@@ -173,7 +177,7 @@ class StateRecord:
         return ()
 
     def _to_replaying(self, value: Any) -> Any:
-        """Return the replacement of an iterator or of its `__next__`, and any other value itself."""
+        """Wrap an iterator, or its bound `__next__`, so that it can be rewound. Return any other value unchanged."""
         kind = type(value)
         if kind is MethodWrapperType and value.__name__ == "__next__":
             return self._to_replaying(value.__self__).__next__
@@ -182,7 +186,11 @@ class StateRecord:
         return value
 
     def _record_function(self, function: FunctionType) -> Iterator[object]:
-        """A library's decorator leads only to the function that it wraps, and to the attributes of an own one."""
+        """Yield the objects through which a function can hold state: its globals, defaults, closure and attributes.
+
+        For a library's decorator, yield only the attributes if it wraps a user's function, or else the wrapped
+        function.
+        """
         if self._is_own_module(function.__globals__.get("__name__")):
             yield from self._record_globals(function.__globals__)
             yield from (function.__defaults__, function.__kwdefaults__, function.__closure__, vars(function))
@@ -192,7 +200,10 @@ class StateRecord:
             yield vars(function).get("__wrapped__")
 
     def _record_globals(self, namespace: dict[str, object]) -> Iterable[object]:
-        """Leave out the globals that another thread uses, since its updates would be lost."""
+        """Save a user module's globals and return their values, except globals that another thread uses.
+
+        Restoring those would lose that thread's updates.
+        """
         if id(namespace) in self._namespaces or not self._is_own_module(namespace.get("__name__")):
             return ()
         self._namespaces.add(id(namespace))
@@ -202,7 +213,7 @@ class StateRecord:
         return variables.values()
 
     def _record_container(self, value: Any, base: Any) -> Iterable[object]:
-        """Use the methods of `base`, since those of a subclass may have effects."""
+        """Save and return a container's contents, with the methods of `base`: overrides may have side effects."""
         if not self._reserve(base.__len__(value)):
             return ()
         if issubclass(base, dict):
@@ -229,7 +240,7 @@ class StateRecord:
         slots = [slot for cls in classes for slot in _list_slots(cls)]
         if not self._reserve(len(slots)):
             return
-        with suppress(AttributeError):  # It has only slots.
+        with suppress(AttributeError):  # The object has no `__dict__`, only slots.
             yield object.__getattribute__(value, "__dict__")
         for slot in slots:
             yield from self._record_slot(value, slot)
@@ -273,7 +284,7 @@ def _is_installed(package: str) -> bool:
 
 
 def _is_resource(cls: type) -> bool:
-    """Return whether objects of this class are compared by identity. A date or a path is not."""
+    """Return whether instances are resources, such as files: library objects that compare by identity, unlike dates."""
     is_compared_by_value = any("__eq__" in vars(base) for base in cls.__mro__[:-1])
     return not is_compared_by_value and _to_package(cls.__module__) not in _PRODUCT
 
@@ -283,7 +294,7 @@ def _are_same(these: Collection[object], those: Collection[object]) -> bool:
 
 
 def _restore_dict(value: Any, base: Any, items: dict[Any, Any]) -> None:
-    """Never empty it, since a thread may be reading it."""
+    """Restore a dictionary's items and order in place, without clearing it, since a thread may be reading it."""
     for key in list(base.keys(value)):
         if key not in items:
             base.pop(value, key, None)
@@ -348,7 +359,7 @@ def _read_globals(namespace: dict[str, object], shared: Collection[str]) -> dict
 
 
 def _restore_globals(namespace: dict[str, object], shared: Collection[str], variables: dict[str, object]) -> None:
-    """Keep new modules: Python adds a submodule to its package only at the first import."""
+    """Restore a module's globals, and delete new ones except modules, which a repeated import would not add again."""
     for name, value in _read_globals(namespace, shared).items():
         if name not in variables and type(value) is not ModuleType:
             del namespace[name]
@@ -356,7 +367,7 @@ def _restore_globals(namespace: dict[str, object], shared: Collection[str], vari
 
 
 def _find_thread_globals() -> dict[int, set[str]]:
-    """Return {id of a module's globals: names} for the code of other threads, and for the functions that it names."""
+    """Return {id of a module's globals: names used there} for the code that other threads run or may call by name."""
     frames = sys._current_frames()
     del frames[threading.get_ident()]
     waiting = [(frame.f_code, frame.f_globals) for top in frames.values() for frame, _ in traceback.walk_stack(top)]

@@ -1,4 +1,4 @@
-"""What the host needs of the scheduler's view to place tasks one by one."""
+"""The interface of the scheduler's view that the host needs to place tasks one by one."""
 
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
@@ -17,19 +17,19 @@ class StepwiseView(HostView):
 
     @abstractmethod
     def after_steps(self, placement: Placement) -> StepwiseView:
-        """Return `after` for a placement whose tasks were checked one by one."""
+        """Return the view with the placement applied, and remember that its tasks were checked one by one."""
 
     @abstractmethod
     def is_stepwise(self, placement: Placement) -> bool:
-        """Return whether `after_steps` has got this placement."""
+        """Return whether this placement was passed to `after_steps`, so its tasks were checked one by one."""
 
     @abstractmethod
     def why_overbooked(self, plan: Plan) -> str | None:
-        """Return `why_infeasible` without the filters of plugins."""
+        """Return why the plan is infeasible when the plugins' filters are ignored; None if it is feasible."""
 
     @abstractmethod
     def needs_filters(self, group: Group) -> bool:
-        """Return False for pending tasks that fit nowhere, or for a job that does not fit as a whole."""
+        """Return whether filters must be called: False for pending tasks that fit nowhere, or a job that cannot fit."""
 
     @abstractmethod
     def read_filters(self, group: Group) -> Sequence[Refusals]:
@@ -37,39 +37,39 @@ class StepwiseView(HostView):
 
     @abstractmethod
     def list_term_scores(self, group: Group) -> Sequence[TermScores]:
-        """Return those of `score_parts` that come from terms, each with its term."""
+        """Return the scores that the group's soft affinity terms give the nodes, each with its term."""
 
     @abstractmethod
     def with_step(
         self, group: Group, one: Group, refusals: Sequence[Refusals], room: Ints | None = None
     ) -> StepwiseView:
-        """Return the view for `one` task of the group, with the group's scores and these results of filters.
+        """Return a view for placing `one`, a single task of the group, with the group's scores and these `refusals`.
 
-        `one` may also be several tasks, of which each node takes at most `room`.
+        `one` may also have several tasks. Then `room` is the maximum number of them for each node.
         """
 
     @abstractmethod
     def refusing(
         self, refusals: list[Refusals], by_group: Mapping[str, list[Refusals]] | None = None
     ) -> AbstractContextManager[StepwiseView]:
-        """Yield a new branch with further refusals, which also hold on its branches until the context ends."""
+        """Yield a what-if view with additional refusals, which also apply to views derived from it within the block."""
 
     @abstractmethod
     def with_full_nodes(self, nodes: Flags) -> StepwiseView:
-        """Return the branch in which these nodes have no free CPUs and no free memory."""
+        """Return a what-if view in which the nodes of this mask have no free CPUs and no free memory."""
 
     @abstractmethod
     def count_active(self) -> Ints:
-        """Return the length of each list of `_list_node_tasks`."""
+        """Return the number of active tasks on each node."""
 
     @abstractmethod
     def count_kind(self, kind: str) -> Ints:
-        """Return the tasks without a service and of this kind in each list. The next call may change the column."""
+        """Return the number of active standalone tasks of this kind per node. A later call may overwrite the array."""
 
     @abstractmethod
     def find_tied_room(self, group: Group) -> Ints | None:
-        """Return the `capacity` of the group if that looks ahead to tasks which must be with it; else None."""
+        """Return the group's capacity per node if it accounts for tasks that must be co-located with it; else None."""
 
     @abstractmethod
     def is_unrelated(self, group: Group) -> bool:
-        """Return whether no preference, term or rule of a pod relates the group's nodes to each other."""
+        """Return whether the group has no spread preference, affinity term or pod rule, so nodes are independent."""

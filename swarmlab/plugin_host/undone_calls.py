@@ -1,4 +1,4 @@
-"""Calls of the strategies and plugins that move tasks, which leave their state as they were."""
+"""Undoes the state changes of the strategies and plugins that propose moves, so that a dry run has no effect."""
 
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -16,17 +16,17 @@ class DryRunProcess(Protocol):
     """A process that runs strategies and plugins."""
 
     def begin_dry_run(self, numbers: Collection[int]) -> None:
-        """Make a `StateRecord` of each of these strategies and plugins before its next call."""
+        """Save the state of each strategy and plugin with one of these numbers before its next call."""
 
     def end_dry_run(self) -> None:
-        """Restore these records."""
+        """Restore the state that was saved since `begin_dry_run`."""
 
 
 @contextmanager
 def undo_calls(host: Host, proposers: Iterable[MoveProposer]) -> Iterator[None]:
-    """Undo at the end what the calls have done to the state of the proposers.
+    """When the block ends, restore the proposers' state to what it was before the block's calls.
 
-    Shipped ones are left alone: they keep only caches and searches that are under way.
+    Built-in proposers are not restored: their only state is caches and running searches.
 
     Raises:
         PluginError: The plugin process has ended or timed out.

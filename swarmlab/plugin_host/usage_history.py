@@ -23,7 +23,7 @@ _AT = attrgetter("at")
 
 
 def slot_key(task: api.Task) -> str:
-    """Return the name under which the history has the task, and those that replace it."""
+    """Return the key of the task's slot, which a replacement task shares, so that usage history carries over."""
     return f"{task.service_id}.{task.slot or task.node_id}" if task.service_id else task.id
 
 
@@ -31,14 +31,14 @@ class SlotSamples(NamedTuple):
     """The mean usage of the measured slots in the interval that ends at `at`."""
 
     at: api.Instant
-    #: Ascending.
+    #: The `slot_key` of each measured slot, sorted in ascending order.
     slots: NDArray[np.bytes_]
     #: Nano-CPUs and bytes, or `UNMEASURED`; shape (2, slots).
     amounts: Floats
 
 
 class UsageHistory:
-    """Samples at intervals of about `interval`. One thread adds them, and any may read."""
+    """Usage samples of all task slots, about one per `interval`. One thread adds samples, and any thread may read."""
 
     def __init__(self, source: UsageSource = "workers", interval: api.Duration = api.USAGE_PERIOD) -> None:
         self.source, self.interval = source, interval
@@ -46,7 +46,7 @@ class UsageHistory:
         self.samples: tuple[SlotSamples, ...] = ()
 
     def add(self, at: api.Instant, slots: Sequence[str], amounts: NDArray[Any] | Sequence[Sequence[int]]) -> None:
-        """Add the nano-CPUs and the bytes of these slots. They replace any samples from `at` on."""
+        """Add a sample at `at`: `amounts` is [nano-CPUs, memory bytes] by slot. Samples from `at` on are replaced."""
         keys = _to_keys(slots)
         order = np.argsort(keys, kind="stable")
         keys = keys[order]
@@ -63,14 +63,15 @@ class UsageHistory:
         self.samples = (*[one for one in self.samples if oldest < one.at < new.at], new)
 
     def read(self, tasks: Sequence[api.Task], now: api.Instant, window: int = 0) -> Floats:
-        """Return the samples of the last `window`, at least the newest ones, in the shape (times, 2, tasks).
+        """Return the tasks' samples of the last `window` nanoseconds as an array [time, CPU or memory, task].
 
-        A missing amount is NaN, and so are all of a task without a recent one. If all are stale, there are no times.
+        The newest sample is included even if it is older than the window. A missing amount is NaN, and so are all
+        amounts of a task without a recent sample. If all samples are stale, the time axis is empty.
         """
         return self.read_slots(to_slots(tasks), now, window)
 
     def read_slots(self, wanted: NDArray[np.bytes_], now: api.Instant, window: int) -> Floats:
-        """Return the same for a result of `to_slots`."""
+        """Return the samples of the last `window` for the slot keys `wanted`, as [time, CPU or memory, slot]."""
         samples = self.samples
         past = samples[: bisect_right(samples, now, key=_AT)]
         if not past or now - past[-1].at > INTERVALS * self.interval:
@@ -79,7 +80,7 @@ class UsageHistory:
         found = np.full((len(past), 2, len(wanted)), np.nan)
         slots = None
         for row, one in enumerate(past):
-            if row and one.amounts is past[row - 1].amounts:  # See `repeat`.
+            if row and one.amounts is past[row - 1].amounts:  # A sample that `repeat` has duplicated.
                 found[row] = found[row - 1]
             elif len(one.slots):
                 if one.slots is not slots:
@@ -88,7 +89,7 @@ class UsageHistory:
                     is_there = slots[places] == wanted
                 found[row] = np.where(is_there, one.amounts.take(places, axis=1), np.nan)
         found[found == UNMEASURED] = np.nan
-        # The new task of a move has no sample for an interval or two.
+        # Blank a slot only after several missing samples: a moved task has none for an interval or two.
         found[:, np.isnan(found[-INTERVALS:]).all(axis=0)] = np.nan
         return found
 

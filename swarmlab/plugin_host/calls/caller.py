@@ -24,36 +24,41 @@ from swarmlab.plugin_host.calls.circuit_breaker import (
 from swarmlab.plugin_host.calls.failing_rules import RuleBackOff
 from swarmlab.plugin_host.calls.tracebacks import format_traceback, list_locations, with_traceback
 
-#: Callback for each valid result: hook, plugin, {argument: value}, result.
+#: Callback for each valid result of a call. Arguments: hook name, plugin name, {argument: value}, the result.
 CallCallback = Callable[[str, str, Mapping[str, Any], object], None]
 #: Callback for durations: plugin, hook, duration.
 DurationCallback = Callable[[str, str, api.Duration], None]
-#: Hooks that can keep a task from a node; and all whose faults concern only the service of their group.
+#: The hooks that implement *rules*: their results can exclude a node for a task. `GROUP_HOOKS` adds the other hooks
+#: that are called for one task group. A fault in a group hook blocks it only for that group's service.
 RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity", "swarmlab_gang")
 GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_score", "swarmlab_scale_down")
 #: Hooks on which no placement and no move depends.
 _SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "score_removals")
-#: The least time that a call costs if it ends the plugin process. The next call waits for the imports of a new one.
+#: Minimum lost time that is counted for a call that kills the plugin process, since the next call must wait until a new
+#: process has imported the plugins.
 _RESTART = api.SECOND
 
 
 def to_scope(hook: str, service: str) -> str:
-    """Return the name under which a hook is blocked for one service. Tasks without a service share one."""
+    """Return the key that blocks a hook for one service only, such as "swarmlab_filter for web".
+
+    All tasks without a service share one key.
+    """
     return f"{hook} for {service or 'single tasks'}"
 
 
 class PluginCaller:
-    """Makes the calls of one host and handles their faults.
+    """Calls the strategies and plugins of one host, and handles their faults.
 
     A fault is an exception, an invalid result or a timeout. If `strict`, a fault raises PluginError. Otherwise it is
     stored for `pop_faults`, and the hook of that plugin is blocked until then. With `deadlines`, a circuit breaker also
     blocks a hook that times out or fails often, and tries it again later.
 
-    A call with a `scope` has its own block and breaker. Timeouts in several scopes open the breaker of the whole hook,
-    since each of them holds up the cluster.
+    A *scope* is a hook together with one service. A call with a `scope` has its own block and circuit breaker. Timeouts
+    in several scopes open the breaker of the hook for all services, since each timeout stalls the cluster.
 
-    `RULE_HOOKS` have no such breaker, but a `RuleBackOff`. A call of them that a back-off prevents counts as a fault
-    until `pop_faults`: a decision must not use the rule for some tasks only.
+    `RULE_HOOKS` have no breaker for all services, but a `RuleBackOff`. A rule call that is skipped because of a
+    back-off counts as failed until `pop_faults`: a decision must not apply the rule to some tasks only.
     """
 
     def __init__(self, *, strict: bool, deadlines: DeadlineRunner | None, limits: FaultPolicy) -> None:
@@ -63,14 +68,14 @@ class PluginCaller:
         self.calls = 0
         self.deadlines = deadlines
         self.limits = limits
-        #: Called for each result, for observers; it cannot change anything.
+        #: Callback that receives the arguments and the result of each successful call, for tracing.
         self.on_call: CallCallback | None = None
         #: Called with the duration of each call, if there are deadlines: plugin, hook, duration.
         self.on_duration: DurationCallback | None = None
         self._faults: list[api.PluginError] = []
-        #: {hook or scope: {plugin: its error}} since the last `pop_faults`.
+        #: {hook or scope: {plugin: error message}} of the calls that are blocked until the next `pop_faults`.
         self._blocked: dict[str, dict[str, str]] = {}
-        #: How often a hook or scope has been blocked so far.
+        #: Total number of blocks so far. A change shows that some hook has been blocked in the meantime.
         self.blocks = 0
         self._rule_back_off = RuleBackOff(limits.back_off)
         #: Strategies and plugins whose code was interrupted.
@@ -78,13 +83,13 @@ class PluginCaller:
         self._calls: CallStack | None = None
         self._breakers: dict[tuple[str, str], CircuitBreaker] = {}
         self._changes: list[BreakerChange] = []
-        #: {(plugin, hook, scope): when it last timed out}, within the window of faults.
+        #: {(plugin, hook, scope): time of the last timeout}. Entries older than `limits.window` are dropped.
         self._timeouts: dict[tuple[str, str, str], api.Instant] = {}
-        #: (plugin, locations) of the results of `take_traceback`.
+        #: (plugin, its "File ..., line ..." lines) of each traceback that was returned, to report it only once.
         self._tracebacks: set[tuple[str, tuple[str, ...]]] = set()
 
     def close(self) -> None:
-        """End the process in which the calls run, if they have one."""
+        """Stop the plugin process, if the calls run in one."""
         if close := getattr(self.deadlines, "close", None):
             close()
 
@@ -102,9 +107,10 @@ class PluginCaller:
     ) -> T | U:
         """Return the result of `work`, which calls a hook of a plugin; `otherwise` if that fails or is blocked.
 
-        `timeout`: by default that of hooks. `arguments`: for `on_call`, which is not called without them.
-        `is_last`: no other implementation of this plugin follows, so that a success closes the circuit breaker.
-        `scope`: a result of `to_scope`.
+        * `timeout`: time limit of the call; by default `limits.hook`.
+        * `arguments`: the hook's arguments, which are passed to `on_call`. With None, `on_call` is not called.
+        * `is_last`: this is the plugin's last implementation of the hook. Only its success closes the breaker.
+        * `scope`: a key from `to_scope`, if a fault should block the hook for one service only.
         """
         if (self._blocked or self._breakers) and not self._allows_call(plugin, hook, scope):
             return otherwise
@@ -131,12 +137,12 @@ class PluginCaller:
         return result
 
     def _allows_call(self, plugin: str, hook: str, scope: str) -> bool:
-        """Return whether the hook may be called now. If a rule may not, record that for the service."""
+        """Return whether the hook may be called now. A rule in back-off is also marked as failed for the scope."""
         if hook not in RULE_HOOKS:
             return not ((scope and self.is_blocked(plugin, scope)) or self.is_blocked(plugin, hook))
         if plugin in self._blocked.get(scope, ()):
             return False
-        if plugin in self._blocked.get(hook, ()):  # In a recording of 0.13.0 or earlier.
+        if plugin in self._blocked.get(hook, ()):  # Only in the replay of a recording of 0.13.0 or earlier.
             error = self._blocked[hook][plugin]
         elif self.is_blocked(plugin, scope):
             error = self._breakers[plugin, scope].error
@@ -206,7 +212,7 @@ class PluginCaller:
             self._fault(timeout, timeout.plugin, timeout.hook, timeout.scope or timeout.hook, timeout.began)
 
     def run_untimed[T](self, work: Callable[[], T]) -> T:
-        """Return the result of `work`, the host's own work during a call. It does not count against the timeout."""
+        """Run the host's own `work` during a plugin call, without counting its time against the plugin's timeout."""
         if self._calls is None:
             return work()
         self._calls.push("", "", api.HOUR)
@@ -216,7 +222,7 @@ class PluginCaller:
             self._calls.pop()
 
     def pop_interrupted(self, plugin: str) -> bool:
-        """Return whether code of the plugin was interrupted since the last call."""
+        """Return whether a timeout has interrupted the plugin's code inside the manager, and clear that flag."""
         was_interrupted = plugin in self._interrupted
         self._interrupted.discard(plugin)
         return was_interrupted
@@ -244,15 +250,18 @@ class PluginCaller:
 
     @property
     def has_blocks(self) -> bool:
-        """Whether a call has failed since the last `pop_faults`, or a rule could not be called."""
+        """Whether any hook is blocked until the next `pop_faults`, because its call failed or was skipped."""
         return bool(self._blocked)
 
     def find_errors(self, hook: str, service: str) -> Mapping[str, str]:
-        """Return {plugin: error} of the calls of a rule for this service that have had no result since `pop_faults`."""
+        """Return {plugin: error} for the calls of the hook that failed or were skipped for this service.
+
+        `pop_faults` clears these errors.
+        """
         return self._blocked.get(to_scope(hook, service), {})
 
     def list_failed_rules(self) -> list[tuple[str, str]]:
-        """Return (plugin, hook or scope) of all calls of rules that have had no result since `pop_faults`."""
+        """Return (plugin, hook or scope) for each rule call that failed or was skipped since `pop_faults`."""
         rules = [scope for scope in self._blocked if scope.startswith(RULE_HOOKS)]
         return [(plugin, scope) for scope in rules for plugin in self._blocked[scope]]
 
@@ -276,7 +285,7 @@ class PluginCaller:
 
     @property
     def has_faults(self) -> bool:
-        """Whether any hook is blocked because of a fault, except for `_SIDE_HOOKS`."""
+        """Whether a hook that can affect placements or moves is blocked because of a fault."""
         if not self._blocked and not self._breakers:
             return False
         return any(not hook.startswith(_SIDE_HOOKS) for hook in self._list_blocked_scopes())
@@ -287,7 +296,7 @@ class PluginCaller:
         return tuple(sorted(key for key, breaker in self._breakers.items() if breaker.state == "open"))
 
     def block(self, hooks: Iterable[tuple[str, str]]) -> None:
-        """Block these hooks until the next `pop_faults`, as if they had just failed."""
+        """Block each (plugin, hook or scope) until the next `pop_faults`, to replay a recorded failure."""
         for plugin, scope in hooks:
             self._block(plugin, scope, f"{plugin}: {scope} did not work in the recorded decision")
 
@@ -297,7 +306,7 @@ class PluginCaller:
         return self._breakers.values()
 
     def add_fault(self, fault: api.PluginError) -> None:
-        """Add a fault that did not occur in a call."""
+        """Store a fault that occurred outside of a call, such as a load error, for `pop_faults`."""
         self._faults.append(fault)
 
     def reset_breakers(self, plugins: Iterable[str]) -> None:
@@ -311,7 +320,10 @@ class PluginCaller:
         self._tracebacks = {key for key in self._tracebacks if key[0] not in names}
 
     def take_traceback(self, fault: api.PluginError) -> str:
-        """Return the traceback of a fault on a live cluster; empty if this code has failed at those lines before."""
+        """Return the fault's traceback the first time that the plugin fails at those source lines.
+
+        Return "" for a repeated traceback, and if there are no deadlines, as in a simulation.
+        """
         text = format_traceback(fault)
         key = fault.plugin, list_locations(text)
         if self.deadlines is None or key in self._tracebacks:
@@ -321,17 +333,17 @@ class PluginCaller:
 
     @property
     def has_news(self) -> bool:
-        """Whether `pop_faults` or `pop_breaker_changes` has anything to do."""
+        """Whether there are faults, blocked hooks or circuit breaker changes that have not been popped yet."""
         return bool(self._faults or self._blocked or self._changes)
 
     def pop_faults(self) -> tuple[api.PluginError, ...]:
-        """Return the faults since the last call, and clear them. Hooks blocked by these faults are called again."""
+        """Return and clear the stored faults, and unblock the hooks that they have blocked."""
         faults, self._faults = tuple(self._faults), []
         self._blocked.clear()
         return faults
 
     def pop_breaker_changes(self) -> tuple[BreakerChange, ...]:
-        """Return the changes of circuit breakers since the last call, and clear them."""
+        """Return and clear the stored state changes of the circuit breakers."""
         changes, self._changes = tuple(self._changes), []
         return changes
 
@@ -362,7 +374,10 @@ class PluginCaller:
             self._count_timeout(plugin, hook, scope, str(fault), now)
 
     def _count_timeout(self, plugin: str, hook: str, scope: str, error: str, now: api.Instant) -> None:
-        """Open the breaker of the whole hook after timeouts for several services, or in its trial call."""
+        """Record a timeout for one service, and block the hook for all services if timeouts are frequent.
+
+        The hook's breaker opens after timeouts for `limits.faults` services, or after a timeout of its trial call.
+        """
         recent = {key: at for key, at in self._timeouts.items() if now - at < self.limits.window}
         self._timeouts = {**recent, (plugin, hook, scope): now}
         whole = self._breakers.get((plugin, hook))

@@ -12,7 +12,7 @@ State = Literal["closed", "open", "half-open"]
 
 
 class DeadlineExceeded(Exception):
-    """A call exceeded its deadline and was ended, or ended its process; then the message says how."""
+    """A call was aborted at its deadline, or its process died. Only in the second case is there a message."""
 
 
 class CodeInterrupted(DeadlineExceeded):
@@ -20,7 +20,7 @@ class CodeInterrupted(DeadlineExceeded):
 
 
 class PluginTimeout(api.PluginError):
-    """A call of a plugin that exceeded its timeout, or ended its process; `why` says how."""
+    """A plugin call exceeded its timeout, or its process died. `why` describes a crash; it is "" for a timeout."""
 
     #: When the call began.
     began = api.Instant(0)
@@ -28,7 +28,7 @@ class PluginTimeout(api.PluginError):
     def __init__(self, plugin: str, hook: str, span: api.Duration, why: str = "", scope: str = "") -> None:
         super().__init__(plugin, hook, why or f"took longer than {span / api.SECOND:g} s and was given up")
         self.is_crash = bool(why)
-        #: As for `PluginCaller.call`.
+        #: The hook and service of the call, from `to_scope`; empty if the call was not for one service.
         self.scope = scope
 
 
@@ -44,12 +44,12 @@ class InvalidResult(ValueError):
     """A result that breaks the rules of the API. `PluginCaller` adds the names of the plugin and its hook."""
 
     def describe(self) -> str:
-        """Return the message, with the author's line if a call of theirs raised it."""
+        """Return the message, plus the file and line in the plugin's code if the error was raised through it."""
         return f"{self}{find_user_line(self)}"
 
 
 class CallCancelled(BaseException):
-    """Ends the manager's part of a call whose process has ended. Not an Exception, so that no `except` catches it."""
+    """Unwinds the manager's side of an aborted plugin call. A BaseException, so `except Exception` misses it."""
 
 
 class DeadlineRunner(Protocol):
@@ -73,7 +73,7 @@ class FaultPolicy(api.Value, frozen=True, kw_only=True):
     hook: api.Duration = api.SECOND
     #: Timeout of `place` and `rebalance`, unless the strategy sets `deadline_seconds`.
     decision: api.Duration = api.Duration(5 * api.SECOND)
-    #: Longest timeout that a strategy may set; 0: any.
+    #: Upper limit for the timeout that a strategy may set; 0: no limit.
     longest_decision: api.Duration = api.Duration(0)
     #: Number of faults within `window` that opens the breaker. A single timeout opens it at once.
     faults: int = 3
@@ -105,7 +105,8 @@ class CircuitBreaker:
         #: Number of all faults so far.
         self.faults = 0
         self.error = ""
-        #: Whether the last call has failed; and whether that was a single timeout, which says little.
+        #: `is_failing`: the last call failed. `may_be_chance`: that failure was a timeout or crash that did not follow
+        #: another failure, so it may be a one-off.
         self.is_failing = self.may_be_chance = False
         #: Time of the last fault.
         self.at: api.Instant | None = None
@@ -123,7 +124,7 @@ class CircuitBreaker:
         return self.state != "open"
 
     def backs_off(self, now: api.Instant) -> bool:
-        """Return whether it is too early for a trial call."""
+        """Return whether the back-off is still running at `now`, so that no trial call is allowed yet."""
         return self.blocked_until is not None and now < self.blocked_until
 
     def record_failure(self, error: str, now: api.Instant, *, at_once: bool) -> None:
@@ -141,7 +142,7 @@ class CircuitBreaker:
         self.open_until(api.after(now, self._back_off))
 
     def open_until(self, end: api.Instant) -> None:
-        """Block all calls until then."""
+        """Open the breaker, which blocks all calls until `end`."""
         self.blocked_until = end
         if self.state != "open":
             self._change_state("open")
@@ -188,14 +189,14 @@ class CallStack:
         self._frames.append(_CallFrame(plugin, hook, scope, self._now(), span))
 
     def pop(self) -> None:
-        """End the innermost call, and extend the deadline of the outer one by its duration."""
+        """End the innermost call, and extend the enclosing call's deadline by the time that the ended call took."""
         ended = self._frames.pop()
         if self._frames:
             outer = self._frames[-1]
             outer.due = api.after(outer.due, self._now() - ended.since)
 
     def deadline(self) -> api.Instant:
-        """Return the deadline of the innermost call. Another thread than the caller's may call this."""
+        """Return the deadline of the innermost running call. Safe to call from another thread."""
         frames = tuple(self._frames)
         if not frames:
             return api.after(self._now(), api.SECOND)
@@ -203,7 +204,7 @@ class CallStack:
         return frames[-1].due
 
     def timeout_error(self, why: str = "") -> PluginTimeout:
-        """Return the timeout error of the call whose deadline was read last: the one that blocks the others."""
+        """Return a `PluginTimeout` for the overdue call: the innermost one when `deadline` was last called."""
         frame = self._last_read
         assert frame is not None, "nothing is overdue before anything is due"
         error = PluginTimeout(frame.plugin, frame.hook, frame.span, why, frame.scope)

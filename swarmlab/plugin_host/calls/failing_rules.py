@@ -1,8 +1,9 @@
-"""The state of a rule without a result, and the back-off after which it is called again.
+"""Handling of placement rules (filters, limits, affinities, gangs) whose calls fail: states and back-off.
 
-A rule has a circuit breaker for each service, whose back-off does not grow: tasks are pending meanwhile. But a rule may
-hang for hundreds of services, and the leader sends no heartbeat while it waits. So after `_MAX_LOST` of failures, the
-back-off begins anew for all these services. It is shorter for those that have missed their trial, so they take turns.
+A rule has a circuit breaker for each service. Its back-off does not grow, since tasks are pending meanwhile. But a rule
+may hang for hundreds of services, and the leader sends no heartbeat while it waits. So once failed calls have taken
+`_MAX_LOST` in total, the back-off restarts for all services for which the rule fails. Services whose trial call is
+overdue get a shorter back-off than the others, so that each service gets a trial in turn.
 """
 
 from collections.abc import Collection
@@ -11,23 +12,26 @@ from enum import Enum, auto
 from swarmlab import api
 from swarmlab.plugin_host.calls.circuit_breaker import CircuitBreaker
 
-#: The leader then calls no failing rule for this time, and it is the least time until the next round.
+#: Pause after failed calls have taken `_MAX_LOST` in total: the leader calls no failing rule for this time. Also the
+#: minimum delay of the scheduling round that retries a failed rule.
 RULE_REST = api.Duration(2 * api.SECOND)
 _MAX_LOST = 2 * api.SECOND
-#: Each second between two failures makes up for this fraction of a lost one.
+#: Each second without a failing call reduces the total of lost time by this many seconds.
 _RECOVERY = 0.2
-#: Factors of the back-off if a service has missed its trial: its own, and that of the others. A round must fit between.
+#: Back-off multipliers, used if some services are overdue for their trial call: `_FIRST` for those services, `_LATER`
+#: for the others. The gap between the two back-offs must be long enough for one scheduling round.
 _FIRST, _LATER = 0.9, 1.2
 
 
 class RuleState(Enum):
-    """What a decision does about a rule without a result for its service."""
+    """How a decision treats a placement rule that has no result for the service being placed."""
 
     #: The call has failed or is backing off, or the code is not loaded. No node takes a task.
     FAILED = auto()
-    #: Its terms are declared soft, or the leader need not have the plugin. Tasks are placed without it, but not moved.
+    #: The failed plugin declares only soft affinity terms, or the leader lacks a plugin that it is not required to
+    #: have. Tasks are placed without the rule, but are not moved.
     SKIPPED = auto()
-    #: The same, after `plugin disable`.
+    #: The plugin was turned off with `plugin disable`. Tasks are placed without the rule, but are not moved.
     DISABLED = auto()
 
 
@@ -38,11 +42,11 @@ class RuleBackOff:
         self._back_off = back_off
         self._lost = 0.0
         self._failed_at = self._rest_ends = api.Instant(0)
-        #: (plugin, hook) of those that were failing when the rest began.
+        #: (plugin, hook) of the rules that are paused until `_rest_ends`, because they were failing.
         self._resting: set[tuple[str, str]] = set()
 
     def is_resting(self, plugin: str, hook: str, now: api.Instant) -> bool:
-        """Return whether the rule must not be called now, even for a service for which it has not failed."""
+        """Return whether the rule is paused for all services, because failed calls have cost too much time."""
         return now < self._rest_ends and (plugin, hook) in self._resting
 
     def record_failure(
@@ -54,10 +58,13 @@ class RuleBackOff:
         *,
         is_trial: bool,
     ) -> None:
-        """Record a call that has just failed. `breakers`: all of the host."""
+        """Add a failed call's duration to the lost time, and extend the back-offs if too much time was lost.
+
+        `failed` is the call's breaker, `took` its duration in nanoseconds, and `breakers` are all breakers of the host.
+        """
         idle = max(0, now - took - self._failed_at)
         self._lost, self._failed_at = max(0, self._lost - _RECOVERY * idle) + took, now
-        expected = took if is_trial else 0  # The trial of the next service would probably fail alike.
+        expected = took if is_trial else 0  # The next service's trial call would probably fail as slowly.
         if self._lost + expected < _MAX_LOST:
             return
         failing = [each for each in breakers if each.is_failing]
@@ -67,11 +74,11 @@ class RuleBackOff:
             self._lost, self._rest_ends = 0, api.after(now, RULE_REST)
 
     def _extend(self, failed: CircuitBreaker, failing: Collection[CircuitBreaker], now: api.Instant) -> None:
-        """Begin the back-off anew for all services for which the same hook fails."""
+        """Restart the back-off of each breaker in `failing` that has the same plugin and hook as `failed`."""
         began = api.after(now, -round(self._lost))
         extended = [each for each in failing if (each.plugin, each.hook) == (failed.plugin, failed.hook)]
         if not failed.may_be_chance:
-            # A single timeout need not wait for the turns of known failures, only for the services without a call.
+            # Repeated failures must not delay the retry of a service that has timed out only once.
             extended = [each for each in extended if not each.may_be_chance]
         missed = {each for each in extended if each.state != "closed" and not each.backs_off(began)}
         for each in extended:

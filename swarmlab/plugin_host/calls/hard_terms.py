@@ -1,6 +1,6 @@
-"""The partners of each service: the other services that its hard affinity terms have been about.
+"""Records the *partners* of each service: the other services that its hard affinity terms have referred to.
 
-A call that fails does not show which other services its terms would have bound. Earlier results do.
+If an affinity hook fails for a service, its terms are unknown, so earlier results tell which services are affected.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -9,22 +9,25 @@ from swarmlab.plugin.decisions import OWN, Term
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.names import list_service_names
 
-#: {plugin: {service: what its hard terms bind besides itself}}. That is the name of a service, or a label: "KEY=VALUE".
+#: {plugin: {service: the other services that its hard terms refer to}}. Each is a service name or a label "KEY=VALUE".
 BoundServices = Mapping[str, Mapping[str, tuple[str, ...]]]
 
 
 class HardTermHistory:
-    """The partners so far. They outlast a reload: a new version with a bug must not open the refused nodes."""
+    """The other services that each service's hard affinity terms have referred to so far.
+
+    The history survives a reload, so that a buggy plugin version cannot let tasks onto previously refused nodes.
+    """
 
     def __init__(self) -> None:
         self._targets: dict[str, dict[str, set[str]]] = {}
-        #: The same by target: {target: {(plugin, service)}}, as an ordered set.
+        #: Reverse index: {service name or label: (plugin, service) whose terms refer to it}, as an ordered set.
         self._owners: dict[str, dict[tuple[str, str], None]] = {}
-        #: Incremented by each addition of `record`.
+        #: Incremented whenever `record` adds a new target.
         self.version = 0
 
     def record(self, plugin: str, group: Group, terms: Sequence[Term]) -> None:
-        """Add the partners in the plugin's `terms` for the group."""
+        """Record the other services and labels that the plugin's hard, symmetric terms for the group refer to."""
         own_names = {"", OWN, *list_service_names(group)}
         binding = (term for term in terms if term.hard and term.symmetric)
         targets = {"=".join(term.label) if term.label[0] else term.service for term in binding} - own_names
@@ -33,7 +36,7 @@ class HardTermHistory:
             self.version += 1
 
     def add(self, bound: BoundServices) -> None:
-        """Add the history of another manager."""
+        """Merge entries in the stored format into this history, such as those that another manager has recorded."""
         for plugin, services in bound.items():
             known = self._targets.setdefault(plugin, {})
             for service, targets in services.items():
@@ -42,20 +45,20 @@ class HardTermHistory:
                     self._owners.setdefault(target, {})[plugin, service] = None
 
     def keep_services(self, names: Container[str]) -> None:
-        """Remove the terms of all other services."""
+        """Remove the entries of every service whose name is not in `names`."""
         before = self.to_bound_services()
         self._targets, self._owners = {}, {}
         for plugin, services in before.items():
             self.add({plugin: {name: targets for name, targets in services.items() if name in names}})
 
     def to_bound_services(self) -> BoundServices:
-        """Return the history as it is stored."""
+        """Return the history in its stored format, {plugin: {service: sorted targets}}."""
         return {
             plugin: {service: tuple(sorted(targets)) for service, targets in services.items()}
             for plugin, services in self._targets.items()
         }
 
     def find_binding(self, group: Group) -> Iterator[tuple[str, str]]:
-        """Yield (plugin, other service) for each service whose hard terms have been about this group."""
+        """Yield (plugin, other service) for each service whose hard terms have referred to this group."""
         for target in (*list_service_names(group), *map("=".join, group.labels.items())):
             yield from self._owners.get(target, ())

@@ -1,4 +1,4 @@
-"""Drops what plugins print about tasks that do not exist. Metrics place such tasks, far more than a run has."""
+"""Suppresses plugin output while metrics place hypothetical tasks, which far outnumber the real tasks of a run."""
 
 import sys
 from collections.abc import Callable
@@ -6,12 +6,15 @@ from contextlib import redirect_stderr, redirect_stdout
 from contextvars import ContextVar
 from typing import Any, TextIO
 
-#: Whether `call_muted` runs. Each call of a plugin process carries it there.
+#: True during `call_muted`. The flag is sent along with each call to a plugin process.
 IS_MUTED = ContextVar("is muted", default=False)
 
 
 class _MutableStream:
-    """Drops text only during `call_muted`: other threads write to it meanwhile, and a logger may keep it."""
+    """Stream wrapper that discards writes made inside `call_muted`, and passes on all other writes.
+
+    Other threads may write to the stream meanwhile, and a logger may keep a reference to it afterwards.
+    """
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream

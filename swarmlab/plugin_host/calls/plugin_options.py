@@ -1,11 +1,11 @@
-"""The argument `options` of a hook."""
+"""The dictionary that a hook receives as its `options` argument."""
 
 from collections.abc import Mapping
 from typing import Any
 
 
 class PluginOptions(dict[str, Any]):
-    """{"plugin.option": value} of all plugins in use. One of them may read its own options without its name."""
+    """{"plugin.option": value} of all plugins in use. `plugin` may omit the "plugin." prefix of its own options."""
 
     __slots__ = ("_plugin",)
 

@@ -1,6 +1,6 @@
-"""Converts each result that has one meaning to the type of its hook: a list, a single term, a name for an id.
+"""Converts the shorthand results that plugins may return (a list, a single term, a node name) to the hook's type.
 
-The plugin process does so before it sends a result, and `validation` for code that runs in the manager.
+The plugin process converts a result before sending it. For code that runs in the manager, `validation` does.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -35,14 +35,14 @@ _MOVE_TYPES: tuple[type, ...] = (str, str, str, float, float)
 
 
 def describe_type(value: object) -> str:
-    """Return the type of a wrong result, to follow "gave" or "is"."""
+    """Describe the type of an invalid result for an error message, such as "of the type list" or "None"."""
     if isinstance(value, np.ndarray):
         return f"an array of {value.dtype} of shape {value.shape}"
     return "None" if value is None else f"of the type {type(value).__name__}"
 
 
 def check_type[T](value: object, wanted: type[T], what: str = "gave") -> T:
-    """Return the value. Raises InvalidResult if it has another type than `wanted`; `what` begins the error."""
+    """Return `value` if it is a `wanted`; otherwise raise InvalidResult with a message that starts with `what`."""
     if not isinstance(value, wanted):
         raise InvalidResult(f"{what} {describe_type(value)}, wanted {wanted.__name__}")
     return value
@@ -69,7 +69,10 @@ def _with_arrays[V: api.Value](value: V, **empty_types: type) -> V:
 
 
 def to_scores(given: object) -> Scores:
-    """Return the result of a score. Bare numbers, one for each node, decide as those of the plain form do."""
+    """Convert a scoring function's result to `Scores`.
+
+    Bare numbers, one per node, take precedence over the strategy's scores, like the scores of the object API.
+    """
     if isinstance(given, Scores):
         return _with_arrays(given, values=float)
     if not isinstance(values := _to_array(given, float), np.ndarray):
@@ -80,7 +83,7 @@ def to_scores(given: object) -> Scores:
 
 
 def to_refusals(given: object) -> list[Refusals]:
-    """Return the result of a filter. Bare flags are refused: True might allow a node, or refuse it."""
+    """Convert a filter's result to a list of `Refusals`. A bare boolean array is rejected as ambiguous."""
     several = _to_list(given)
     if not all(isinstance(each, Refusals) for each in several):
         raise InvalidResult(
@@ -91,17 +94,17 @@ def to_refusals(given: object) -> list[Refusals]:
 
 
 def to_limits(given: object) -> list[Limit]:
-    """Return the result of `swarmlab_limit`."""
+    """Convert a result of `swarmlab_limit`, one `Limit` or several, to a list of limits with NumPy arrays."""
     return [_with_arrays(check_type(each, Limit), places=int, room=int, have=int) for each in _to_list(given)]
 
 
 def to_terms(given: object) -> Terms:
-    """Return the result of `swarmlab_affinity`: `Terms`, or one or several terms, also as texts."""
+    """Convert a result of `swarmlab_affinity` to `Terms`. It may be one or several terms, or their strings."""
     return Terms(tuple(map(to_term, _to_list(given.terms if isinstance(given, Terms) else given))))
 
 
 def to_term(given: object) -> Term:
-    """Return a term, or its text, as a `Term` with full names and keys. Raises InvalidResult."""
+    """Convert a term or its string to a `Term` with normalized service name and node keys. Raises InvalidResult."""
     try:
         term = parse_term(given) if isinstance(given, str) else given
     except api.InvalidSpec as error:
@@ -118,7 +121,7 @@ def to_term(given: object) -> Term:
 
 
 def to_plan(given: object) -> Plan:
-    """Return the result of `place`: a `Plan`, or one or several placements."""
+    """Convert a result of `place` to a `Plan` with NumPy arrays. It may also be one or several placements."""
     has_placements = type(given) is not Plan and isinstance(given, Placement | list | tuple | Iterator)
     plan = Plan(tuple(_to_list(given))) if has_placements else check_type(given, Plan)
     placements = [check_type(each, Placement, "has a placement that is") for each in _to_list(plan.placements)]
@@ -138,7 +141,7 @@ def to_moves(given: object) -> Moves:
     if not isinstance(several, Iterable) or isinstance(several, str | bytes | Mapping) or has_numbers:
         raise InvalidResult(f"gave {describe_type(several)}, wanted Moves, one Move, several or None")
     moves: dict[api.TaskId, Move] = {}
-    for each in several:  # A generator without an end soon repeats a task.
+    for each in several:  # An endless generator soon repeats a task, which ends this loop.
         move = _to_exact_types(check_type(each, Move, "has a move that is"))
         if move.task in moves:
             raise InvalidResult(f"moves the task {move.task} twice")
@@ -148,7 +151,10 @@ def to_moves(given: object) -> Moves:
 
 
 def _to_exact_types(move: Move) -> Move:
-    """Return the move with ids for objects, and without scalars of numpy, which the log cannot encode."""
+    """Return the move with task and node objects replaced by ids, and NumPy scalars by Python values.
+
+    The log cannot encode NumPy scalars.
+    """
     if (type(move.task), type(move.to), type(move.reason), type(move.gain), type(move.cost)) == _MOVE_TYPES:
         return move
     for name in ("task", "to", "reason", "gain", "cost"):
@@ -166,7 +172,10 @@ def _to_exact_types(move: Move) -> Move:
 
 
 def resolve_moves(moves: Moves, view: ClusterView) -> Moves:
-    """Return the moves with the id of each target. Raises InvalidResult for an unknown task or node."""
+    """Return the moves with each target node's name replaced by its id.
+
+    Raises InvalidResult for an unknown task or node.
+    """
     resolved, nodes = [], view.nodes
     for move in moves.moves:
         task = view.task(move.task)
@@ -179,7 +188,7 @@ def resolve_moves(moves: Moves, view: ClusterView) -> Moves:
     return replace(moves, moves=tuple(resolved))
 
 
-#: {hook or method: the conversion of a result other than None}
+#: {hook or method name: function that converts its result to the declared type}. None is never converted.
 CONVERSIONS: Mapping[str, Callable[[object], object]] = {
     "score": to_scores,
     "place": to_plan,
@@ -194,7 +203,7 @@ CONVERSIONS: Mapping[str, Callable[[object], object]] = {
 
 
 def find_refused(group: Group, view: ClusterView) -> Flags:
-    """Return the nodes that take no task of the group, and so need no score."""
+    """Return a mask of the nodes that cannot take a task of the group, and so need no score."""
     refused = np.zeros(len(view.nodes), np.bool_)
     for each in view.refusals(group):
         refused |= each.mask
@@ -202,8 +211,11 @@ def find_refused(group: Group, view: ClusterView) -> Flags:
 
 
 def raise_apart(firsts: Iterable[float]) -> list[float]:
-    """Return the first entries of distinct, sorted tuples, each raised a little to keep their order."""
-    huge = 1e15  # It stands for an infinite entry.
+    """Turn the first entries of distinct, sorted tuples into strictly increasing numbers.
+
+    Ties are broken by small increments, so the numbers sort like the tuples: 1, 1, 2 becomes 1, 1.00000001, 2.
+    """
+    huge = 1e15  # Replaces an infinite entry.
     raised, least = [], -huge
     for first in firsts:
         # Calls of `min` and `max` would take most of the time of a formula with tuples.

@@ -1,20 +1,21 @@
-"""Ends the placements of a live round after a while, so that the manager answers requests between its rounds."""
+"""Time limit for the placements of a live scheduling round, so that the manager can serve requests between rounds."""
 
 from collections.abc import Callable, Sequence
 
 from swarmlab import api
 from swarmlab.plugin.groups import Group
 
-#: Time from the first placement of a round until it begins no further step.
+#: Time after a round's first placement at which the round stops placing further tasks.
 LONGEST_ROUND = api.Duration(200 * api.MILLISECOND)
-#: Time that the manager then has for its other work.
+#: Time that is reserved for the manager's other work after a round was stopped.
 REST = api.Duration(150 * api.MILLISECOND)
 
 
 class RoundPause:
-    """The time limit of one round. It begins with the first placement, so that each round gets further.
+    """The time limit of one scheduling round. It starts at the first placement, so each round makes progress.
 
-    Failover groups then share a second period, so they do not wait for a large deployment.
+    After the limit, groups that replace lost or evicted tasks share a second period of the same length. So a failover
+    does not wait for a large deployment.
     """
 
     def __init__(self, clock: Callable[[], api.Instant]) -> None:
@@ -24,12 +25,13 @@ class RoundPause:
         self.stopped: set[str] = set()
         #: Ids of the groups that replace lost or evicted tasks.
         self.failover: set[str] = set()
-        #: {such a group: when its share began}, and the priorities of those that were stopped.
+        #: {failover group id: start of its share of the second period}; and the priorities of the failover groups that
+        #: were stopped, which also stop all groups of lower priority.
         self._shares: dict[str, api.Instant] = {}
         self._outranking: set[int] = set()
 
     def on_placement(self) -> None:
-        """Begin the time, unless it runs."""
+        """Start the time limit, unless an earlier placement has already started it."""
         if self._end is None:
             self._end = api.after(self._clock(), LONGEST_ROUND)
 
@@ -38,7 +40,7 @@ class RoundPause:
         return api.Duration(self._clock() - self._begin + REST)
 
     def stops(self, group: Group) -> bool:
-        """Return whether the next task of the group waits for the next round."""
+        """Return whether time is up, so that the group's remaining tasks are deferred to the next round."""
         if self._end is None or (now := self._clock()) <= self._end:
             return False
         if group.id in self.failover:
@@ -51,7 +53,10 @@ class RoundPause:
         return True
 
     def select(self, groups: Sequence[Group]) -> Sequence[Group]:
-        """Return the groups that a strategy still gets. Once one is stopped, only failover may take its room."""
+        """Return the groups that may still be placed in this round, and mark the others as stopped.
+
+        Once any group is stopped, only failover groups may use the capacity that it would have taken.
+        """
         if not self.stopped:
             return groups
         self.stopped.update(group.id for group in groups if group.id not in self.failover)

@@ -10,23 +10,26 @@ from swarmlab.api.errors import find_user_frames
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.objects import NodeView, TaskView
 
-#: Frames at each end of a long traceback, variables of one frame, and exceptions of a chain.
+#: Limits: frames kept at each end of a long traceback, variables shown per frame, and chained exceptions shown.
 _END_FRAMES, _MAX_VARIABLES, _MAX_CAUSES = 10, 6, 3
 _FRAME = "  File "
 
 
 class PluginTraceback(Exception):
-    """The cause of an error whose frames are gone, or in another process. Its text is from `format_traceback`."""
+    """Carries a formatted traceback as the `__cause__` of an error whose frames are gone or in another process."""
 
 
 def with_traceback[E: Exception](error: E, text: str) -> E:
-    """Return the error with this text as its cause, where `format_traceback` and Python find it."""
+    """Attach the formatted traceback `text` to the error as its `__cause__`, and return the error."""
     error.__cause__ = PluginTraceback(text) if text else None
     return error
 
 
 def format_traceback(error: BaseException) -> str:
-    """Return the traceback of an exception, or of the one behind swarmlab's error; empty without an author's frame."""
+    """Format the plugin author's frames of an exception; return "" if it has none.
+
+    For a `SwarmlabError`, the exception that caused it is formatted.
+    """
     while isinstance(error, api.SwarmlabError) and error.__cause__ is not None:
         error = error.__cause__
     if isinstance(error, PluginTraceback):
@@ -41,12 +44,12 @@ def format_traceback(error: BaseException) -> str:
 
 
 def list_locations(text: str) -> tuple[str, ...]:
-    """Return those lines of a traceback that are the same for any task and node."""
+    """Return the "File ..., line ..." lines of a traceback, which identify a failure regardless of task and node."""
     return tuple(line for line in text.splitlines() if line.startswith(_FRAME))
 
 
 def _is_from_plugin_call(error: BaseException) -> bool:
-    """Return whether the caller of a plugin has caught it. In a client, the cause of an error is that of gRPC."""
+    """Return whether the exception was caught by code that calls plugins, unlike a gRPC error in a client."""
     if isinstance(error, api.PluginError) or error.__traceback__ is None:
         return False
     return str(error.__traceback__.tb_frame.f_globals.get("__name__")).startswith(
@@ -79,14 +82,17 @@ def _format_frame(summary: FrameSummary, frame: FrameType) -> str:
 
 
 def _describe_variables(frame: FrameType) -> Iterator[str]:
-    """Yield the names of tasks and nodes. Other values may be secret."""
+    """Yield "variable = name" for each local variable that holds a task or node. Other values may be secret."""
     for name, value in frame.f_locals.items():
         if issubclass(type(value), NodeView | TaskView):  # `isinstance` would run the code of a lazy proxy.
             yield f"{name} = {value.name}"
 
 
 def _describe_group(error: BaseException) -> str:
-    """Return whose task was being placed. A hook that takes only `node` lacks it, but its caller has the group."""
+    """Return " for a task of SERVICE" if a traceback frame has the task group being placed; otherwise "".
+
+    A hook that takes only `node` has no task among its variables, but its caller has the group.
+    """
     for frame, _ in walk_tb(error.__traceback__):
         if type(group := frame.f_locals.get("group")) is Group:
             return f" for a task of {group.service_name or group.id}"

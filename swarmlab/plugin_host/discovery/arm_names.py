@@ -1,4 +1,4 @@
-"""The name of an arm, such as `spread + refill`. Reports and pages credit decisions to it."""
+"""Builds the name of an A/B test arm, such as `spread + refill`, under which reports show its decisions."""
 
 from collections.abc import Iterable, Mapping
 
@@ -23,11 +23,14 @@ def format_arm_name(
 
 
 def name_running_arm(registry: PluginRegistry, strategy: str = "", settings: Mapping[str, str] | None = None) -> str:
-    """Return the name of all code that a cluster runs. `strategy` is the one in use, by default the initial one."""
+    """Return the arm name of a running cluster, built from its strategies, queue and non-default plugins.
+
+    `strategy` is the name of the strategy in use; by default the one that the cluster was started with.
+    """
     mover = registry.configured_rebalance_strategy
     movers = [mover.name] if mover else []
     queues = [hook.plugin for hook in registry.hooks.queues]
-    # A file that has the name of a default plugin gives that one an alias.
+    # A default plugin is loaded under an alias if a user's file has taken its name.
     defaults = [alias if alias in registry.hooks.plugins else name for alias, name in DEFAULT_ALIASES.items()]
     unnamed = {*defaults, *queues, *registry.disabled}
     plugins = [name for name in registry.hooks.plugins if name not in unnamed]

@@ -1,8 +1,8 @@
 """Imports the file of a strategy or plugin, and its neighbours: the modules and packages beside it.
 
-The folder is not added to `sys.path`, where a `random.py` would replace Python's, and where all files would share one
-`helper`. Instead, the modules of each load have an `__import__` and a table of modules of their own. Files that
-are loaded together share the modules of their package, and those that are plugins themselves.
+The file's directory is not added to `sys.path`, where a `random.py` would replace Python's, and where all files would
+share one `helper`. Instead, each *load* (one import of one file) has its own `__import__` and its own module table.
+Files that are loaded together share the modules of their package, and the modules that are plugins themselves.
 """
 
 import ast
@@ -29,14 +29,15 @@ INIT = "__init__.py"
 _CONFINED = "under `evaluate`, a file can read nothing beside it, so it must contain all its code and data"
 #: {absolute path: its last successful import}
 _IMPORTS: dict[Path, FileImport] = {}
-#: {absolute path: the `FileImport.sources` to import it with}, within `use_source`.
+#: {absolute path: {relative path: content}}: the sources that replace the files on disk during `use_source`.
 _PINNED: dict[Path, dict[str, bytes]] = {}
 #: {absolute path: (its module, the load that has executed it)} for the files that are loaded together.
 _shared: dict[Path, tuple[ModuleType, FileImport]] = {}
-#: {absolute path: the content that it has for all imports}, during an experiment.
+#: {absolute path: content}. During an experiment, imports read this snapshot instead of the files on disk.
 FROZEN_SOURCES = ContextVar[Mapping[str, bytes]]("frozen sources", default=MappingProxyType({}))
 _PREFIX = "swarmlab_file_"
-#: {import in the files that `save_policy` wrote up to 0.5: that module}. They hold the result of a training.
+#: {old module name: current name} for the import in files that `save_policy` generated up to release 0.5. Those files
+#: hold trained policies, so they must keep loading.
 _GENERATED = {"swarmlab.experiment.placement_policy": "swarmlab.laboratory.experiment.placement_policy"}
 #: The first word of a string, such as the package in `files("pricing.data")`.
 _RESOURCE_HOME = re.compile(rb"""["'](\w+)["'.]""")
@@ -45,9 +46,14 @@ _PLUGIN_CODE = re.compile(rb"@(\w+\.)*hookimpl|\b(Sorting)?Strategy\)")
 
 
 class FileImport:
-    """One load of a file. Neighbours have dotted names that are relative to its folder, which has the name "".
+    """One import of a plugin file, with a private module table for the file and the modules beside it.
 
-    If the code needs its package, that folder is the one above the package, and the package is imported first.
+    The modules beside the file (*neighbours*) have dotted names relative to the file's directory, whose own name is "".
+    If the file needs its enclosing package, names are relative to the package's parent, and the package is imported
+    first.
+
+    `shares`: if the directory is on `sys.path`, let Python import its modules, so that a notebook sees the same
+    modules.
 
     `shares`: if the folder is on `sys.path`, leave its modules to Python, so that a notebook has the same ones.
     """
@@ -55,15 +61,17 @@ class FileImport:
     def __init__(self, path: str, *, shares: bool = True) -> None:
         self._shares = shares
         self.file = Path(path).absolute()
-        #: {path within the folder: content}. No bytecode is cached: that misses a change within one second.
+        #: {path relative to `_folder`: content}. Bytecode is not cached, since that cache misses an edit within the
+        #: same second.
         self.sources = _PINNED.get(self.file, {})
         self._shared = _shared
-        #: The loads whose modules it shares.
+        #: The other imports that have executed modules which this import reuses.
         self._lenders: set[FileImport] = set()
         self._builtins = {**vars(builtins), "__import__": self._import}
         #: The folder, the file's path within it, and the name of the top-level package if that is imported.
         self._folder, self.entry, self._package = self.file.parent, self.file.name, ""
-        #: {first word of an absolute import: whether it means a neighbour}. The last load may have changed `sys.path`.
+        #: {top-level name of an absolute import: whether it refers to a module beside the file}. Entries are carried
+        #: over from the file's previous import, which may have changed `sys.path`.
         self._is_own: dict[str, bool] = {}
         last = _IMPORTS[self.file]._is_own if self.file in _IMPORTS else {}
         if top := self._find_package():
@@ -75,10 +83,14 @@ class FileImport:
         self._name = self.entry.removesuffix(INIT).removesuffix(".py").strip("/").replace("/", ".")
 
     def _find_package(self) -> Path | None:
-        """Return the top-level package if the code names it or reaches into it. Other files leave theirs unexecuted."""
+        """Return the directory of the enclosing top-level package if the file's code needs it; otherwise None.
+
+        The code needs the package if it imports it by name or through a relative import. Otherwise the package's
+        `__init__.py` is not executed.
+        """
         homes = [self.file.parent, *takewhile(lambda one: (one / INIT).is_file(), self.file.parents[1:])]
         homes = [*takewhile(lambda one: one.name.isidentifier(), homes)][::-1] if self.file.stem.isidentifier() else []
-        if self.sources and self.entry not in self.sources:  # It repeats such a load.
+        if self.sources and self.entry not in self.sources:  # Pinned sources of an import with a package.
             return next((one for one in homes if self.file.relative_to(one.parent).as_posix() in self.sources), None)
         imports = self._read_imports()
         names = {name.partition(".")[0] for name, ups in imports if ups is None}
@@ -88,7 +100,7 @@ class FileImport:
         for home in homes:
             twin = self._find(home.name) if is_module else ""
             is_named = home.name in names and (not twin or (is_regular and twin == self.entry))
-            # A plain directory, such as ~/swarmlab, is not the installed package with its name.
+            # A directory without `__init__.py`, such as ~/swarmlab, must not hide an installed package.
             if is_named and ((home / INIT).is_file() or not _is_installed(home.name, home.parent, shares=False)):
                 return home
         members = (name for name, ups in imports if ups == 0 and name.isidentifier() and not self._find(name))
@@ -109,7 +121,7 @@ class FileImport:
 
     @property
     def is_current(self) -> bool:
-        """Whether `sys.modules` has the module of the file."""
+        """Whether the module from this import is still the one that is registered in `sys.modules`."""
         return self._name in self._modules and sys.modules.get(self.module.__name__) is self.module
 
     @property
@@ -119,29 +131,29 @@ class FileImport:
 
     @property
     def top_name(self) -> str:
-        """The first word of its modules' names in `sys.modules`."""
+        """The top-level name under which this import's modules are in `sys.modules`, such as "swarmlab_file_x"."""
         return self._prefix
 
     def import_siblings(self, names: Collection[str]) -> None:
-        """Import the modules with these names of `neighbours`, after `run`."""
+        """Import the modules beside the file that have these relative dotted names. Call `run` first."""
         for name in names:
             self._load(name)
 
     def share_only(self, modules: Collection[ModuleType]) -> None:
-        """Forget all other modules of the files that were loaded together with this one."""
+        """Remove every module that is not in `modules` from the table shared by the files loaded together."""
         for path, (module, _) in list(self._shared.items()):
             if module not in modules:
                 del self._shared[path]
 
     def list_used_modules(self) -> set[ModuleType]:
-        """Return its modules, and those that a shared one has imported through the load that executed it."""
+        """Return this import's modules, plus the dependencies of the modules that it reuses from other imports."""
         used, files = set(self._modules.values()), {str(self._folder / file) for file in self.sources}
         for load in self._lenders:
             used.update(module for module in load._modules.values() if vars(module).get("__file__") in files)
         return used
 
     def release(self, used: Collection[ModuleType]) -> None:
-        """Drop the references to its modules, except to those that other loads use."""
+        """Unregister and drop this import's modules, except those in `used`, which other imports still need."""
         self.share_only(used)
         self._lenders.clear()
         unused = {name: module for name, module in self._modules.items() if module not in used}
@@ -155,19 +167,23 @@ class FileImport:
         self._modules = {"": ModuleType(self._prefix), **kept}
 
     def read_sources(self) -> dict[Path, bytes]:
-        """Read the file and all neighbours that import statements reach, so that a later import gets this version."""
+        """Read and cache the file and the neighbouring modules it imports, and return {absolute path: content}."""
         self._read_imports()
         return {self._folder / file: source for file, source in self.sources.items()}
 
     def _read_imports(self) -> list[tuple[str, int | None]]:
-        """Read those files. Return each imported name, and for a relative one how far above the folder it begins."""
+        """Read the file and the neighbouring modules it imports, and return (name, ups) for each import in them.
+
+        `ups` is None for an absolute import. For a relative import, it is the number of levels above `_folder` at which
+        the import starts.
+        """
         packages = (self._find(".".join(folder.parts)) for folder in Path(self.entry).parents)
         files, imports = [self.entry, *filter(None, packages)], []
         for file in files:
             try:
                 tree = ast.parse(self._read(file))
             except OSError, SyntaxError, ValueError:
-                continue  # Its import reports the error, if it is ever imported.
+                continue  # If the file is ever imported, that import reports the error.
             for name, level in list_imports(tree):
                 imports.append((name, level - len(Path(file).parts) if level else None))
                 parts = (self._resolve(name, Path(file).parent.parts, level) or "").split(".")
@@ -176,7 +192,7 @@ class FileImport:
         return imports
 
     def run(self) -> None:
-        """Execute the file. If it raises, `sys.modules` keeps the previous load."""
+        """Execute the file. If it raises, the modules of its previous import are restored in `sys.modules`."""
         self.read_sources()
         before = self._pop_registered()
         if self.file in self._shared and self._shared[self.file][1].file == self.file:
@@ -187,11 +203,11 @@ class FileImport:
             self._pop_registered()
             sys.modules.update(before)
             raise
-        # A file in a package has a dotted module name, and pickle imports its first word, too.
+        # A file in a package has a dotted module name, and pickle also imports the top-level name.
         sys.modules.setdefault(self._prefix, self._modules[""])
 
     def explain(self, error: BaseException) -> str:
-        """Return the end of the message for an error of `run`, if the files beside this one are its cause."""
+        """Return a hint to append to the message of an import error, such as a hidden module; "" if none applies."""
         if isinstance(error, PermissionError):
             return f"; {_CONFINED}"
         name = error.name if isinstance(error, ImportError) else getattr(getattr(error, "obj", None), "__name__", "")
@@ -217,7 +233,7 @@ class FileImport:
         fromlist: Sequence[str] | None = (),
         level: int = 0,
     ) -> ModuleType:
-        """Replace `__import__`."""
+        """Serve as the file's `__import__`: load modules beside the file privately, and leave the rest to Python."""
         package = (globals or {}).get("__package__", "").removeprefix(self._prefix).split(".")[1:] if level else ()
         own = self._resolve(name, package, level)
         if own is None:
@@ -231,7 +247,7 @@ class FileImport:
         return module
 
     def _resolve(self, name: str, package: Sequence[str], level: int) -> str | None:
-        """Return the neighbour that an import in `package` means; None if it is left to Python."""
+        """Return the dotted name of the neighbouring module that an import refers to; None for any other module."""
         if level:
             own = ".".join((*package[: len(package) + 1 - level], name)).strip(".")
             return own if level <= len(package) + 1 and (not own or self._find(own)) else None
@@ -244,14 +260,14 @@ class FileImport:
         return ".".join((*beside, name)) if self._is_own[first] else None
 
     def _find(self, name: str) -> str:
-        """Return the path of a neighbour within the folder; empty if there is none."""
+        """Return the file of the neighbouring module `name`, relative to `_folder`; "" if there is none."""
         if not name:
             return ""
         base, folder = name.replace(".", "/"), self._folder
         files = (f"{base}/{INIT}", f"{base}.py")
         found = [one for one in files if one in self.sources] or [one for one in files if _has_source(folder / one)]
         if not found and (folder / base).is_dir() and any((folder / base).rglob("*.py")):
-            self.sources[files[0]] = b""  # A package needs no such file.
+            self.sources[files[0]] = b""  # A directory without `__init__.py` is a package, too.
             return files[0]
         return found[0] if found else ""
 
@@ -266,12 +282,12 @@ class FileImport:
         is_top = name == self._name and not self._package
         package, _, member = name.rpartition(".")
         parent = None if is_top else self._load(package)
-        if name in self._modules:  # Its package has imported it.
+        if name in self._modules:  # Importing the parent package has imported the module.
             return self._modules[name]
         # `importlib` finds a package only in `sys.modules`.
         is_public = name.partition(".")[0] == self._package and self._is_own.get(self._package)
         if not (file := self.entry if name == self._name else self._find(name)):
-            if is_public:  # It may be a compiled module.
+            if is_public:  # The name may be a compiled extension module.
                 return importlib.import_module(name)
             raise ModuleNotFoundError(f"No module named {name!r}", name=name)
         try:
@@ -283,7 +299,7 @@ class FileImport:
             lender = self._shared[path][1]
             self._lenders |= {lender, *lender._lenders}
         module = shared or self._create_module(self._prefix if is_top else f"{self._prefix}.{name}", path)
-        self._modules[name] = sys.modules[module.__name__] = module  # Dataclasses and pickle look it up there.
+        self._modules[name] = sys.modules[module.__name__] = module  # For dataclasses and pickle.
         if is_public:
             sys.modules[name] = module
         try:
@@ -299,7 +315,7 @@ class FileImport:
         return module
 
     def _find_shared(self, file: str) -> ModuleType | None:
-        """Return the module that another load has made of the same version of the code."""
+        """Return the file's module if another import has executed it from identical sources; otherwise None."""
         module, other = self._shared.get(self._folder / file, (None, self))
         theirs = {other._folder / name: source for name, source in other.sources.items()}
         is_same = all(theirs.get(self._folder / name, source) == source for name, source in self.sources.items())
@@ -314,7 +330,7 @@ class FileImport:
 
 
 def read_source(file: Path) -> bytes:
-    """Return the frozen content of a file, or else its present one. Raises OSError."""
+    """Return a file's content from the experiment's snapshot, or else from disk. Raises OSError."""
     source = FROZEN_SOURCES.get().get(os.path.abspath(file))  # noqa: PTH100 - a link may get another target
     return file.read_bytes() if source is None else source
 
@@ -324,7 +340,7 @@ def _has_source(file: Path) -> bool:
 
 
 def list_imports(tree: ast.AST) -> Iterator[tuple[str, int]]:
-    """Yield the dotted name and the level of all that the code imports, also in functions."""
+    """Yield (dotted name, relative import level) for each import in the code, including those in functions."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from ((alias.name, 0) for alias in node.names)
@@ -334,10 +350,10 @@ def list_imports(tree: ast.AST) -> Iterator[tuple[str, int]]:
 
 
 def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = False) -> bool:
-    """Return whether Python finds a module that comes before the one in `folder`.
+    """Return whether the module `name` is left to Python's normal import instead of being loaded from `folder`.
 
-    One in the working directory or beside another plugin does not, although `sys.path` may have these folders. Nor
-    does the file's own package, until Python has imported it, or an installed copy of that package.
+    A module in the working directory or beside another plugin does not count as installed, even if `sys.path` has that
+    directory. Neither does the file's own package before Python has imported it, nor an installed copy of that package.
     """
     if name == "swarmlab" or name in sys.stdlib_module_names:
         return True
@@ -363,17 +379,17 @@ def _is_installed(name: str, folder: Path, *, shares: bool, is_package: bool = F
 
 
 def is_loaded_file(module: str) -> bool:
-    """Return whether this is the name that a `FileImport` has given to a module."""
+    """Return whether `module` is the private name of a module that was loaded from a user's file."""
     return module.startswith(_PREFIX)
 
 
 def to_own_name(module: str) -> str:
-    """Return the name of a module as its author knows it."""
+    """Return a module name without the private prefix that modules loaded from a user's file get."""
     return module.removeprefix(_PREFIX)
 
 
 def forget_shared_modules() -> None:
-    """Let later loads execute all their modules again."""
+    """Clear the table of shared modules, so that later file imports execute all their modules again."""
     global _shared
     _shared = {}
 
@@ -387,7 +403,10 @@ def forget_imports() -> None:
 
 
 def suggest_files(path: str) -> str:
-    """Return the end of a message with the modules below a package's file that have hooks or strategies, if any."""
+    """Return an error hint with up to three modules of the package that define hooks or strategies.
+
+    `path` is the package's `__init__.py`. For any other file, or if no module is found, return "".
+    """
     folder = Path(path).parent
     files = (one for depth in range(3) for one in sorted(folder.glob("[!.]*/" * depth + "*.py")) if one != Path(path))
     readable = (one for one in files if one.is_file() and os.access(one, os.R_OK)) if path.endswith(INIT) else ()
@@ -426,7 +445,10 @@ def find_import(path: str) -> FileImport | None:
 
 
 def list_current_imports() -> list[FileImport]:
-    """Return the imports whose module is in `sys.modules`. Others were released, or replaced by an equal file name."""
+    """Return the file imports whose module is still in `sys.modules`.
+
+    The others were released, or replaced by the import of a file with the same name.
+    """
     return [load for load in _IMPORTS.values() if load.is_current]
 
 
@@ -437,9 +459,10 @@ def read_sources(path: str) -> dict[Path, bytes]:
 
 @contextmanager
 def use_source(path: str, source: bytes) -> Iterator[bytearray]:
-    """Import the file and its neighbours from `source`, if it is not empty.
+    """Within the block, import the file and its neighbours from the encoded `source` instead of from disk.
 
-    Yields a buffer. After the block, it has the `source` with which another process repeats the import.
+    An empty `source` means reading from disk. Yields a buffer that is filled after the block with the encoded sources,
+    which another process can pass as `source` to repeat the import.
     """
     file, used = Path(path).absolute(), bytearray()
     _PINNED[file] = msgspec.msgpack.decode(source) if source else {}

@@ -44,14 +44,14 @@ def freeze_process(sources: Mapping[str, bytes]) -> None:
         source = sources.get(os.path.abspath(loader.path))  # noqa: PTH100
         return get_present_code(loader, name) if source is None else loader.source_to_code(source, loader.path)
 
-    # A finder would miss the modules of `spec_from_file_location`.
+    # An import finder would miss modules that are loaded with `spec_from_file_location`.
     SourceFileLoader.get_code = get_code  # type: ignore[method-assign, assignment]
 
 
 def _list_own_files(specs: Sequence[str]) -> list[Path]:
     """Return the files of strategies and plugins, with their neighbors or their installed packages."""
     from swarmlab.plugin_host.discovery.module_names import (
-        list_installed_files,  # Most plugin processes can save this.
+        list_installed_files,  # Imported late: most plugin processes never need it.
     )
 
     files = list(list_installed_files([spec for spec in specs if not is_file(spec)]))
@@ -61,7 +61,7 @@ def _list_own_files(specs: Sequence[str]) -> list[Path]:
 
 
 def list_imported_modules(known: Container[str] = ()) -> dict[str, str]:
-    """Return {name: file} of the modules in this process, without the known ones and those of Python and swarmlab."""
+    """Return {name: file} of the imported modules, except those in `known` and those of Python and swarmlab."""
     found = {}
     for name, module in list(sys.modules.items()):
         if name in known or name.partition(".")[0] in _NOT_OF_USERS or not issubclass(type(module), ModuleType):
@@ -75,7 +75,7 @@ def list_imported_modules(known: Container[str] = ()) -> dict[str, str]:
 def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, bytes]:
     """Return {absolute path: content} of strategies and plugins, and of the modules that they may import.
 
-    `imported` are files that they have imported already. Installed libraries are left out.
+    `imported` lists further files that the code has already imported. Installed libraries are left out.
     """
     files = _list_own_files(specs)
     files += [Path(file) for file in imported if file.endswith(".py") and not is_library(file)]
@@ -88,12 +88,12 @@ def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, b
             sources[path] = read_source(file)
             files += _list_helpers(Path(path), sources[path])
         except OSError, SyntaxError, ValueError:
-            continue  # Its import reports the error, if it is ever imported.
+            continue  # If the file is ever imported, that import reports the error.
     return sources
 
 
 def read_module_code(name: str) -> dict[str, bytes]:
-    """Return `read_code` for a module that an absolute import names."""
+    """Return {absolute path: content} of the module `name` and of the user's modules that it may import."""
     return read_code((), map(str, _list_helpers(Path(), f"import {name}".encode())))
 
 
@@ -103,7 +103,10 @@ def is_library(path: str) -> bool:
 
 
 def _list_helpers(file: Path, source: bytes) -> Iterator[Path]:
-    """Yield the files that code may import. If it computes names, also those beside it and those that it quotes."""
+    """Yield the paths of the user's modules that `source` may import. Some of the paths may not exist.
+
+    If the code imports dynamically, also yield the files beside it, and modules whose names occur in its strings.
+    """
     tree = ast.parse(source)
     imports = list(list_imports(tree))
     if _COMPUTED_IMPORT.search(source):
@@ -119,10 +122,10 @@ def _list_helpers(file: Path, source: bytes) -> Iterator[Path]:
 
 
 def _find_homes(name: str) -> list[Path]:
-    """Return the paths of a top-level module of the user, without their suffix."""
+    """Return the package directories, or the path without ".py", of a user's top-level module; [] for a library."""
     try:
         spec = None if name in _NOT_OF_USERS else find_spec(name)
-    except ImportError, ValueError:  # The commit lacks it, or it was made without a file.
+    except ImportError, ValueError:  # The checked-out commit lacks the module, or the module has no file.
         return []
     if spec is None:
         return []

@@ -12,7 +12,7 @@ from swarmlab.plugin_host.discovery.registry import PluginRegistry
 from swarmlab.plugin_host.hooks.hook_implementations import hooks_of
 from swarmlab.plugin_host.hooks.validation import constructor_parameters, format_version
 
-#: Methods of a strategy that count as its hooks.
+#: The methods of a strategy that the plugin list shows as its hooks.
 METHODS = ("score", "place", "rebalance", "score_removals")
 
 
@@ -47,7 +47,7 @@ def list_plugins(
         initial: {name: (class, origin)} of the strategies that the host was started with.
         strategies: Strategies in use.
         plugins: {name: module or object} of the plugins in use.
-        breakers: Circuit breakers of those in use.
+        breakers: Circuit breakers of the strategies and plugins in use.
     """
     used = {strategy.name for strategy in strategies}
     own = {name: _to_offer(name, plugin, catalog) for name, plugin in (plugins or {}).items()}
@@ -100,7 +100,7 @@ def list_plugins(
 
 
 def _to_offer(name: str, plugin: Any, catalog: Catalog) -> tuple[Any, str]:
-    """Return a plugin in use, and its origin. A file may have the name of an installed one."""
+    """Return (plugin, origin) for a plugin in use, without mistaking a file for the installed plugin of its name."""
     offer, origin = catalog.plugins.get(name), _origin(plugin)
     return offer if offer and (offer[0] is plugin or not is_file(origin)) else (plugin, origin)
 

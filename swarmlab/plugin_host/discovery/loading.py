@@ -1,4 +1,8 @@
-"""Catalog of strategies and plugins: finds them by name or file, and imports them."""
+"""Catalog of strategies and plugins: finds them by name or file, and imports them.
+
+An *offer* is a registered strategy class or plugin, or the string "module:member" from which it is imported at first
+use. Its *origin* is the module or file that registers it. A *spec* is a name, "./file.py" or "./file.py:member".
+"""
 
 import importlib
 import inspect
@@ -37,7 +41,8 @@ if TYPE_CHECKING:
 GROUP = "swarmlab"
 #: Environment variable that lists the distributions or entry points to import.
 ALLOWED = "SWARMLAB_PLUGINS"
-#: Origins of the shipped strategies and plugins, and the earliest of these. Later names stay free for users.
+#: The packages with the built-in strategies and plugins. `_RESERVED` lists the oldest built-in names, which users
+#: cannot take. A user's strategy or plugin may replace a built-in one with any newer name.
 SHIPPED = ("swarmlab_strategies", "swarmlab_plugins")
 _RESERVED = frozenset(
     (
@@ -54,20 +59,20 @@ _FLAGS = {
     "plugin": "--plugin, or in ab also as --baseline-plugin or --candidate-plugin",
     "queue": "--queue, or in ab also as --baseline-queue or --candidate-queue",
 }
-#: Beginning of the names of the packages that `plugin new` writes.
+#: Name prefix of the packages that `plugin new` generates.
 PACKAGE_PREFIX = "swarmlab_"
-#: Variables of a plugin without which its hooks would be called or judged otherwise.
+#: Module-level variables of a plugin that change how its hooks are called or evaluated.
 _DECLARATIONS = ("aim", "has_only_soft_terms", "is_simulation_only", "is_site_model", "rebalance_every")
-#: Those that allow calls to be skipped, and so must be true for all its hooks.
+#: Module-level flags that let the host skip calls. A package gets such a flag only if all its hook modules set it.
 _SHORTCUTS = ("is_stateless", "is_static")
 #: Plugins that every cluster uses.
 DEFAULT_PLUGINS = ("affinity",)
-#: {name that a default plugin has beside a file with its usual name: the usual name}
+#: {alias: usual name} of the default plugins. The alias is used if a user's file has taken the usual name.
 DEFAULT_ALIASES = {f"default-{name}": name for name in DEFAULT_PLUGINS}
 
 
 class Offers(UserDict[str, tuple[Any, str]]):
-    """{name: (offer, origin)}, by name. An offer "module" or "module:member" is imported at first use."""
+    """{name: (strategy class or plugin, origin)}, sorted. A "module[:member]" string is imported at first use."""
 
     def __init__(self, offers: Mapping[str, tuple[Any, str]], what: str) -> None:
         super().__init__()
@@ -81,7 +86,7 @@ class Offers(UserDict[str, tuple[Any, str]]):
         return offer, origin
 
     def with_module(self, offers: Sequence[tuple[str, Any]], origin: str) -> Offers:
-        """Return the offers plus those of a module, each (name, offer). Raises PluginError if a name is taken."""
+        """Return a copy with the (name, offer) pairs of module `origin`. Raises PluginError if a name is taken."""
         joined = dict(self.data)
         for name, offer in offers:
             if name in joined and _is_replaceable(name, origin):
@@ -105,12 +110,12 @@ class Offers(UserDict[str, tuple[Any, str]]):
 
 
 def _is_replaceable(name: str, origin: str) -> bool:
-    """Return whether this is a shipped offer that gives way to one of a user, who may have had its name first."""
+    """Return whether `name` is a built-in that a user's strategy or plugin of the same name may replace."""
     return origin in SHIPPED and name not in _RESERVED
 
 
 def may_be_replaced(name: str, shipped: Catalog) -> bool:
-    """Return whether an installed package may have a strategy or plugin in place of the shipped one of that name."""
+    """Return whether a third-party package might have replaced the built-in strategy or plugin `name`."""
     offer = raw_offers(shipped.strategies).get(name) or raw_offers(shipped.plugins).get(name)
     return offer is not None and _is_replaceable(name, offer[1]) and has_other_packages()
 
@@ -122,19 +127,19 @@ def has_other_packages() -> bool:
 
 @runtime_checkable
 class PluginLoader(Protocol):
-    """Port that loads strategies and plugins which do not ship with swarmlab, into a process of their own."""
+    """Port that loads the users' strategies and plugins into a separate plugin process."""
 
     def begin_loading(self) -> None:
-        """As the function `begin_loading`."""
+        """Start a new set of files, which share modules with each other but not with files loaded earlier."""
 
     def load_strategy(self, spec: str) -> tuple[type[Strategy], str]:
-        """As `load_strategy_class`."""
+        """Load a strategy by name or file, and return its class and its origin."""
 
     def load_plugin(self, spec: str) -> tuple[Any, str]:
-        """As the function `load_plugin`."""
+        """Load a plugin by name or file, and return the plugin and its name."""
 
     def is_strategy(self, spec: str) -> bool:
-        """As the function `is_strategy`, for a file."""
+        """Return whether the file `spec` defines a strategy rather than a plugin."""
 
     def load_installed(self, origins: Sequence[str]) -> Catalog:
         """Return the catalog of these entry points."""
@@ -147,11 +152,11 @@ class Catalog(Value, frozen=True, gc=True):
     strategies: Mapping[str, tuple[type[Strategy], str]] = field(default_factory=dict)
     #: {name: (module or object, origin)}, by name.
     plugins: Mapping[str, tuple[Any, str]] = field(default_factory=dict)
-    #: {entry point: error} of those that could not be loaded; their strategies and plugins are missing above.
+    #: {entry point: error} of the entry points that could not be loaded. Their strategies and plugins are missing.
     broken: Mapping[str, str] = field(default_factory=dict)
-    #: {entry point: reason} of those that SWARMLAB_PLUGINS excludes.
+    #: {entry point: reason} of the entry points that SWARMLAB_PLUGINS excludes.
     left_out: Mapping[str, str] = field(default_factory=dict)
-    #: Loads what does not ship with swarmlab; None: it is imported here.
+    #: Loads code that is not built in, in a plugin process; None: such code is imported into this process.
     loader: PluginLoader | None = None
 
 
@@ -189,7 +194,8 @@ def _with_defaults(cls: type[Strategy], values: Mapping[str, Any]) -> type[Strat
 def load_installed(loader: PluginLoader | None = None, *, shipped: bool = False) -> Catalog:
     """Return the catalog of the installed distributions, from the entry point group "swarmlab".
 
-    `loader`: loads those that do not ship with swarmlab; by default they are imported here. `shipped`: without these.
+    `loader` loads the entry points of other packages; by default they are imported into this process. With `shipped`,
+    the catalog has only the built-in strategies and plugins.
 
     A module that cannot be imported, is not valid, or uses a name that is taken, is left out as a whole and reported in
     `broken`; the others still work. If the environment variable SWARMLAB_PLUGINS is set, only swarmlab's own modules
@@ -244,12 +250,15 @@ def build_catalog(modules: Mapping[str, Any], broken: Mapping[str, str] | None =
     return catalog
 
 
-#: (name, offer) of the strategies that a module registers, and of its plugins.
+#: What one module registers: ([(name, strategy)], [(name, plugin)]).
 _ModuleOffers = tuple[list[tuple[str, Any]], list[tuple[str, Any]]]
 
 
 def _read_offers(origin: str, module: Any, entry_point: str = "") -> _ModuleOffers:
-    """Return what a module registers. Without such hooks, an entry point offers its own strategies and hooks."""
+    """Return the strategies and plugins that a module registers with its `swarmlab_register_*` hooks.
+
+    An entry point without such hooks registers the strategy classes of its package, and itself if it implements hooks.
+    """
     if isinstance(module, type) and issubclass(module, Strategy):
         return [(validate_strategy_class(module, origin).name, module)], []
     if entry_point and not any(hook.startswith("swarmlab_register_") for hook in hooks_of(module)):
@@ -271,7 +280,7 @@ def _read_offers(origin: str, module: Any, entry_point: str = "") -> _ModuleOffe
     return strategies, [pair for given in plugins for pair in given.items()]
 
 
-#: Each simulation loads a catalog, and swarmlab's own modules always register the same.
+#: Cached: each simulation loads a catalog, and the built-in modules always register the same offers.
 _read_shipped_offers = cache(_read_offers)
 
 
@@ -284,14 +293,17 @@ def _joined(catalog: Catalog, origin: str, offers: _ModuleOffers) -> Catalog:
 
 
 def raw_offers(offers: Mapping[str, tuple[Any, str]]) -> Mapping[str, tuple[Any, str]]:
-    """Return the offers without loading any: some are still paths."""
+    """Return {name: (offer, origin)} without importing anything, so some offers are "module:member" strings."""
     return offers.data if isinstance(offers, Offers) else offers
 
 
 def load_offers(
     offers: Mapping[str, tuple[Any, str]], origins: Collection[str] = ()
 ) -> tuple[dict[str, tuple[Any, str]], dict[str, str]]:
-    """Return all offers that can be loaded, by name, and {name: error} of the others. `origins`: only from these."""
+    """Import the offers, and return ({name: (offer, origin)}, {name: error} of those that fail to load).
+
+    If `origins` is not empty, only the offers of these modules are considered.
+    """
     found, broken = {}, {}
     for name in sorted(name for name, (_, origin) in raw_offers(offers).items() if not origins or origin in origins):
         try:
@@ -307,7 +319,7 @@ def _find_entry_points(_folders: object) -> list[tuple[EntryPoint, str]]:
 
     This reads a file of each installed package, so it is cached until a folder of `sys.path` changes.
     """
-    import importlib.metadata  # Slow, and a process for files of plugins does not need it.
+    import importlib.metadata  # A slow import, which a process that only loads plugin files does not need.
 
     points = sorted(importlib.metadata.entry_points(group=GROUP), key=lambda point: (point.name, point.value))
     return [(point, point.dist.name if point.dist is not None else "") for point in points]
@@ -339,7 +351,7 @@ def split_member(spec: str) -> tuple[str, str]:
 
 
 def split_spec(spec: str) -> tuple[str, str]:
-    """Return `split_member`, with the file of a package in place of its directory."""
+    """Split "./path:member" into (file, member). A package directory is replaced by its `__init__.py`."""
     path, member = split_member(spec)
     return f"{path.rstrip('/')}/{INIT}" if "/" in path and os.path.isdir(path) else path, member  # noqa: PTH112
 
@@ -376,7 +388,7 @@ def load_strategy_class(spec: str | type[Strategy], catalog: Catalog) -> tuple[t
         return offer
     cls, path = _load_strategy_file(spec) if catalog.loader is None else catalog.loader.load_strategy(spec)
     other, file = raw_offers(catalog.strategies).get(cls.name, (None, ""))[1], Path(path)
-    # A file may have the name of the installed module with the same file name: its author is working on a copy.
+    # A file may reuse the name of an installed strategy whose module has the file's name: the file is a working copy.
     is_copy = other == (file.parent.name if file.stem == "__init__" else file.stem)
     if other and not is_copy and not _is_replaceable(cls.name, other):
         raise PluginError(spec, "", f"its name {cls.name!r} is taken by the strategy of {other}; give it another name")
@@ -403,13 +415,13 @@ def _load_strategy_file(spec: str) -> tuple[type[Strategy], str]:
 
 
 def to_plugin_name(spec: str) -> str:
-    """Return the name of the plugin or queue of `spec`, with which its options begin."""
+    """Return the name of the plugin or queue that `spec` loads, which is also the prefix of its options."""
     if not is_file(spec):
         return spec
     path, member = split_member(spec)
     file = Path(os.path.abspath(path))  # noqa: PTH100 - it keeps the name of a link
     package = file.parent.name if file.name == INIT else "" if file.suffix else file.name
-    if package.startswith(PACKAGE_PREFIX):  # The name that it has once installed.
+    if package.startswith(PACKAGE_PREFIX):  # Use the name that the package has once it is installed.
         return member or package.removeprefix(PACKAGE_PREFIX).replace("_", "-")
     return member or file.stem
 
@@ -443,7 +455,10 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
 
 
 def _copy_declarations(package: ModuleType) -> None:
-    """Give a package the declarations in the modules of its hooks. It imports the hooks, but seldom these."""
+    """Copy declarations such as `is_stateless` from the modules that define a package's hooks to the package.
+
+    An `__init__.py` imports the hook functions, but seldom these variables.
+    """
     functions = (inspect.unwrap(getattr(package, hook)) for hook in hooks_of(package) if hasattr(package, hook))
     modules = [getattr(function, "__globals__", {}) for function in functions]
     keys = (*_DECLARATIONS, *(key for key in _SHORTCUTS if all(module.get(key) is True for module in modules)))
@@ -452,7 +467,7 @@ def _copy_declarations(package: ModuleType) -> None:
 
 
 def queue_specs(queue: str) -> tuple[str, ...]:
-    """Return the name or file of a queue as that of a plugin; nothing for an empty text."""
+    """Return a 1-tuple with the plugin spec for a queue's name or file; () if `queue` is empty."""
     return (queue if is_file(queue) else f"{QUEUE_PREFIX}{queue}",) if queue else ()
 
 
@@ -467,7 +482,10 @@ def load_queue(queue: str, catalog: Catalog) -> tuple[Any, str]:
 
 
 def load_plugins(plugins: Sequence[str], queue: str, catalog: Catalog) -> tuple[dict[str, Any], dict[str, str], str]:
-    """Return {name: plugin} with the queue last, {name: file} of those from files, and the name of the queue."""
+    """Load the plugins and the queue, and return ({name: plugin}, {name: file spec}, name of the queue).
+
+    The queue is the last entry of the first dictionary. The second has only the plugins that come from files.
+    """
     loaded: dict[str, Any] = {}
     files: dict[str, str] = {}
     taken = {to_plugin_name(spec) for spec in (*plugins, queue) if is_file(spec)}
@@ -490,7 +508,7 @@ def load_plugins(plugins: Sequence[str], queue: str, catalog: Catalog) -> tuple[
 
 
 def with_default_plugins(plugins: Sequence[str]) -> tuple[str, ...]:
-    """Return `plugins` with the default ones before them, without which labels of users would have no effect."""
+    """Return `plugins` preceded by the missing default plugins, which implement the users' affinity labels."""
     given = {DEFAULT_ALIASES.get(spec, spec) for spec in plugins}
     return (*(name for name in DEFAULT_PLUGINS if name not in given), *plugins)
 
@@ -533,7 +551,10 @@ def look_up(name: str, table: Mapping[str, Any], what: str, catalog: Catalog) ->
 
 
 def _find_other_kind(name: str, what: str, catalog: Catalog) -> str:
-    """Return whether a name is that of a "strategy", "plugin" or "queue", if `what` is another of these; or nothing."""
+    """Return the kind ("strategy", "plugin" or "queue") that has `name`, after a lookup as `what` has failed.
+
+    Return "" if no kind has that name, or if `what` is not one of the three kinds.
+    """
     has_name = {
         "strategy": name in catalog.strategies,
         "plugin": name in catalog.plugins,
@@ -552,7 +573,7 @@ def _searched() -> str:
 
 
 def list_strategy_classes(module: ModuleType) -> list[type[Strategy]]:
-    """Return the strategies that a module defines; if a package defines none, those from its modules."""
+    """Return the strategy classes that a module defines; for a package without any, those from its submodules."""
     classes = [value for value in vars(module).values() if isinstance(value, type) and issubclass(value, Strategy)]
     inner = [cls for cls in classes if cls.__module__.startswith(f"{module.__name__}.")]
     is_package = hasattr(module, "__path__")

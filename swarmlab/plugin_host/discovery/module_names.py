@@ -1,4 +1,4 @@
-"""Turns the dotted name of a module into its path, without importing it. From there on it is a file like any other."""
+"""Resolves a dotted module name to its path without importing it, so that the module loads like any plugin file."""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -19,7 +19,7 @@ def resolve_module_name(spec: str) -> str:
     known = {*shipped.strategies, *shipped.plugins, *entry_points(group=GROUP).names}
     if known.intersection(names) or any(list_installed_files(names)):
         return spec
-    # A mistyped name may be that of a library.
+    # A mistyped plugin name may match an unrelated library, whose code never mentions swarmlab.
     if (
         path.is_absolute()
         and not any(b"swarmlab" in one.read_bytes() for one in [*path.rglob("*.py")] or [path])
@@ -46,7 +46,10 @@ def _find_module(name: str) -> Path | None:
 
 
 def list_installed_files(names: Sequence[str]) -> Iterator[Path]:
-    """Yield the files of other installed packages that have one of these names of strategies or plugins as a string."""
+    """Yield the files of the third-party packages that probably register one of these strategy or plugin names.
+
+    A package matches if its entry point has the name, or if its source has the name as a string literal.
+    """
     shipped = load_installed(shipped=True)
     others = [name for name in names if name not in shipped.strategies and name not in shipped.plugins]
     strings = [f"{quote}{name}{quote}".encode() for name in others for quote in "'\""]

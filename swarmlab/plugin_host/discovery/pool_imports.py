@@ -29,7 +29,7 @@ class _LoadedFile(NamedTuple):
 
 
 def import_file_for_pools(path: str) -> ModuleType:
-    """Call `import_file`, and let the workers that this process starts later repeat the import."""
+    """Import a file and return its module, and let pool workers that are started later import the same version."""
     # Python copies this dictionary into each new process, before the first task. Pools have no public equivalent.
     multiprocessing.current_process()._config["swarmlab_files"] = _WorkerSetup()  # type: ignore[attr-defined]
     return import_file(path)
@@ -51,7 +51,10 @@ def _install_finder(files: Mapping[str, _LoadedFile]) -> None:
 
 
 class _FileFinder(MetaPathFinder, Loader):
-    """Imports the parent process's files in a worker. `files` has them by their top-level module names."""
+    """Import finder that lets a pool worker import the plugin files that its parent process has loaded.
+
+    `files` is {private top-level module name: the file with its sources}.
+    """
 
     def __init__(self, files: Mapping[str, _LoadedFile]) -> None:
         self._files = files
@@ -62,7 +65,7 @@ class _FileFinder(MetaPathFinder, Loader):
 
     @override
     def exec_module(self, module: ModuleType) -> None:
-        """Import the file, whose module replaces this empty one in `sys.modules`."""
+        """Import the plugin file. Its module replaces the empty placeholder `module` in `sys.modules`."""
         file = self._files[module.__name__]
         with use_source(file.path, file.source):
             import_file_for_pools(file.path)

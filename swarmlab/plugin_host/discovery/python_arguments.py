@@ -20,7 +20,7 @@ from swarmlab.plugin_host.hooks.validation import validate_strategy_class
 
 PathArgument = str | os.PathLike[str]
 StrategyArgument = PathArgument | type[Strategy] | Strategy | ModuleType | Callable[..., Any]
-#: Name in results of a strategy or queue that is given as a function.
+#: The name that results show for a strategy or queue that was given as a function.
 _FUNCTION = "function"
 
 
@@ -37,7 +37,7 @@ def to_path(given: object, argument: str) -> Path:
 
 
 def _to_spec(given: PathArgument) -> str:
-    """Return a name or file. A path never means a name."""
+    """Return a spec string. A path object always means a file, and a string may also be a name or a module."""
     text = os.fspath(given)
     if isinstance(given, str):
         return resolve_module_name(text)
@@ -45,7 +45,7 @@ def _to_spec(given: PathArgument) -> str:
 
 
 def to_strategy(given: object, argument: str = "strategy", method: str = "score") -> str | type[Strategy]:
-    """Return the name, file or valid class of a strategy. A function becomes its `method`.
+    """Convert an argument to a strategy name, file or validated class. A function is wrapped as its `method`.
 
     Raises:
         InvalidSpec: It is no `StrategyArgument`.
@@ -70,12 +70,12 @@ def to_strategy(given: object, argument: str = "strategy", method: str = "score"
 
     own = inspect.Parameter("_strategy", inspect.Parameter.POSITIONAL_ONLY)
     signature = inspect.Signature([own, *read_signature(function).parameters.values()])
-    vars(call).update(__signature__=signature, plain_function=function)  # The arguments choose the form.
+    vars(call).update(__signature__=signature, plain_function=function)  # The argument names select the API.
     return type("FunctionStrategy", (Strategy,), {"name": name, method: call})
 
 
 def _to_copying_class(strategy: Strategy) -> type[Strategy]:
-    """Return a class whose instances are copies of this one, since a host creates its strategies itself."""
+    """Return a subclass whose instances are deep copies of `strategy`, since a host creates its own instances."""
 
     def create(self: Strategy) -> None:
         vars(self).update(copy.deepcopy(vars(strategy)))
@@ -87,13 +87,13 @@ def _to_copying_class(strategy: Strategy) -> type[Strategy]:
 
 
 def to_plugin(given: object) -> tuple[str, object]:
-    """Return the name and the plugin; for a name or file, that and None. Raises InvalidSpec, PluginError."""
+    """Return (name, plugin) for an object, or (spec, None) for a name or file. Raises InvalidSpec, PluginError."""
     if isinstance(given, str | os.PathLike):
         return _to_spec(given), None
     name = _to_name(given)
     plugin = SimpleNamespace(**{name: given}) if inspect.isroutine(given) else given
     if not hooks_of(plugin):
-        create_manager({name: plugin})  # It names a misspelt hook.
+        create_manager({name: plugin})  # Raises a more helpful error if a hook name is misspelled.
         wanted = "a name, a file, a function with @hookimpl, or an object, class or module with such functions"
         raise api.InvalidSpec(f"plugins has {given!r}, wanted: {wanted}")
     return name, plugin
@@ -106,12 +106,15 @@ def list_plugins(given: object) -> list[object]:
 
 
 def find_free_name(name: str, taken: Collection[str]) -> str:
-    """Return the name, with a number if it is taken."""
+    """Return `name`, or the first of "name-2", "name-3", ... that is not in `taken`."""
     return next(one for one in chain([name], (f"{name}-{number}" for number in count(2))) if one not in taken)
 
 
 def name_plugins(given: object) -> tuple[tuple[str, ...], dict[str, tuple[object, str]]]:
-    """Return `Run.plugins`, and the offers of the objects among them. An object whose name is taken gets a number."""
+    """Return the spec of each given plugin, and catalog entries {name: (plugin, "")} for those given as objects.
+
+    An object whose name is already taken gets a numeric suffix.
+    """
     plugins = [to_plugin(one) for one in list_plugins(given)]
     taken = {*DEFAULT_PLUGINS, *(to_plugin_name(spec) for spec, plugin in plugins if plugin is None)}
     specs, offers = [], dict[str, tuple[object, str]]()
@@ -125,7 +128,7 @@ def name_plugins(given: object) -> tuple[tuple[str, ...], dict[str, tuple[object
 
 
 def to_queue(given: Any) -> tuple[str, object]:
-    """Return the same as `to_plugin`, for a queue. Its function or method needs no mark."""
+    """Return (name, plugin) for a queue object, or (spec, None) for a name or file. `@hookimpl` is optional."""
     if isinstance(given, str | os.PathLike) or "swarmlab_schedule" in hooks_of(given):
         return to_plugin(given)
     if callable(getattr(given, "swarmlab_schedule", None)):
@@ -139,7 +142,7 @@ def to_queue(given: Any) -> tuple[str, object]:
 
 
 def _to_name(given: object) -> str:
-    """Return the name with which the options of a plugin begin: the same as if it were loaded from its file."""
+    """Return the name of a plugin object, which prefixes its options. A module is named after its file."""
     if isinstance(given, ModuleType) and (name := to_plugin_name(getattr(given, "__file__", None) or "")):
         return name if name != "__init__" else given.__name__.rpartition(".")[2]
     return getattr(given, "__name__", type(given).__name__)

@@ -27,15 +27,16 @@ from swarmlab.plugin_host.hooks.validation import (
     validate_strategy_class,
 )
 
-#: Label of the cluster object and of services.
+#: Label that selects a strategy, on the cluster object or on a service.
 STRATEGY_LABEL = "swarmlab.strategy"
-#: Label prefix of the cluster object, followed by the name of a pool.
+#: Prefix of the cluster object's labels that select a node pool's strategy. The pool's name follows.
 POOL_LABELS = "swarmlab.strategy.pool."
-#: Label of the cluster object: who made or removed the cluster's choice, "NAME TIME"; for a pool ".POOL" follows.
+#: Label of the cluster object that records who last set or removed its strategy, as "NAME TIME". The label for a pool
+#: has the suffix ".POOL".
 CHOSEN_BY = "swarmlab.strategy.by"
-#: Label of nodes: the pool that they belong to.
+#: Constraint key of the node label that assigns a node to a pool.
 NODE_POOL = "node.labels.swarmlab.pool"
-#: {strategy: its former parameters}. Clusters and recordings may have stored them.
+#: {strategy: parameters that it no longer has}. Older clusters and recordings may still contain them.
 _RETIRED = dict.fromkeys(("lasting", "lasting-moves", "optimal", "optimal-moves"), ("legacy",))
 
 
@@ -47,21 +48,21 @@ class Choice(api.Value, frozen=True):
 
     @property
     def text(self) -> str:
-        """The value of the label, with parameters sorted by name."""
+        """The choice as a label value, "NAME KEY=VALUE ...", with the parameters sorted by name."""
         pairs = (f"{key}={value}" for key, value in sorted(self.parameters.items()))
         return " ".join((self.name, *map(shlex.quote, pairs)))
 
 
 class Choices(api.Value, frozen=True):
-    """Choices in the labels of a cluster object. The texts are not validated."""
+    """The strategies that the cluster object's labels select, as unvalidated "NAME KEY=VALUE ..." strings."""
 
-    #: Empty: the strategy that the managers were started with.
+    #: The choice for the whole cluster; empty: the strategy that the managers were started with.
     cluster: str = ""
-    #: {pool: text}
+    #: {node pool: its choice}
     pools: Mapping[str, str] = field(default_factory=dict)
 
     def changed(self, before: Choices) -> tuple[tuple[str, str, str], ...]:
-        """Return (pool, text before, text now) of all differences; the cluster itself has the pool ""."""
+        """Return (pool, old choice, new choice) for each changed choice. The pool "" is the whole cluster."""
         pairs = [("", before.cluster, self.cluster)]
         pairs += [
             (pool, before.pools.get(pool, ""), self.pools.get(pool, ""))
@@ -98,7 +99,7 @@ def drop_retired[V](strategies: Iterable[str], parameters: Mapping[str, V]) -> d
 
 
 def upgrade_choice(text: str) -> str:
-    """Return the text of a stored choice as today's strategy takes it. An invalid text stays as it is."""
+    """Return a stored strategy choice without the parameters that no longer exist. Invalid input is unchanged."""
     if text.lstrip().startswith(tuple(_RETIRED)):  # Each decision reads its label, and parsing takes time.
         with suppress(api.InvalidSpec):
             choice = parse_choice(text)
@@ -121,14 +122,17 @@ def choices_of(labels: Mapping[str, str]) -> Choices:
 
 
 def with_choice(labels: Mapping[str, str], pool: str, text: str, by: str) -> dict[str, str]:
-    """Return the labels of a cluster object with one choice changed; an empty text removes it."""
+    """Return the cluster's labels with the strategy of `pool` set to `text`, and `by` recorded as its author.
+
+    The pool "" is the whole cluster. An empty `text` removes the choice.
+    """
     label = f"{POOL_LABELS}{pool}" if pool else STRATEGY_LABEL
     found = {key: value for key, value in labels.items() if key.casefold() != label.casefold()}
     return {**found, **({label: text} if text else {}), by_label(pool): by}
 
 
 def by_label(pool: str) -> str:
-    """Return the label of the cluster object that names who chose for the pool; "" is the cluster."""
+    """Return the key of the label that records who set the pool's strategy. The pool "" is the whole cluster."""
     return f"{CHOSEN_BY}.{pool.casefold()}" if pool else CHOSEN_BY
 
 
@@ -160,11 +164,11 @@ class MoveProposer(NamedTuple):
 
     #: Name of the strategy or plugin.
     name: str
-    #: "rebalance" or "swarmlab_rebalance", as in the circuit breaker.
+    #: "rebalance" for a strategy, "swarmlab_rebalance" for a plugin. The circuit breaker uses this name.
     hook: str
-    #: `Strategy.aim`; "none" for a plugin.
+    #: The strategy's objective (`Strategy.aim`); "none" for a plugin.
     aim: str
-    #: Interval of regular calls; 0: none.
+    #: Interval between periodic calls; 0: no periodic calls.
     every: api.Duration
     source: Strategy | HookFunction
 
@@ -196,8 +200,9 @@ MOVER = "rebalance"
 class PluginRegistry:
     """Strategies and plugins of one cluster, or of one arm of an experiment.
 
-    The strategy of a group is the choice of its service, else of its pool, else of the cluster. A choice whose strategy
-    this manager cannot create is skipped, and reported once.
+    A *choice* is a strategy name with parameters, stored in a label. A task group uses the choice of its service, else
+    of its node pool, else of the cluster. A choice whose strategy this manager cannot create is skipped, and reported
+    once.
 
     Args:
         initial: Strategy that the host was started with: it places everything without a choice.
@@ -205,7 +210,7 @@ class PluginRegistry:
         catalog: Strategies and plugins that can be selected by name.
         origin: Module or file of `initial`.
         rebalancing: Strategy that moves tasks, if another one than the cluster's does.
-        sources: Files and parameters of those in use.
+        sources: Files and parameters of the strategies and plugins in use.
         report: Called with the error of each choice that fails.
     """
 
@@ -221,9 +226,9 @@ class PluginRegistry:
     ) -> None:
         validate_strategy_class(type(initial), origin or type(initial).__name__)
         self.initial, self.origin = initial, origin
-        #: Those of all plugins, and those that are called.
+        #: `loaded_hooks` has the implementations of all plugins; `hooks` omits those of disabled plugins.
         self.loaded_hooks = self.hooks = hooks
-        #: Names of the plugins that an operator has disabled. This manager need not have them.
+        #: Names of the plugins that an operator has disabled, including plugins that this manager has not loaded.
         self.disabled: frozenset[str] = frozenset()
         self.catalog = catalog
         self.sources = sources
@@ -231,9 +236,9 @@ class PluginRegistry:
         self.generation = 0
         #: The choices that were last applied.
         self.choices = Choices()
-        #: Whether `apply_choices` keeps the cluster's strategy. A clone with its own strategy does.
+        #: Whether `apply_choices` ignores the cluster-wide choice. True in a clone that was given its own strategy.
         self.keeps_initial = False
-        #: Whether the label of a service selects its strategy. Not so in the model of another scheduler.
+        #: Whether a service's label can select its strategy. False when another scheduler is simulated.
         self.reads_labels = True
         #: Rebalance strategy, if it is configured separately.
         self.configured_rebalance_strategy = rebalancing
@@ -247,7 +252,7 @@ class PluginRegistry:
         self._requested: dict[str, Strategy] = {}
         #: The rebalance strategy, if any, then the implementations of `swarmlab_rebalance`. Empty: no automatic moves.
         self.proposers = self._collect_proposers()
-        #: The usage of hooks by each of `started_strategies`, and by each plugin, with its name.
+        #: (name, which of its definitions are called) for each strategy given at startup, and for each plugin.
         self.strategy_usages = [(one.name, inspect_hooks(type(one), spec)) for one, spec in self.started_strategies]
         self._plugin_usages = [
             (name, inspect_hooks(plugin, sources.plugins.get(name, ""))) for name, plugin in hooks.plugins.items()
@@ -255,23 +260,23 @@ class PluginRegistry:
 
     @property
     def uncalled_hooks(self) -> tuple[tuple[str, str], ...]:
-        """(strategy or plugin, sentence with the place and the remedy) for each hook or strategy that nothing calls."""
+        """(strategy or plugin name, warning) for each hook function or strategy class that is never called."""
         return merge_uncalled([*self._plugin_usages, *self.strategy_usages])
 
     @property
     def missing_results(self) -> list[tuple[str, str]]:
-        """(plugin, warning) for each filter that can end without a valid result."""
+        """(plugin name, warning) for each filter with a code path that returns no valid result."""
         return [(name, text) for name, plugin in self.hooks.plugins.items() for text in find_missing_results(plugin)]
 
     @property
     def real_inputs(self) -> list[tuple[str, str]]:
-        """(strategy or plugin, note) for each result of `find_real_inputs`."""
+        """(strategy or plugin name, note) for each use of a clock or random generator that simulations don't seed."""
         subjects = (*self.hooks.plugins.items(), *((one.name, type(one)) for one, _ in self.started_strategies))
         return [(name, text) for name, subject in subjects for text in find_real_inputs(subject)]
 
     @property
     def strategy(self) -> Strategy:
-        """Strategy of the cluster: places everything without a choice of its own."""
+        """The cluster's default strategy, which places all tasks whose service and pool select no other."""
         return self._default.strategy
 
     @property
@@ -281,7 +286,10 @@ class PluginRegistry:
 
     @property
     def started_strategies(self) -> list[tuple[Strategy, str]]:
-        """The initial and the configured rebalance strategy, each with its "./file.py:Class"; "" without a file."""
+        """(strategy, file spec) of the startup placement strategy and of the separate rebalance strategy, if any.
+
+        The spec is "./file.py:Class", or "" for an installed strategy.
+        """
         found = [(self.initial, self.sources.strategy)]
         if self.configured_rebalance_strategy is not None:
             spec = self.sources.rebalance_strategy
@@ -295,11 +303,11 @@ class PluginRegistry:
 
     @property
     def proposer_names(self) -> tuple[str, ...]:
-        """Names of `proposers`, each once."""
+        """Names of the strategy and plugins that propose moves, without duplicates."""
         return tuple(dict.fromkeys(one.name for one in self.proposers))
 
     def find_rebalance_strategy(self, name: str = "") -> Strategy:
-        """Return the strategy for moves on request: `name`, by default the one in use, else `rebalance`.
+        """Return the strategy for a requested rebalance: `name`, else the one in use, else the built-in default.
 
         A strategy that is not in use gets its default parameters.
 
@@ -317,7 +325,9 @@ class PluginRegistry:
         return found
 
     def find_proposers(self, name: str = "") -> tuple[MoveProposer, ...]:
-        """Return the proposers of moves on request: by default those in use, else the strategy `rebalance`.
+        """Return the strategies and plugins that plan a requested rebalance.
+
+        By default these are the proposers in use, or the built-in strategy `rebalance` if there are none.
 
         `name` is a strategy, or a plugin in use. Raises the same errors as `find_rebalance_strategy`.
         """
@@ -376,7 +386,7 @@ class PluginRegistry:
         return self._default
 
     def apply_choices(self, choices: Choices) -> tuple[tuple[str, str, str], ...]:
-        """Use these strategies from the next decision on. Return (pool, text before, text now) of the changed ones."""
+        """Use these strategies from the next decision on, and return (pool, old, new) for each changed choice."""
         if self.keeps_initial:
             choices = Choices("", choices.pools)
         changed = choices.changed(self.choices)
@@ -395,7 +405,10 @@ class PluginRegistry:
         self.proposers = self._collect_proposers()
 
     def replace(self, other: PluginRegistry) -> None:
-        """Use the plugins and the started strategies of `other` from now on. All others are created again."""
+        """Adopt the plugins and startup strategies of `other`, after a reload.
+
+        If the initial strategy was replaced, the strategies that labels select are created again.
+        """
         self.loaded_hooks, self.sources = other.loaded_hooks, other.sources
         self.strategy_usages, self._plugin_usages = other.strategy_usages, other._plugin_usages
         self.configured_rebalance_strategy = other.configured_rebalance_strategy
@@ -406,7 +419,7 @@ class PluginRegistry:
         self._select_hooks()
 
     def disable(self, names: Iterable[str]) -> None:
-        """Call the hooks of all plugins but these from the next decision on."""
+        """Disable exactly the plugins in `names` from the next decision on, and enable all others."""
         disabled = frozenset(names)
         if disabled != self.disabled:
             self.disabled = disabled
@@ -418,7 +431,7 @@ class PluginRegistry:
         self.generation += 1
 
     def check_service(self, labels: Mapping[str, str], constraints: tuple[str, ...]) -> None:
-        """Raise InvalidSpec if the strategy that these labels and constraints select is not suitable."""
+        """Raise InvalidSpec if a service's strategy is invalid, or conflicts with the cluster's rebalancing."""
         text = labels.get(STRATEGY_LABEL)
         if text is None:
             chosen = self.pools.get(pool_of(constraints))
@@ -539,7 +552,7 @@ def create_strategy(cls: type[Strategy], given: Mapping[str, Any], origin: str) 
 
 
 def reset_strategy(strategy: Strategy) -> None:
-    """Replace the state of a strategy that was interrupted by that of a new one: it may be incomplete."""
+    """Reset a strategy's attributes to those of a new instance, since an interrupted call may have corrupted them."""
     if strategy._created_with is not None:
         vars(strategy).update(vars(create_strategy(type(strategy), strategy._created_with, strategy.name)))
 

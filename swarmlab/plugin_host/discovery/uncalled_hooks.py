@@ -20,27 +20,30 @@ _PREFIX = "swarmlab_"
 
 
 class UncalledHook(NamedTuple):
-    """A definition that one strategy or plugin leaves unused. Another one from the same file may use it."""
+    """A hook function or strategy class that one plugin never calls, though another from the same file might."""
 
-    #: Its file and qualified name, which are equal in each load.
+    #: The definition's file and qualified name, which identify it across separate imports of the file.
     key: str
-    #: What and where it is, and the edit that gets it called.
+    #: The warning: the definition's name and location, and how to get it called.
     sentence: str
-    #: Its name, if it is a function at the top level of the given file.
+    #: The function's name if it is at the top level of the plugin's main file; otherwise empty.
     top_level_name: str = ""
 
 
 class HookUsage(NamedTuple):
-    """The definitions that come with one strategy or plugin."""
+    """Which hook functions and strategy classes in the file of one strategy or plugin are called, and which not."""
 
-    #: Keys of those that it uses.
+    #: The `UncalledHook.key` of each definition that is called.
     called: tuple[str, ...] = ()
     uncalled: tuple[UncalledHook, ...] = ()
 
 
 def inspect_hooks(subject: Any, spec: str = "") -> HookUsage:
-    """Return the usage of a strategy class or a plugin. `spec`: the file from which it has just been loaded, if any."""
-    if hasattr(subject, "remote_usage"):  # It stands for one in another process.
+    """Return which definitions of a strategy class or plugin are called and which are not.
+
+    `spec` is the file from which `subject` has just been loaded, if any.
+    """
+    if hasattr(subject, "remote_usage"):  # A proxy for code in the plugin process.
         usage: HookUsage = subject.remote_usage
         return usage
     if not spec and is_shipped(subject):
@@ -49,7 +52,7 @@ def inspect_hooks(subject: Any, spec: str = "") -> HookUsage:
 
 
 def find_real_inputs(subject: Any) -> tuple[str, ...]:
-    """Return the notes about clocks and generators of a strategy class or a plugin that no simulation controls."""
+    """Return a note for each clock or random generator that the code uses and that no simulation controls."""
     if hasattr(subject, "remote_inputs"):
         return tuple(subject.remote_inputs)
     if isinstance(subject, type):
@@ -60,7 +63,7 @@ def find_real_inputs(subject: Any) -> tuple[str, ...]:
 
 
 def find_missing_results(plugin: Any) -> tuple[str, ...]:
-    """Return a warning for each filter of a plugin that can end without a valid result."""
+    """Return a warning for each object API filter of the plugin with a code path that returns no valid result."""
     if hasattr(plugin, "remote_missing_results"):
         return tuple(plugin.remote_missing_results)
     warnings = []
@@ -71,7 +74,10 @@ def find_missing_results(plugin: Any) -> tuple[str, ...]:
 
 
 def merge_uncalled(usages: Sequence[tuple[str, HookUsage]]) -> tuple[tuple[str, str], ...]:
-    """Return (name, sentence) for each definition that none of the named usages calls. The first one describes it."""
+    """Return (strategy or plugin name, warning) for each definition that none of the `usages` calls.
+
+    If several usages list a definition, the name and warning come from the first.
+    """
     called = {key for _, usage in usages for key in usage.called}
     found: dict[str, tuple[str, str]] = {}
     for name, usage in usages:
@@ -82,7 +88,7 @@ def merge_uncalled(usages: Sequence[tuple[str, HookUsage]]) -> tuple[tuple[str, 
 
 
 class _HookInspector:
-    """Compares the members of a strategy class or plugin with those of its module."""
+    """Finds the hook functions and strategies in a file that the loaded strategy or plugin never calls."""
 
     def __init__(self, subject: Any, path: str) -> None:
         self._subject, self._path = subject, path
@@ -107,7 +113,7 @@ class _HookInspector:
             one for owner in (subject, module, *classes, *self._neighbours) for one in self._describe_members(owner)
         ]
         uncalled += self._describe_replaced(self._tree)
-        # All strategies of a file have one key: those beside the chosen one are its alternatives.
+        # All strategies of a file share one key: if one is in use, the others are alternatives and get no warning.
         key = f"{self._file}:Strategy"
         lines = {node.name: node.lineno for node in ast.walk(self._tree) if isinstance(node, ast.ClassDef)}
         for name in (cls.__name__ for cls in classes if issubclass(cls, Strategy)):
@@ -136,7 +142,7 @@ class _HookInspector:
             if name in (self._used_names if is_module else self._used_members):
                 continue
             if inspect.ismodule(owner) and owner in self._neighbours and hasattr(self._module, name):
-                continue  # The file has imported it, or is a variant of its neighbour.
+                continue  # The main file has imported the function, or defines its own version.
             edits = [f"rename it to {hook}"] if name != hook else []
             edits += [] if is_marked else ["mark it with @hookimpl"]
             edits += self._list_edits_to_load(owner, "--queue" if hook == "swarmlab_schedule" else "--plugin")
@@ -145,7 +151,7 @@ class _HookInspector:
             yield UncalledHook(_to_key(function), sentence, name if name in top_level else "")
 
     def _list_edits_to_load(self, owner: Any, flag: str) -> list[str]:
-        """Return the edits after which the marked members of a module, class or object are hooks."""
+        """Return the instructions for the user that would get the `@hookimpl` functions of `owner` loaded."""
         if isinstance(owner, type) and issubclass(owner, Strategy):
             if self._module is None:
                 return ["move it from the strategy into a plugin"]
@@ -171,7 +177,10 @@ class _HookInspector:
 
 
 def _list_hooks(owner: Any) -> Iterator[tuple[str, str, Any, bool, str]]:
-    """Yield (name, the hook that it means, function, whether it is marked, member) of all that looks like a hook."""
+    """Yield a tuple for each function of `owner` whose name is, or resembles, the name of a hook.
+
+    The tuple is (name or `specname`, closest hook name, function, whether it has `@hookimpl`, attribute name).
+    """
     for name in dir(owner):
         member = inspect.getattr_static(owner, name, None)  # It runs no property.
         if not inspect.isroutine(member):
@@ -180,7 +189,7 @@ def _list_hooks(owner: Any) -> Iterator[tuple[str, str, Any, bool, str]]:
         mark = getattr(getattr(member, "__func__", member), "swarmlab_impl", None)
         meant = (mark or {}).get("specname") or name
         hook = _find_hook(meant) if inspect.isfunction(function) else ""
-        if hook and not hook.startswith("swarmlab_register_"):  # Those are for the installed package.
+        if hook and not hook.startswith("swarmlab_register_"):  # Those run only in an installed package.
             yield meant, hook, function, mark is not None, name
 
 

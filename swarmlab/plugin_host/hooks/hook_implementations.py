@@ -1,4 +1,4 @@
-"""The hooks that plugins implement: checks them, and collects them by hook."""
+"""Validates the hook implementations of plugins, and collects them by hook."""
 
 import ast
 import inspect
@@ -39,9 +39,9 @@ QUEUE_ARGUMENTS = ("update", "placer", "options")
 HOOK_SPECS: Mapping[str, Callable[..., Any]] = {
     name: spec for name, spec in sorted(vars(hookspecs).items()) if hasattr(spec, "swarmlab_spec")
 }
-#: The hooks that a host calls. Those without arguments are called once, to load a plugin.
+#: The hooks that a host calls at run time. Hooks without arguments are excluded: they run once, at load time.
 CALLED_HOOKS = tuple(name for name, spec in HOOK_SPECS.items() if spec.__code__.co_argcount)
-#: Hooks that decide alone, so that a second implementation has no meaning.
+#: Hooks that may have only one implementation, because results of several cannot be combined.
 _SINGLE_HOOKS = ("swarmlab_schedule", "swarmlab_power")
 
 
@@ -57,20 +57,23 @@ class HookFunction(NamedTuple):
 
     plugin: str
     function: Callable[..., Any]
-    #: Names of the arguments that it takes; a function that stands for one in another process lists them.
+    #: Names of the arguments that the function takes. A proxy for a function in the plugin process lists them.
     arguments: tuple[str, ...]
     #: -1 with `tryfirst`, 1 with `trylast`.
     rank: int = 0
-    #: Whether it is the plugin's last one for the hook. All of them share a circuit breaker.
+    #: Whether this is the plugin's last implementation of the hook. All of them share one circuit breaker.
     is_last: bool = True
 
     @property
     def is_plain(self) -> bool:
-        """Whether its author has written it in the plain form."""
+        """Whether the plugin's author wrote the function for the object API rather than the vectorized API."""
         return has_plain_form(self.function)
 
     def find_formulas(self) -> FormulaStatus | None:
-        """Return the formulas of a filter or score. Only a plain one in a plugin process has any, once it is called."""
+        """Return the status of the formulas that were traced from this filter or score; None if there are none.
+
+        Only an object API function in a plugin process has formulas, and only after its first call.
+        """
         function: Any = self.function
         if not hasattr(function, "find_remote"):
             return None
@@ -80,7 +83,7 @@ class HookFunction(NamedTuple):
 
 
 def create_manager(plugins: Mapping[str, Any]) -> pluggy.PluginManager:
-    """Return a manager with these plugins, by name.
+    """Return a pluggy manager in which these plugins, {name: module or object}, are registered.
 
     Raises PluginError if one has an unknown hook, or a hook that cannot be called, or if two are the same object.
     """
@@ -96,7 +99,7 @@ def create_manager(plugins: Mapping[str, Any]) -> pluggy.PluginManager:
 
 
 def _with_column_hooks(plugin: Any, name: str) -> Any:
-    """Return the plugin; or, if it has plain functions, an object with implementations that fit the specifications."""
+    """Return the plugin, or a namespace in which its object API functions are wrapped as vectorized hooks."""
     members = {member: own for member in dir(plugin) if inspect.isroutine(own := getattr(plugin, member, None))}
     hooks = {
         member: getattr(own, _MARK).get("specname") or member for member, own in members.items() if hasattr(own, _MARK)
@@ -110,7 +113,7 @@ def _with_column_hooks(plugin: Any, name: str) -> Any:
 
 
 def _check_hooks(plugin: Any, name: str) -> None:
-    """Check what pluggy checks too, but report the location and the correction."""
+    """Validate a plugin's hooks as pluggy would, but with errors that give the source line and the fix."""
     api = getattr(plugin, "api", None)
     if api is not None:
         check_api(api, name, "the plugin")
@@ -152,7 +155,7 @@ def _check_hooks(plugin: Any, name: str) -> None:
 
 
 def call_registration_hook(manager: pluggy.PluginManager, hook: str, name: str) -> list[Any]:
-    """Return the results of one plugin's hook without arguments."""
+    """Call the plugin `name`'s implementations of a hook without arguments, and return the results except None."""
     own = [found for found in getattr(manager.hook, hook).get_hookimpls() if found.plugin_name == name]
     try:
         return [result for found in own if (result := found.function()) is not None]
@@ -186,7 +189,7 @@ def _marked_functions(plugin: Any) -> list[tuple[str, Any]]:
 
 
 def is_shipped(code: object) -> bool:
-    """Return whether a function, class or module ships with swarmlab."""
+    """Return whether a function, class or module belongs to a built-in strategy or plugin."""
     module = code.__name__ if isinstance(code, ModuleType) else getattr(code, "__module__", "")
     return (module or "").startswith(("swarmlab_strategies.", "swarmlab_plugins."))
 
@@ -213,7 +216,7 @@ class HookImplementations:
         by_hook: Mapping[str, tuple[HookFunction, ...]],
     ) -> None:
         self.plugins, self.options, self.given, self.by_hook = plugins, options, given, by_hook
-        # Short names for those that are read in each scheduling round.
+        # Shortcuts into `by_hook`, since each scheduling round reads them.
         self.filters = by_hook["swarmlab_filter"]
         self.scorers = by_hook["swarmlab_score"]
         self.costs = by_hook["swarmlab_cost"]
@@ -223,18 +226,21 @@ class HookImplementations:
         self.limits = by_hook["swarmlab_limit"]
         self.gangs = by_hook["swarmlab_gang"]
         self.scale_downs = by_hook["swarmlab_scale_down"]
-        #: Each takes the arguments of `QueueRunner.run_turn`.
+        #: Each function takes the arguments of `QueueRunner.run_turn`, not those of `swarmlab_schedule`.
         self.queues = by_hook["swarmlab_schedule"]
         self.speeds = by_hook["swarmlab_speed"]
         self.start_delays = by_hook["swarmlab_start_delay"]
         self.metrics = by_hook["swarmlab_metrics"]
         self.measures = by_hook["swarmlab_measure"]
         self.powers = by_hook["swarmlab_power"]
-        #: Whether a group without affinity labels is known to have no terms of its own.
+        #: Whether all affinity plugins are built-ins that return no terms for a group without affinity labels.
         self.terms_need_labels = all(_needs_labels(plugins[each.plugin]) for each in self.affinities)
 
     def add_shared(self, shared: HookImplementations) -> None:
-        """Let a simulation prepare for the models and metrics that all its arms share. `by_hook` keeps the own ones."""
+        """Append the speed, start delay and metric hooks that all A/B arms share to this object's shortcut lists.
+
+        A simulation then prepares their inputs. `by_hook` is unchanged, and has only this arm's implementations.
+        """
         self.speeds += shared.speeds
         self.start_delays += shared.start_delays
         self.metrics += shared.metrics
@@ -263,26 +269,29 @@ class HookImplementations:
 
 
 def is_site_model(plugin: object) -> bool:
-    """Return whether a queue declares that it models the scheduler of a real site, with its chance."""
+    """Return whether a queue declares that it models a real site's scheduler, including its randomness."""
     return getattr(plugin, "is_site_model", False) is True
 
 
 def has_only_soft_terms(plugin: object) -> bool:
-    """Return whether a plugin declares that all its affinity terms are soft, so that tasks may do without them."""
+    """Return whether a plugin declares only soft affinity terms, so that tasks can be placed if it fails."""
     return getattr(plugin, "has_only_soft_terms", False) is True
 
 
 def is_simulation_only(plugin: object) -> bool:
-    """Return whether a plugin declares that it needs what a live cluster cannot do."""
+    """Return whether a plugin declares that it uses features which only simulations support."""
     return getattr(plugin, "is_simulation_only", False) is True
 
 
 def _find_resize(plugin: object) -> str:
-    """Return a call in the source of a queue that sets a size; empty if there is none. The turn checks all others."""
+    """Search a queue's source for a call that sets a job's size, and return its description; "" if none.
+
+    Calls that this static search misses are caught at run time.
+    """
     try:
         source = inspect.getsource(plugin if inspect.ismodule(plugin) else type(plugin))
         nodes = ast.walk(ast.parse(textwrap.dedent(source))) if "size" in source else ()
-    except OSError, TypeError, SyntaxError:  # It has no source of its own.
+    except OSError, TypeError, SyntaxError:  # The plugin's source is not available.
         return ""
     for node in nodes:
         match node:
@@ -295,7 +304,10 @@ def _find_resize(plugin: object) -> str:
 
 
 def _to_queue(hook: HookFunction, plugin: object) -> HookFunction:
-    """Return a function with the jobs of one cluster. One that stands for another process has them there."""
+    """Wrap a `swarmlab_schedule` function in a `QueueRunner`, which keeps the jobs of one cluster.
+
+    A proxy for a queue in the plugin process is returned unchanged, since its runner is in that process.
+    """
     if hook.arguments == QUEUE_ARGUMENTS:
         return hook
     if not is_simulation_only(plugin) and (call := _find_resize(plugin)):
@@ -310,7 +322,7 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
     Raises:
         PluginError: A plugin is not valid, or has no such option.
     """
-    if not plugins:  # A manager takes a millisecond.
+    if not plugins:  # Creating a pluggy manager would take a millisecond.
         options = validate_options(parameters, {}, ())
         return HookImplementations({}, options, dict(parameters), dict.fromkeys(CALLED_HOOKS, ()))
     manager = create_manager(plugins)
@@ -338,7 +350,7 @@ def _find_implementations(
 
     def order(one: pluggy.HookImpl) -> tuple[int, int, int]:
         code = getattr(inspect.unwrap(getattr(one.function, "plain_function", one.function)), "__code__", None)
-        # A function that stands for one in another process has its `position` there.
+        # A proxy for a function in the plugin process has no source line, but a `position` in the call order.
         line = getattr(one.function, "position", code.co_firstlineno if code else 0)
         return rank(one), plugins.index(one.plugin_name), line
 
@@ -357,14 +369,17 @@ def _find_implementations(
 
 
 def check_missing_prefix(strategy: str, name: str, plugins: Mapping[str, Any]) -> None:
-    """Raise PluginError if a parameter that the strategy lacks is the option of a plugin."""
+    """Raise PluginError if the unknown strategy parameter `name` is a plugin's option without its prefix."""
     options = collect_hook_implementations(plugins, {}).options
     if meant := [option for option in options if option.lower().endswith(f".{name.lower()}")]:
         raise PluginError(strategy, "", f"has no parameter {name!r}; did you mean {' or '.join(meant)}?")
 
 
 def check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
-    """Raise PluginError if a live cluster cannot run a plugin, or the judged queue models or measures its jobs."""
+    """Raise PluginError for a simulation-only plugin on a live cluster, or for a queue that scores itself.
+
+    A queue is the subject of the evaluation, so it must not also define job speeds, start delays or metrics.
+    """
     for name, plugin in hooks.plugins.items() if is_live else ():
         if is_simulation_only(plugin):
             why = "needs what a live cluster cannot do (is_simulation_only)"
@@ -379,7 +394,7 @@ def check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> No
 
 
 def check_power_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
-    """Raise PluginError if a plugin would switch real machines, or if several switch the same ones."""
+    """Raise PluginError if a power management plugin is used on a live cluster, or if there are several."""
     names = [hook.plugin for hook in hooks.powers]
     if names and is_live:
         raise PluginError(names[0], "", "switches simulated machines off and on, wanted: with `sim run` or `ab`")

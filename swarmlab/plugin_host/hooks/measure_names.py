@@ -1,18 +1,18 @@
-"""Validates the results of `swarmlab_measure`, and keeps the names that they have had."""
+"""Validates the results of `swarmlab_measure`, and remembers the metric names seen so far."""
 
 from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin_host.calls.result_forms import check_type
 from swarmlab.plugin_host.hooks.validation import validate_metrics
 
-#: Most names of one plugin over time. Each is a series in Prometheus and a row in reports.
+#: Maximum number of distinct metric names per plugin. Each is a series in Prometheus and a row in reports.
 MAX_MEASURES = 32
 
 
 class MeasureNames:
-    """The measures of a host's plugins. A name keeps its plugin and its direction."""
+    """The custom metric names of a host's plugins. A name may never change its plugin or its direction."""
 
     def __init__(self) -> None:
-        #: {name: "lower", "higher" or ""}, and {name: its plugin}.
+        #: {metric: which values are better, "lower", "higher" or ""}, and {metric: the plugin that reports it}.
         self.directions: dict[str, str] = {}
         self.plugins: dict[str, str] = {}
 

@@ -54,9 +54,9 @@ _METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _NUMBER = (int, float)
 _FLOAT64 = np.dtype(np.float64)
-#: Stands for infinity, so that sums of scores stay numbers.
+#: Scores are clipped to plus or minus this value, so that infinite scores cannot add up to NaN.
 LARGEST_SCORE = 1e100
-#: Arguments of the methods of a strategy that decide.
+#: {decision method of a strategy: its arguments in the vectorized API}
 _METHODS = {
     "score": ("group", "nodes", "view"),
     "plan_in_background": ("groups", "view"),
@@ -71,7 +71,10 @@ _LONGEST_TIMER = 3650 * 24 * api.HOUR
 
 
 def can_decide(cls: type[Strategy]) -> bool:
-    """Return whether a strategy has a method that decides. Without one, only plugins prefer a node to the lowest id."""
+    """Return whether a strategy overrides any of `score`, `place`, `rebalance` and `evaluate`.
+
+    Otherwise it picks the node with the lowest id, unless a plugin prefers another.
+    """
     return any(getattr(cls, name) is not getattr(Strategy, name) for name in _DECIDING)
 
 
@@ -88,7 +91,7 @@ def validate_rebalance_interval(owner: object, name: str, *, can_move: bool) -> 
 
 
 def read_aim(plugin: object) -> str:
-    """Return the aim that a plugin declares; empty if it has none. An earlier one may use the name for a number."""
+    """Return the objective that a plugin declares as `aim`, or "". Older plugins may have an unrelated number there."""
     aim = getattr(plugin, "aim", "")
     return aim if isinstance(aim, str) else ""
 
@@ -196,7 +199,7 @@ def coerce_parameter(value: Any, default: Any, plugin: str, name: str) -> Any:
 
 
 def validate_refusals(given: object, n: int, plugin: str) -> list[Refusals]:
-    """Return the refusals with the plugin's name, without those that refuse no node."""
+    """Validate a filter's result for `n` nodes, and return its non-empty refusals tagged with `plugin`."""
     kept = []
     for refusals in to_refusals(given):
         mask = _check_column(refusals.mask, n, "mask")
@@ -213,7 +216,7 @@ def validate_refusals(given: object, n: int, plugin: str) -> list[Refusals]:
 
 
 def validate_limits(given: object, n: int, plugin: str) -> list[Limit]:
-    """Return the limits with the plugin's name."""
+    """Validate a result of `swarmlab_limit` for `n` nodes, and return the limits tagged with `plugin`."""
     kept = []
     for limit in to_limits(given):
         places, room = _check_column(limit.places, n, "places"), limit.room
@@ -228,28 +231,28 @@ def validate_limits(given: object, n: int, plugin: str) -> list[Limit]:
 
 
 def validate_gang(given: object, _: int, __: str) -> str:
-    """Return the name of the gang."""
+    """Return a result of `swarmlab_gang` if it is a string, the gang's name. Raises InvalidResult."""
     if not isinstance(given, str):
         raise InvalidResult(f"gave {describe_type(given)}, wanted the name of a gang")
     return given
 
 
 def validate_speed(given: Any, _: int, __: str) -> float:
-    """Return the speed of a job."""
+    """Return a result of `swarmlab_speed` as a float if it is in the allowed range. Raises InvalidResult."""
     if not _is_speed(given):
         raise InvalidResult(f"gave {given!r:.60}, wanted a number from {SLOWEST:f} to {FASTEST:,.0f}")
     return float(given)
 
 
 def validate_start_delay(given: Any, _: int, __: str) -> float:
-    """Return the seconds for which a start is delayed."""
+    """Return a result of `swarmlab_start_delay` as seconds if it is in the allowed range. Raises InvalidResult."""
     if not isinstance(given, Real) or isinstance(given, bool) or not 0 <= float(given) <= LONGEST_DELAY:
         raise InvalidResult(f"gave {given!r:.60}, wanted a number of seconds from 0 to {LONGEST_DELAY:,}")
     return float(given)
 
 
 def validate_metrics(given: object, _: int, __: str) -> dict[str, float]:
-    """Return the metrics of a plugin."""
+    """Return a plugin's {metric: value} as floats if all names and values are valid. Raises InvalidResult."""
     for name, value in (metrics := check_type(given, dict)).items():
         if not _is_metric(name, value):
             raise InvalidResult(f"gave {name!r:.60}: {value!r:.60}, wanted a name such as my_cost and a finite number")
@@ -257,7 +260,7 @@ def validate_metrics(given: object, _: int, __: str) -> dict[str, float]:
 
 
 def validate_scores(given: object, n: int, plugin: str, subject: str = "node") -> Scores:
-    """Return the scores with the plugin's name. There is one for each of `n` subjects."""
+    """Validate a score result with one value for each of `n` nodes or tasks, and return it tagged with `plugin`."""
     given = to_scores(given)
     values = _check_column(given.values, n, "scores", subject)
     if values.dtype != _FLOAT64:
@@ -278,7 +281,7 @@ def validate_scores(given: object, n: int, plugin: str, subject: str = "node") -
 
 
 def validate_costs(given: object, count: int) -> Floats:
-    """Return the costs of `count` candidates."""
+    """Return a result of `swarmlab_cost` as an array if it has `count` finite numbers. Raises InvalidResult."""
     costs = np.asarray(given)
     if costs.shape != (count,):
         raise InvalidResult(
@@ -292,7 +295,7 @@ def validate_costs(given: object, count: int) -> Floats:
 
 
 def validate_samples(given: object, _: int, __: str) -> Samples:
-    """Return the samples of a plugin."""
+    """Return a result of `swarmlab_usage` if its interval and samples are valid. Raises InvalidResult."""
     given = check_type(given, Samples)
     if not _is_amount(given.interval) or given.interval == 0:
         raise InvalidResult(f"its interval is {given.interval!r}, wanted nanoseconds above 0")
@@ -307,7 +310,7 @@ def validate_samples(given: object, _: int, __: str) -> Samples:
 
 
 def validate_standing(given: object, n: int) -> Ints | Floats:
-    """Return the rank of each node."""
+    """Return a strategy's ranks or sort key if it is an array of `n` numbers without NaN. Raises InvalidResult."""
     standing = _check_column(given, n, "standing")
     if standing.dtype == np.bool_:
         return standing.astype(np.int64)
@@ -319,7 +322,7 @@ def validate_standing(given: object, n: int) -> Ints | Floats:
 
 
 def validate_order(given: object, n: int) -> tuple[Ints | Floats, ...]:
-    """Return the sort keys of a strategy. From its process, they come as a list."""
+    """Validate a result of `Strategy.order`, and return its sort keys. A plugin process sends them as a list."""
     if not isinstance(given, tuple | list) or not given:
         raise InvalidResult(f"gave {describe_type(given)}, wanted a tuple of at least one row of numbers")
     return tuple([validate_standing(key, n) for key in given])
@@ -418,7 +421,7 @@ def validate_moves(given: object, view: ClusterView) -> Moves:
 
 
 def validate_power_plan(given: object, power: NodePower, nodes: NodeTable) -> PowerPlan:
-    """Return the plan with masks of the nodes whose state it changes. Raises InvalidResult."""
+    """Validate a power plan, and return it with masks of only the nodes that change state. Raises InvalidResult."""
     plan = check_type(given, PowerPlan)
     on, off, at = _to_mask(plan.on, len(nodes), "on"), _to_mask(plan.off, len(nodes), "off"), plan.retry_at
     for wrong, why in (
@@ -466,7 +469,7 @@ def _is_one_integer(array: Any) -> bool:
 
 
 def call_located[T](function: Callable[..., T], *arguments: Any) -> T:
-    """Return the result of a hook or method. The plain form checks results within the call, so this adds the line."""
+    """Call a hook or method, and add its file and line to an InvalidResult that an object API call raises."""
     return validate_result(function, function, *arguments) if has_plain_form(function) else function(*arguments)
 
 
@@ -520,11 +523,11 @@ def validate_options(given: Mapping[str, Any], known: Mapping[str, Any], plugins
 
 
 def check_api(written_for: Any, origin: str, what: str, here: tuple[int, int] = API, *, at: Any = None) -> None:
-    """Raise PluginError if a plugin written for this version of the API cannot work with `here`.
+    """A plugin that was written for an older minor version works.
 
     One written for an older minor version can.
 
-    `at` is the class or function that declares it, for the error message.
+    `at` is the class or function that declares the version, for the error message.
     """
     numbers = (
         isinstance(written_for, tuple)
@@ -548,7 +551,7 @@ def check_api(written_for: Any, origin: str, what: str, here: tuple[int, int] = 
 
 def source_location(thing: Any) -> str:
     """Return the location of a class or function: " (mine.py, line 12)", or "" if it is unknown."""
-    if hasattr(thing, "remote_location"):  # It stands for a function in another process.
+    if hasattr(thing, "remote_location"):  # A proxy for a function in the plugin process.
         return str(thing.remote_location)
     try:
         thing = inspect.unwrap(getattr(thing, "plain_function", thing)) if callable(thing) else thing
@@ -571,6 +574,6 @@ def _is_speed(value: object) -> bool:
 
 
 def _is_metric(name: object, value: object) -> bool:
-    """Return whether these are a valid entry in the result of `swarmlab_metrics`."""
+    """Return whether `name` is a valid metric name, such as my_cost, and `value` is a finite number."""
     is_name = isinstance(name, str) and _METRIC_NAME.fullmatch(name) is not None
     return is_name and isinstance(value, Real) and math.isfinite(value)

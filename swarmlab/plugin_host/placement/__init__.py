@@ -1,1 +1,1 @@
-"""Narrows the nodes of each task by the keys of its service, and lets the strategy choose. Begin with `stepwise`."""
+"""Narrows each task's nodes by its service's rules, and lets the strategy choose. Begin with `stepwise`."""

@@ -1,11 +1,12 @@
 """Corrects the placement of a batch planner that breaks a rule of its service.
 
-**The problem.** A planner decides about a group as a whole: it packs it, divides it in proportion, or waits for more
-tasks. Single steps lose that decision, and such a planner may decline each single task.
+**The problem.** A batch planner decides about a group as a whole: it packs the group, divides it in proportion, or
+waits for more tasks. Placing the tasks one by one loses that decision, and such a planner may decline each single task.
 
-**The idea.** The host computes only the *share* of each domain, and the strategy places each share within its domain.
-The share of a domain that it declines goes to the others. A spread preference is soft, and a strategy's refusal is not.
-So where the host must choose, it takes only nodes that the strategy has *named*, in its plan or in a later answer.
+**The idea.** The host computes only the *share* of each topology domain: how many tasks it should get. The strategy
+places each share within its domain. If the strategy declines a domain, that share goes to the other domains. A spread
+preference is soft, and a strategy's refusal is not. So where the host must choose, it takes only nodes that the
+strategy has *named*, in its original plan or in a later one.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -22,19 +23,19 @@ from swarmlab.plugin.views import ClusterView
 from swarmlab.plugin_host.calls.round_pause import RoundPause
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
-#: Why a strategy does not get a node that has room.
+#: Refusal reason for a node that has free capacity, but is withheld from the strategy in favor of a better node.
 NOT_PREFERRED = "another node is preferred"
 
 
 class PlacementCorrection:
-    """The correction of one placement.
+    """Redistributes one placement of a batch planner so that it follows the rules of its service.
 
     Args:
-        group: The tasks that the strategy has got.
-        planned: Its placement of them.
-        place: Returns a well-formed plan of the strategy, which need not fit.
-        packs: Whether its aim is to pack.
-        limit: The most tasks for each node.
+        group: The task group that the strategy was given.
+        planned: The strategy's placement of the group.
+        place: Calls the strategy, and returns a plan that is well-formed but may be infeasible.
+        packs: Whether the strategy's objective is to pack.
+        limit: Maximum number of tasks for each node.
     """
 
     def __init__(
@@ -47,16 +48,21 @@ class PlacementCorrection:
         limit: Ints,
     ) -> None:
         self._group, self._planned, self._place, self._packs, self._limit = group, planned, place, packs, limit
-        #: The tasks of each node so far, and the most that the plan or an answer has given it.
+        #: Per node: the tasks that the correction has placed so far, and the largest number of tasks that any plan of
+        #: the strategy has put there.
         self._held, self._named = np.zeros_like(limit), to_counts(planned, len(limit))
         self._wanted = self._named.copy()
-        #: The nodes of the plan that the strategy has declined later. That was about the number of tasks, or its state.
+        #: Mask of the planned nodes that the strategy declined when it was called for a share. Having chosen them
+        #: before, it probably objected to the number of tasks, or its state has changed.
         self._is_unanswered = np.zeros(len(limit), np.bool_)
-        #: {(family, node): the devices that the strategy has chosen there, task by task}
+        #: {(device family, node index): the device indexes that the strategy chose there, one tuple per task}
         self._devices = _list_devices(planned)
 
     def run(self, view: StepwiseView, pause: RoundPause | None) -> Placement | None:
-        """Return a placement of as many tasks that keeps the rules. After a `pause`, it has fewer."""
+        """Return a placement of the planned tasks that follows the service's rules; None if no task was placed.
+
+        The placement has fewer tasks if the round's time limit (`pause`) ends the correction.
+        """
         group, parts, left = self._group, list[Placement](), self._planned.total
         for choose in (self._request_share, self._choose_share):
             is_open = np.ones(len(view.nodes), np.bool_) if choose == self._request_share else self._named > 0
@@ -82,14 +88,14 @@ class PlacementCorrection:
         return room
 
     def _request_share(self, view: StepwiseView, count: int, domain: Flags) -> Placement:
-        """Return a placement of up to `count` tasks in the domain, as the strategy wants it."""
+        """Return the strategy's placement of up to `count` tasks on the nodes of `domain`, made feasible if needed."""
         group, room, wanted = self._group, self._find_room(view), self._wanted * domain
         if wanted.sum() == count and (wanted <= room).all():
             return self._to_placement(wanted, view)
         answer = self._call_place(view, count)
-        if not answer.total and count < group.count:  # It may have declined the number of tasks, and not the nodes.
+        if not answer.total and count < group.count:  # The strategy may have declined only this number of tasks.
             answer = self._call_place(view, group.count)
-        if not domain[answer.nodes].all():  # It does not read `capacity`, but perhaps the free resources.
+        if not domain[answer.nodes].all():  # The strategy ignores `capacity`, but may read the free resources.
             second = self._call_place(view.with_full_nodes(~domain), count)
             answer = second if domain[second.nodes].any() else answer
         counts = to_counts(answer, len(room)) * domain
@@ -110,7 +116,10 @@ class PlacementCorrection:
         return self._choose_nodes(view, count, self._named)
 
     def _choose_nodes(self, view: ClusterView, count: int, weights: Ints) -> Placement:
-        """Return the host's placement of up to `count` tasks on nodes to which the strategy has given `weights`."""
+        """Place up to `count` tasks without the strategy, on the nodes with a positive weight.
+
+        A packing strategy's heaviest nodes are filled first. Otherwise tasks are divided in proportion to `weights`.
+        """
         room = self._find_room(view) * (weights > 0)
         within = np.minimum(room, weights)
         room = within if within.sum() >= count else room
@@ -120,7 +129,7 @@ class PlacementCorrection:
         return self._to_placement(counts, view)
 
     def _to_placement(self, counts: Ints, view: ClusterView) -> Placement:
-        """Return the placement, with the devices that the strategy has chosen on its nodes if those are free."""
+        """Turn task counts per node into a placement, reusing the strategy's device choices if those are feasible."""
         placement, devices = Placement.of(self._group.id, counts), {}
         for family in self._group.reservation.devices:
             rows: list[tuple[int, ...]] = []
@@ -133,7 +142,7 @@ class PlacementCorrection:
 
 
 def _divide(weights: Ints, room: Ints, count: int) -> Ints:
-    """Return up to `count` tasks within the `room`, in proportion to the weights."""
+    """Divide up to `count` tasks among the nodes in proportion to `weights`, with at most `room` per node."""
     counts = np.zeros_like(room)
     while (left := count - counts.sum()) and (shares := weights * (counts < room)).any():
         ends = np.rint(shares.cumsum() * left / shares.sum()).astype(np.int64)
@@ -150,7 +159,7 @@ def _list_devices(placement: Placement) -> dict[tuple[str, int], list[tuple[int,
 
 
 def join_placements(group: Group, parts: Sequence[Placement], view: ClusterView) -> Placement:
-    """Return placements of a group as one. It names the devices of a family if all of them do."""
+    """Merge placements of one group into one. A device family's assignments are kept only if all parts have them."""
     counts, devices = np.zeros(len(view.nodes), np.int64), {}
     for part in parts:
         counts[part.nodes] += part.counts
@@ -163,15 +172,19 @@ def join_placements(group: Group, parts: Sequence[Placement], view: ClusterView)
 
 
 def to_counts(placement: Placement, size: int) -> Ints:
-    """Return the tasks of the placement for each of `size` nodes."""
+    """Return the number of tasks that the placement puts on each of `size` nodes."""
     counts = np.zeros(size, np.int64)
     counts[placement.nodes] = placement.counts
     return counts
 
 
 def _list_shares(group: Group, view: ClusterView, room: Ints, count: int, wanted: Ints) -> Iterator[tuple[Flags, int]]:
-    """Yield the nodes of each innermost domain that gets tasks, and their number. The plan `wanted` breaks ties."""
-    if count == 1:  # One call can leave the ties to the strategy.
+    """Spread `count` tasks over the service's topology domains, and yield (node mask, task count) per domain.
+
+    Only innermost domains that get tasks are yielded. Ties go to the domain with more tasks in `wanted`, the strategy's
+    original plan.
+    """
+    if count == 1:  # Offer all tied domains at once, so that the strategy breaks the tie.
         yield keep_best(room > 0, view._list_keys(group, room, has_scores=False)), 1
         return
     rules, nodes = view._read_service_rules(group), view.nodes

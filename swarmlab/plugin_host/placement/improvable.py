@@ -1,7 +1,8 @@
-"""Finds the groups whose placement breaks a rule of their service, in a plan that was made without steps.
+"""Finds the groups whose placement breaks a rule of their service, in a plan that was not made task by task.
 
-A group is *improvable* if one of its tasks has a node although the keys of `precedence` prefer another one with room.
-For example, a service spreads over two zones with room, and the plan puts three of its four tasks into one.
+A group is *improvable* if one of its tasks is on a node although the service's rules (the sort keys of `precedence`)
+prefer another feasible node. For example, a service spreads over two zones with free capacity, and the plan puts three
+of its four tasks into one zone.
 """
 
 from collections import Counter, defaultdict
@@ -19,9 +20,10 @@ from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 
 def find_improvable(plan: Plan, groups: Sequence[Group], view: StepwiseView, strategy: Strategy) -> set[str]:
-    """Return the ids of the improvable groups.
+    """Return the ids of the groups with a task on a node although their service's rules prefer a feasible one.
 
-    Each is judged after its last placement. If the strategy `trades_preferences`, all are judged after the whole plan.
+    Each group is checked after its last placement. If the strategy declares `trades_preferences`, all groups are
+    checked after the whole plan.
     """
     ruled = {group.id: group for group in groups if view._has_service_rules(group)}
     if not ruled or view.is_estimate:
@@ -38,9 +40,9 @@ def find_improvable(plan: Plan, groups: Sequence[Group], view: StepwiseView, str
         if group is None or placements_left[group.id]:
             continue
         rules, nodes = view._read_service_rules(group), np.concatenate(used[group.id])
-        if not group.preferences and rules.failing is not None:  # Pods are spread without the host.
+        if not group.preferences and rules.failing is not None:  # The host does not enforce the spreading of pods.
             nodes = nodes[rules.failing[nodes]]
-        if may_improve(rules, view.nodes, nodes, view.nodes.ready):  # This calls no filter, and mostly says no.
+        if may_improve(rules, view.nodes, nodes, view.nodes.ready):  # A cheap check without filters, usually False.
             room = _find_room_left(group, before, placement) if end is None else end.capacity(group) > 0
             if may_improve(rules, view.nodes, nodes, room):
                 found.add(group.id)
@@ -50,7 +52,7 @@ def find_improvable(plan: Plan, groups: Sequence[Group], view: StepwiseView, str
 def join_improvable(
     plan: Plan, by_id: Mapping[str, Group], improvable: Set[str], view: ClusterView
 ) -> Iterator[Placement]:
-    """Yield the placements that have tasks. Those of an improvable group become one, in the place of its first."""
+    """Yield the plan's non-empty placements, merging those of each group in `improvable` into its first one."""
     parts = defaultdict[str, list[Placement]](list)
     for placement in plan.placements:
         parts[placement.group].append(placement)
@@ -62,7 +64,7 @@ def join_improvable(
 
 
 def _find_room_left(group: Group, before: ClusterView, placement: Placement) -> Flags:
-    """Return the nodes with room after the placement, by the filters that the strategy has seen."""
+    """Return a mask of the nodes that can take another task after the placement, by the earlier filter results."""
     room = before.capacity(group).copy()
     room[placement.nodes] -= placement.counts
     return room > 0

@@ -1,4 +1,8 @@
-"""Takes many steps at once: if one score decides, its ladder shows where tasks go, whatever the strategy prefers."""
+"""Places many tasks of a group at once (a *jump*), with the same result as placing them one by one.
+
+If a single score takes precedence, its precomputed values for each fill level (its ladder; see `ladders`) show where
+the next tasks go, whatever the strategy prefers.
+"""
 
 from collections.abc import Callable, Sequence
 from itertools import accumulate
@@ -17,29 +21,33 @@ from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 
 class NextTasks(NamedTuple):
-    """Where the next tasks go, by node."""
+    """The nodes that the next tasks go to according to precomputed scores. Each array has one entry per node."""
 
-    #: Those with a better score than all others.
+    #: The number of tasks that certainly go to the node, because they score higher there than any alternative.
     sure: Ints
-    #: If there are none: the room at the best score, and the nodes on which that may reach beyond the ladder.
+    #: Used if `sure` is all zero: how many tasks each node can take at the tied best score, and (`is_open`) whether it
+    #: might take more, because its later scores were not precomputed.
     tied: Ints
     is_open: Flags
-    #: Whether no task raises the score of a tied node.
+    #: Whether the tied nodes keep exactly that score while they fill, so that no task raises it.
     is_flat: bool
 
 
 class GroupJumps:
-    """The jumps of one group. `place` returns the validated plan of its strategy."""
+    """Places many tasks of one group at once from precomputed scores.
+
+    `place` calls the group's strategy and returns its validated plan.
+    """
 
     def __init__(
         self, group: Group, ladders: GroupLadders, place: Callable[[Sequence[Group], ClusterView], Plan]
     ) -> None:
         self._group, self._ladders, self._place = group, ladders, place
-        #: Attempts in a row that have placed nothing, and the steps until the next one.
+        #: Exponential back-off: consecutive attempts that placed nothing, and the tasks to go until the next attempt.
         self._failures = self._wait = 0
 
     def take(self, view: StepwiseView, refusals: Sequence[Refusals], most: int) -> Placement | None:
-        """Return the placement that up to `most` steps would make; None if the next task needs a step."""
+        """Return the placement of up to `most` next tasks at once; None if the next task must be placed alone."""
         if not self._ladders.knows_scores:
             return None
         if self._wait:
@@ -53,7 +61,10 @@ class GroupJumps:
         return None
 
     def _has_only_scores(self, view: ClusterView) -> bool:
-        """Return whether a task changes the room of no other node, nothing comes before scores, and nobody traces."""
+        """Return whether only per-node scores and filters affect the group's placement, and no call is traced.
+
+        Limits, devices, preferences, affinity terms, recent task failures and plugin faults all rule that out.
+        """
         group, calls = self._group, self._ladders.calls
         return not (
             calls.hooks.limits
@@ -76,17 +87,18 @@ class GroupJumps:
         if ladders.prefers_lower_ids:
             last = found.is_open.argmax() if found.is_open.any() else len(found.tied) - 1
             return fill(np.arange(last + 1), found.tied, most)
-        # `spread` evens out the tasks of one call, but does not count earlier ones without a service.
+        # `spread` evens out the tasks of one call, but does not count earlier tasks that have no service.
         if not (found.is_flat and ladders.can_place_tied and (group.service or found.tied.max() == 1)):
             return None
         counts = self._place_tied(view, refusals, found.tied, most)
-        if (found.is_open & (counts == found.tied)).any():  # Such a node might have taken more.
+        # A node was filled to the end of its known scores, and might take more.
+        if (found.is_open & (counts == found.tied)).any():
             ladders.expire()
             return self._place_tied(view, refusals, found.tied, min(most, int(found.tied[found.is_open].min())))
         return counts
 
     def _place_tied(self, view: StepwiseView, refusals: Sequence[Refusals], room: Ints, count: int) -> Ints:
-        """Return the nodes that the strategy chooses for tasks with equal scores."""
+        """Let the strategy place `count` tasks on equally scored nodes, and return the number of tasks per node."""
         rest, counts = replace(self._group, count=count), np.zeros_like(room)
         for placement in self._place((rest,), view.with_step(self._group, rest, refusals, room)).placements:
             counts[placement.nodes] += placement.counts
@@ -94,24 +106,24 @@ class GroupJumps:
 
 
 def _accumulate(operation: np.ufunc, rows: NDArray[Any]) -> NDArray[Any]:
-    """Return `operation.accumulate`, which is slow for a few long rows."""
+    """Return `operation.accumulate(rows)`, computed row by row for few long rows, where NumPy is slow."""
     if len(rows) > rows.shape[1]:
         return operation.accumulate(rows)
     return np.array([*accumulate(rows, operation)])
 
 
 def _find_best(values: Floats, most: int) -> NextTasks | None:
-    """Return where tasks go that each take the best score. -inf: the node has no room; NaN: unknown.
+    """Return where the next `most` tasks go if each takes the best-scored node; None if that is unknown.
 
-    `values[k, n]` is the score of node n once it has got k tasks, so a node's entries are taken in their order. An
-    entry is therefore *worth* the lowest score up to it: the scores 5, 2, 9 are worth 5, 2, 2, since no task gets the
-    9 before one has accepted the 2. Tasks take the entries by falling worth. If another node has 4, 3, 1, then three
-    tasks take the 5, the 4 and the 3.
+    `values[k, n]` is the score of node n once it has received k tasks: -inf if the node is full, NaN if unknown. So a
+    node's entries are taken in order, and an entry is *worth* the lowest score up to it: the scores 5, 2, 9 are worth
+    5, 2, 2, since no task gets the 9 before one has accepted the 2. Tasks take the entries by falling worth. If another
+    node has 4, 3, 1, then three tasks take the 5, the 4 and the 3.
     """
     unknown = np.isnan(values)
     worth = _accumulate(np.minimum, np.where(unknown, np.inf, values))
     is_beyond = _accumulate(np.logical_or, unknown)
-    # The most that an unknown entry of each node may be worth.
+    # Upper bound on the worth of each node's unknown entries.
     bounds = np.where(is_beyond, worth, -np.inf).max(axis=0)
     worth[is_beyond] = -np.inf
     entries = worth.ravel()

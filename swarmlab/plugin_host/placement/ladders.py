@@ -1,7 +1,7 @@
-"""Computes the *ladder* of a filter or a score: its results for each node with one more task, two more, and so on.
+"""Computes the *ladder* of a filter or a score: its results for each node with 0, 1, 2, ... additional tasks.
 
-This runs in the process of the author's code. Only a pure function whose result for a node follows from that node
-alone has a ladder.
+This runs in the process that has the plugin's code. A function has a ladder only if it is pure, and its result for a
+node depends on that node alone.
 """
 
 import inspect
@@ -28,10 +28,13 @@ _UNEVEN = "it is slow, fails for some nodes, depends on time, or the tasks need 
 def compute_ladder(
     hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, is_filter: bool
 ) -> ResultLadder:
-    """Return the ladder of a hook or of a strategy's `score`, with up to `depths` more tasks on each node."""
+    """Precompute the results of a filter or score for each node `n` with 0 to `depths[n]` additional tasks.
+
+    If that is not possible, the result has no rows, and its `doubt` says why.
+    """
     function: Any = hook.function
     owner = (function.__self__,) if inspect.ismethod(function) else ()
-    if hasattr(function, "compute_ladder"):  # It stands for one in another process.
+    if hasattr(function, "compute_ladder"):  # A proxy for a function in the plugin process.
         return cast("ResultLadder", function.compute_ladder(*owner, group, view, options, depths, is_filter))
     options = PluginOptions(options, hook.plugin)
     if hook.is_plain:
@@ -44,16 +47,16 @@ def compute_ladder(
     try:
         with np.errstate(all="ignore"):
             return _climb(hook, group, view, options, depths, is_filter)
-    except Exception:  # The call for each task raises it again, if the tasks get that far.
+    except Exception:  # The regular call raises the error again, if a task reaches that fill level.
         return ResultLadder(doubt=_UNEVEN)
 
 
 def score_node(
     hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], node: int
 ) -> tuple[float, ...]:
-    """Return `PlainCalls.score_node` for a plugin's plain score."""
+    """Call a plugin's object API score for one node, and return the result as a tuple; () if it has none."""
     function: Any = hook.function
-    if hasattr(function, "score_node"):  # It stands for one in another process.
+    if hasattr(function, "score_node"):  # A proxy for a function in the plugin process.
         return cast("tuple[float, ...]", function.score_node(group, view, options, node))
     calls: PlainCalls = function.find_calls(*((function.__self__,) if inspect.ismethod(function) else ()))
     return call_located(calls.score_node, group, view, PluginOptions(options, hook.plugin), node)
@@ -62,10 +65,11 @@ def score_node(
 def _climb(
     hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, is_filter: bool
 ) -> ResultLadder:
-    """Call a function over columns once for each level."""
+    """Precompute a vectorized filter or score by calling it once for each number of additional tasks per node."""
     rows, forms, end = list[Floats](), list[dict[str, Any]](), time.monotonic() + LONGEST_LADDER
     for level in range(depths.max(initial=0) + 1):
-        if group.reservation.devices or (level and time.monotonic() > end):  # A scale-down decides by the first row.
+        # Level 0 has no time limit, since a scale-down decision depends on that row.
+        if group.reservation.devices or (level and time.monotonic() > end):
             return ResultLadder(doubt=_UNEVEN)
         branch = view.after(Placement.of(group.id, np.minimum(depths, level))) if level else view
         arguments = {"group": group, "nodes": branch.nodes, "view": branch, "options": options}

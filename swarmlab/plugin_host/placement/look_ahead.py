@@ -1,9 +1,10 @@
-"""Answers the calls of filters and scores from their ladders, while the tasks of a group are placed one by one.
+"""Serves filter and score calls from precomputed results, while the tasks of a group are placed one by one.
 
 **The problem.** Each task changes one node, but all nodes are scored again, in another process.
 
-**The idea.** A ladder has the results for all nodes at each fill level, so one call serves many steps. Any code
-that might change something between two steps rules that out, since a pure function may read what it changes.
+**The idea.** A *ladder* holds a function's results for all nodes at each fill level (0, 1, 2, ... additional tasks), so
+one call serves many *steps*, each of which places one task. Ladders are not used if any stateful code runs between two
+steps, since a pure function may read what that code changes.
 """
 
 from collections.abc import Callable, Collection
@@ -30,16 +31,20 @@ from swarmlab.plugin_host.hooks.validation import LARGEST_SCORE, validate_refusa
 from swarmlab.plugin_host.placement.ladders import compute_ladder
 from swarmlab.plugin_host.plain.plain_calls import ResultLadder
 
-#: Most entries of one ladder.
+#: Maximum number of precomputed results (nodes times fill levels) for one function.
 MAX_ENTRIES = 200_000
-#: A ladder takes as long as so many steps without one; see `bench scheduler --services`. The second number is for
-#: a function with a formula, whose steps are cheap, and for one that reads single tasks, whose ladder is expensive.
+#: Break-even points: precomputing a function's results takes as long as placing this many tasks without them; see
+#: `bench scheduler --services`. The second number applies to a function that is evaluated as a formula, which makes
+#: each placement cheap, and to one that reads individual tasks, which makes precomputing expensive.
 LADDER_STEPS, COSTLY_LADDER_STEPS = 7, 16
 _FILTER, _SCORE = "swarmlab_filter", "swarmlab_score"
 
 
 class GroupLadders:
-    """The ladders for the steps of one group from `view` on. `filters`: the plugins whose filters each step calls."""
+    """Precomputed filter and score results (ladders) for placing one group task by task, starting from `view`.
+
+    `filters` names the plugins whose filters are called again for each task.
+    """
 
     def __init__(
         self, calls: HookCalls, strategy: Strategy, group: Group, view: ClusterView, filters: Collection[str]
@@ -48,29 +53,33 @@ class GroupLadders:
         selected, scorers = calls.registry.select(group).strategy, find_changing(hooks.scorers, hooks)
         changing = dict.fromkeys(scorers, _SCORE) | {e: _FILTER for e in hooks.filters if e.plugin in filters}
         self._own = find_own_score(selected)
-        #: {function of an author: its hook}
+        #: {user function whose results can change with each task: the name of its hook}
         self._hooks = {each: hook for each, hook in changing.items() if not is_shipped(each.function)}
         self._has_shipped = len(self._hooks) < len(changing) or selected is not strategy
         if self._own is not None and not (is_shipped(type(selected)) or sorts_once(type(selected))):
             self._hooks[self._own] = "score"
-        #: {static scorer: its result, once it has one}
+        #: Cache of the scorers that declare `is_static`: {scorer: [its result], or [] before its first call}.
         self._static: dict[HookFunction, list[Any]] = {each: [] for each in hooks.scorers if each not in scorers}
         cls = type(strategy)
         self._is_safe = (is_shipped(cls) or is_stateless(cls) or cls.place is Strategy.place) and all(
             is_stateless_plugin(hooks.plugins[each.plugin]) for each in hooks.limits
         )
-        if self._hooks and not self._is_useful(group.count - 1):  # The first task takes a step in any case.
+        if self._hooks and not self._is_useful(group.count - 1):  # The first task never uses a ladder.
             self._is_safe = False
         self._capacity = view.node_capacity(group) if self._is_safe and self._hooks else np.zeros(0, np.int64)
         self._ladders: dict[HookFunction, ResultLadder] = {}
-        #: The tasks of the group before the ladders, their heights, and the highest one that was requested.
+        #: `_base`: the group's tasks per node when the ladders were computed. `_depths`: how many additional tasks they
+        #: cover per node. `_depth`: the upper limit of `_depths` that was last requested.
         self._base, self._depths, self._depth = np.zeros_like(self._capacity), np.full_like(self._capacity, -1), 0
-        #: The branch of the present step, and the row of each node.
+        #: The view for the task being placed, and (`_levels`) each node's current row in the ladders.
         self._view: ClusterView | None = None
         self._levels = self._base
 
     def follow(self, view: ClusterView, held: Ints, left: int) -> None:
-        """Go on to the branch with `held` tasks of the group on each node. `left` are still to place."""
+        """Advance to `view`, and precompute more results if a node has outgrown the known ones.
+
+        `held` is the number of the group's tasks on each node so far, and `left` the number still to place.
+        """
         self._view = view
         if not (self._is_safe and self._hooks):
             return
@@ -81,14 +90,14 @@ class GroupLadders:
             self._is_safe = is_useful and bool((held <= self._capacity).all()) and self._compute(view, held, left)
 
     def expire(self) -> None:
-        """Let the next step get higher ladders."""
+        """Mark the precomputed results as used up, so that the next `follow` computes them for more tasks."""
         self._depths = np.full_like(self._depths, -1)
 
     def _is_useful(self, steps: int) -> bool:
         return steps >= max(map(self._count_break_even, self._hooks))
 
     def _count_break_even(self, function: HookFunction) -> int:
-        """Return the fewest steps for which the ladder of a function is worth its time."""
+        """Return the minimum number of tasks for which precomputing the function's results saves time."""
         if self._calls.slow_hooks and not self._calls.slow_hooks.has_ladder:
             return 2
         formulas = function.find_formulas()
@@ -96,7 +105,7 @@ class GroupLadders:
         return COSTLY_LADDER_STEPS if is_costly else LADDER_STEPS
 
     def _compute(self, view: ClusterView, held: Ints, left: int) -> bool:
-        """Replace the ladders by higher ones, and return whether each function has one."""
+        """Precompute each function's results for further tasks, and return whether that worked for all of them."""
         calls, room, found = self._calls, self._capacity - held, {}
         wanted = max(2 * self._depth, 2 * left // max(1, int(np.count_nonzero(room))) + 2)
         self._depth = min(wanted, left, max(1, MAX_ENTRIES // len(room)))
@@ -119,7 +128,7 @@ class GroupLadders:
         return True
 
     def _is_added(self, function: HookFunction, view: ClusterView) -> bool:
-        """Return whether other scores may be added to those of the function."""
+        """Return whether the function's scores may be summed with other scores, which is invalid for tuple scores."""
         others = len(self._calls.hooks.scorers) - (function != self._own)
         has_parts = view.binding_terms(self._group) or view.pod_preferences(self._group)
         return bool(has_parts) or (others > 0 and (function != self._own or not self._decide_all()))
@@ -128,7 +137,7 @@ class GroupLadders:
         return all(each.is_plain for each in self._calls.hooks.scorers)
 
     def recall(self, function: HookFunction, group: Group, view: ClusterView, call: Callable[[], Any]) -> Any:
-        """Return the validated result of a filter or a score. If it is not known, that of `call`."""
+        """Return the validated result of a filter or score from the precomputed ones, or else by running `call`."""
         if view is not self._view or group.id != self._group.id:
             return call()
         if (kept := self._static.get(function)) is not None:
@@ -153,24 +162,24 @@ class GroupLadders:
 
     @property
     def knows_scores(self) -> bool:
-        """Whether each function that changes from step to step has a ladder. A jump needs that."""
+        """Whether every filter and score that can change per task is precomputed, as needed to place many at once."""
         return self._is_safe and len(self._ladders) == len(self._hooks) and not self._has_shipped
 
     @property
     def can_place_tied(self) -> bool:
-        """Whether the strategy breaks ties for several tasks without reading scores again."""
+        """Whether the strategy can place several tasks among equally scored nodes in one call, without rescoring."""
         return sorts_once(type(self._strategy))
 
     @property
     def prefers_lower_ids(self) -> bool:
-        """Whether the lower id wins each tie of the score that `list_scores` returns."""
+        """Whether ties in the deciding score always go to the node with the lower id."""
         return type(self._strategy).place is Strategy.place and not (self._own and self._calls.hooks.scorers)
 
     def list_scores(self, view: ClusterView, read_room: Callable[[], Ints], most: int) -> Floats | None:
-        """Return the only score that decides, for each node (columns) and each of up to `most` further tasks (rows).
+        """Return the one score that decides, as a matrix [additional tasks, node], for up to `most` further tasks.
 
-        It is -inf where the node has no room, and NaN where it is unknown. None: there is no such score.
-        It needs `knows_scores`.
+        An entry is -inf where the node is full or refused, and NaN where the score is unknown. Return None if no single
+        score decides. Call this only if `knows_scores` is true.
         """
         if (scores := self._find_deciding(view)) is None or self._awaits_effect():
             return None
@@ -187,7 +196,7 @@ class GroupLadders:
         return np.where(has_room, values, -np.inf)
 
     def _find_deciding(self, view: ClusterView) -> ResultLadder | Floats | float | None:
-        """Return the only score that decides, as a ladder or as constants; None if no jump is possible."""
+        """Return the one score that decides the placement, precomputed or constant; None if there is no such score."""
         cls, scorers = type(self._strategy), self._calls.hooks.scorers
         is_inherited = cls.place is Strategy.place and (self._own is None or self._own in self._ladders)
         if len(scorers) > 1 or not (is_inherited or (is_stateless(cls) and places_in_order(cls))):
@@ -202,7 +211,10 @@ class GroupLadders:
         return self._ladders.get(scorers[0]) or parts[-1].weight * parts[-1].values
 
     def _awaits_effect(self) -> bool:
-        """Return whether a score has preferred no node so far, but may do so in the next steps. That ends its note."""
+        """Return whether a score has had no effect so far, but could have one for the next tasks.
+
+        Those tasks must be placed one by one, so that the effect is seen and the "no effect" note is withdrawn.
+        """
         for function, ladder in self._ladders.items():
             hook, rows = self._hooks[function], ladder.rows
             if hook != _FILTER and rows is not None and not self._calls.plugin_notes.has_effect(function.plugin, hook):
@@ -211,7 +223,7 @@ class GroupLadders:
         return False
 
     def _read_rows(self, ladder: ResultLadder, height: int) -> Floats:
-        """Return so many rows from the present step on. They have NaN above the ladder."""
+        """Return `height` rows of weighted results from each node's current fill level on; NaN where not computed."""
         assert ladder.rows is not None
         levels = self._levels + np.arange(height)[:, None]
         height, width = ladder.rows.shape

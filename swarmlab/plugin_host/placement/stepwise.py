@@ -1,14 +1,15 @@
-"""Places tasks one by one, so that each gets the filters and scores of the cluster as it then is.
+"""Places tasks one by one, so that filters and scores see the cluster with all earlier tasks placed.
 
 **The problem.** A strategy reads filters and scores once, and then places a whole group. That is fast, but wrong for
-code whose results change with each task. And a service's own rules, and a preference that *decides*, must hold under
-any strategy.
+code whose results change with each task. Also, a service's own rules, and a score that takes precedence (*decides*),
+must hold under any strategy.
 
-**The idea.** Each task is one step. The host calls the hooks, and refuses all nodes but the best by the keys of
-`precedence`. The strategy chooses among the rest. A strategy that plans a batch as a whole does that first, and each
-step takes a node of its plan if it can. Groups whose code declares that it needs no steps take none; see `shortcuts`.
-A placement that breaks a rule of its service is *corrected*: by steps if they lose nothing, and else by `correction`.
-Code that is provably pure is called seldom, and many steps are taken at once; see `look_ahead`.
+**The idea.** Placing one task is a *step*. The host calls the hooks, and refuses all nodes but the best by the sort
+*keys* of `precedence`. The strategy chooses among the remaining nodes. A strategy that plans a batch as a whole does
+that first (the *draft*), and each step takes a node of the draft if it can. Groups whose code declares that it needs no
+steps take none; see `shortcuts`. A placement that breaks a rule of its service is *corrected*: by steps if the strategy
+places task by task anyway, and otherwise by `correction`. Code that is provably pure is called seldom, and many steps
+are taken at once; see `look_ahead`.
 
 The parts of `StepwisePlanner` are in this order: the choice of a route, the steps, and a plan that the steps follow.
 `_take_step` is where the keys narrow the nodes.
@@ -38,37 +39,40 @@ from swarmlab.plugin_host.placement.jumps import GroupJumps
 from swarmlab.plugin_host.placement.look_ahead import GroupLadders
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
-#: Fewest tasks of a group for which results are reused. New ladders need more; see `look_ahead.LADDER_STEPS`.
+#: Minimum group size for reusing filter and score results between tasks. Precomputing results needs more tasks; see
+#: `look_ahead.LADDER_STEPS`.
 MIN_AHEAD = 3
 
 
 class _Draft(NamedTuple):
-    """A strategy's plan for a whole batch, which the steps follow as far as they can."""
+    """A strategy's plan for a whole batch, which the host then checks task by task and keeps as far as possible."""
 
     plan: Plan
     #: The ids of the groups whose placement breaks a rule of their service.
     improvable: Set[str]
-    #: Whether the filters refuse it as a whole. That is no fault: a filter may open a node after some of the tasks.
+    #: Whether the filters reject the plan as a whole. That is no fault: a filter may allow a node once some of the
+    #: tasks are placed.
     is_refused: bool = False
 
 
 class _Followed(NamedTuple):
-    """The placements that replace those of a draft, and the branch after them."""
+    """The placements that replace those of a strategy's draft plan, and the view with them applied."""
 
     placements: list[Placement]
     end: StepwiseView
 
 
 class StepwisePlanner:
-    """Makes the validated plans of one strategy. `is_trial`: they are never applied, and so get no notes."""
+    """Makes the validated plans of one strategy. `is_trial`: the plans are dry runs, and so produce no notes."""
 
     def __init__(self, calls: HookCalls, strategy: Strategy, *, is_trial: bool) -> None:
         self._is_trial = is_trial
         self._calls, self._strategy, self._traits = calls, strategy, calls.traits_of(strategy)
-        #: `Plan.retry_at` of each answer of the strategy.
+        #: The `Plan.retry_at` of each plan that the strategy has returned.
         self._retries: list[int | float | None] = []
         self._pause = None if is_trial else calls.pause
-        #: Whether it has corrected a placement. Steps may then take long, so all of them can be paused.
+        #: Whether this planner has corrected a placement. Corrections can be slow, so from then on the round's time
+        #: limit also applies to tasks that follow a draft plan.
         self._has_corrected = False
 
     def plan(self, groups: Sequence[Group], view: ClusterView) -> Plan:
@@ -81,7 +85,7 @@ class StepwisePlanner:
         return replace(plan, retry_at=min(filter(None, self._retries))) if any(self._retries) else plan
 
     def place_alone(self, one: Group, view: StepwiseView) -> Placement | None:
-        """As `Host.place_alone`."""
+        """Place one task on the first of the best nodes by the strategy's `order`; None if no node is feasible."""
         room = view.capacity(one)
         if not has_room(room):
             return None
@@ -104,12 +108,12 @@ class StepwisePlanner:
         return Plan(tuple(placements))
 
     def _plan_batch(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        """Return the plan for one batch, by the first route that applies."""
+        """Return the plan for one batch: from a single `place` call if possible, and otherwise task by task."""
         if self._pause is not None and groups:
             groups = self._pause.select(groups)
             if not groups:
                 return Plan()
-        if not isinstance(view, StepwiseView):  # It is no view of the scheduler.
+        if not isinstance(view, StepwiseView):  # Only the scheduler's view supports task-by-task placement.
             return self._call_place(groups, view)
         if not (self._traits.may_step or _has_weighted_terms(groups, view)):  # No result changes from task to task.
             plan = self._call_place(groups, view)
@@ -120,7 +124,7 @@ class StepwisePlanner:
         return self._plan_each_group(groups, view)
 
     def _plan_each_group(self, groups: Sequence[Group], view: StepwiseView) -> Plan:
-        """Place the groups one after the other: in steps if they need these, and else by one call of `place`."""
+        """Place the groups in order: task by task where that is needed, and otherwise with one call of `place`."""
         placements: list[Placement] = []
         for group in groups:
             if self._pause is not None and self._pause.stops(group):
@@ -144,28 +148,32 @@ class StepwisePlanner:
         return Plan(tuple(placements))
 
     def _needs_steps(self, group: Group, view: ClusterView) -> bool:
-        """Return whether a result changes with each task of the group, or a preference decides about its nodes."""
+        """Return whether the group must be placed task by task.
+
+        That is needed if a filter or score changes with each task, or if a score or affinity takes precedence.
+        """
         if self._traits.has_plain_place and view._has_service_rules(group):
-            return True  # A correction would call it a second time for the same task.
+            return True  # A correction would call `place` a second time for the same task.
         terms = view.binding_terms(group)
         if group.count > 1:
             counts_itself = (
                 not each.term.hard and group.service in each.aims and each.owner == group.service for each in terms
             )
-            # An estimate places far more tasks than its run. Scores that only break ties hardly change how many fit.
+            # A metric's estimate places far more tasks than the run itself, so it avoids steps: scores that only break
+            # ties hardly change how many tasks fit.
             has_scores = self._traits.has_changing_scores and (not view.is_estimate or self._traits.has_plain_method)
             if has_scores or self._find_filters(group) or (self._traits.places_singly and any(counts_itself)):
                 return True
         may_decide = self._traits.hooks.scorers or any(each.term.decides for each in terms)
         if not may_decide:
             return False
-        # The spreading of pods by node is a key after the scores, also if those turn out not to decide.
+        # Spreading pods by node is a sort key that follows the scores, even if no score takes precedence.
         return any(part.decides for part in view.score_parts(group)) or bool(view._list_deciding_keys(group))
 
     # --- steps
 
     def _place_stepwise(self, group: Group, view: StepwiseView, room: Ints) -> Placement | None:
-        """Return the placement of a group's tasks, each of which gets a step."""
+        """Place all tasks of the group one by one, and return the placement; None if none is placed."""
         if group.count == 1 and self._traits.follows_order and view.is_unrelated(group):
             placement = self._place_by_order(group, view, room, view._list_keys(group, room))
             return self._examine(group, view, room, placement)
@@ -174,19 +182,19 @@ class StepwisePlanner:
     def _take_steps(
         self, group: Group, view: StepwiseView, count: int, planned: Placement | None = None
     ) -> Placement | None:
-        """Return the placement of up to `count` tasks of a group; None if there is none, or only a part of a job.
+        """Place up to `count` tasks of a group one by one; return None if no task fits, or only part of a job.
 
-        `planned`: the nodes that the steps take if these are among the best.
+        `planned`: the strategy's own placement, whose nodes are preferred whenever they are among the best.
         """
         if not count:
             return None
         one = group if group.count == 1 else replace(group, count=1)
         refusals, tied_room = view.read_filters(group), view.find_tied_room(group)
-        # The filters of these plugins are called again for each task. The refusals of the others hold for all.
+        # The filters of the `changing` plugins are called again for each task. Other refusals hold for all tasks.
         changing = self._find_filters(group)
         changing -= self._find_group_filters(group, one, view, changing)
         fixed = [each for each in refusals if each.plugin not in changing]
-        # The tasks that each node has got so far, and those that the plan gives it.
+        # Per node: the tasks placed so far, and the tasks that `planned` puts there.
         held, wanted = np.zeros((2, len(view.nodes)), np.int64)
         if planned is not None:
             wanted[planned.nodes] = planned.counts
@@ -195,7 +203,7 @@ class StepwisePlanner:
             is_free = planned is None and tied_room is None
             jumps = GroupJumps(group, ladders, self._call_place) if ladders and is_free else None
             while left:
-                if steps:  # Go on to the cluster after the last step.
+                if steps:  # Advance the view past the previous step.
                     if self._pause is not None and (planned is None or self._has_corrected):
                         self._pause.on_placement()
                         if self._pause.stops(group):
@@ -209,7 +217,7 @@ class StepwisePlanner:
                             break
                         refusals = [*fixed, *self._calls.filter(rest, view, changing)]
                 tied = None if tied_room is None else held < tied_room
-                # Jumps leave out the first task and the last one: their steps add the notes.
+                # The first and the last task are always placed alone, since only single steps produce notes.
                 step = jumps.take(view, refusals, left - 1) if jumps and steps and left > 1 else None
                 step = step or self._take_step(group, one, view, refusals, np.maximum(wanted - held, 0), tied)
                 if step is None:
@@ -230,22 +238,22 @@ class StepwisePlanner:
         wanted: Ints,
         tied: Flags | None,
     ) -> Placement | None:
-        """Narrow the nodes by the keys, and return the placement of the next task on one of the best.
+        """Place the next task on one of the best feasible nodes by the sort keys; return None if it is not placed.
 
         Args:
-            group: The tasks.
-            one: The same group with one task.
+            group: The whole task group.
+            one: A copy of the group with a count of 1.
             view: The cluster after the earlier steps.
-            refusals: The present results of the plugins' filters.
-            wanted: The tasks that a plan still has for each node.
-            tied: The nodes that leave enough room for the tasks that must be with this one.
+            refusals: The current results of the plugins' filters.
+            wanted: The number of tasks that the strategy's plan still has for each node.
+            tied: Mask of the nodes with enough capacity for the tasks that must be co-located with this one.
         """
         step = view if one is group and tied is None else view.with_step(group, one, refusals)
         capacity = step.capacity(one)
         room = capacity > 0
         if not room.any():
             return None
-        # A plan has passed the check of the service's rules. So its nodes are narrowed only if a score decides.
+        # The plan has already passed the service's rules, so only a score that takes precedence can exclude its nodes.
         planned = room & (wanted > 0)
         is_planned = planned.any()
         keys = view._list_deciding_keys(group, room) if is_planned else view._list_keys(group, room)
@@ -257,13 +265,13 @@ class StepwisePlanner:
         if (wanted * best).max() > 0:
             return self._examine(group, view, capacity, place_on_node(group, int((wanted * best).argmax())))
 
-        # The strategy chooses among the best nodes. If it declines these, it gets the next best ones.
+        # The strategy chooses among the best nodes. If it declines them, it is offered the next best nodes.
         whole = view.with_step(group, one, refusals) if step is view else step
         offers = _list_offers(group, view, room, best)
         narrowed = (view.with_step(group, one, [*refusals, Refusals(~each, NOT_PREFERRED)]) for each in offers)
         plans = self._list_answers(one, narrowed, whole)
         chosen = next((found for plan in plans for found in plan.placements if found.total), None)
-        if chosen is None and is_planned:  # It declines single tasks, but its plan has agreed to place this one.
+        if chosen is None and is_planned:  # The strategy declines single tasks, but its batch plan placed this one.
             offered = view.with_step(group, group, [*refusals, Refusals(~best, NOT_PREFERRED)])
             answer = join_placements(group, self._request_plan((group,), offered).placements, view)
             named = to_counts(answer, len(best)) * best
@@ -272,7 +280,7 @@ class StepwisePlanner:
         return self._examine(group, view, capacity, chosen)
 
     def _place_by_order(self, one: Group, view: ClusterView, room: Ints, keys: Sequence[Floats]) -> Placement | None:
-        """Return what the strategy would choose among the best nodes by the `keys`, without a plan."""
+        """Place one task on the best feasible node by `keys`, with ties broken by the strategy's `order`."""
         if keys:  # If the first key leaves only one node, the strategy has no choice.
             first = int(keys[0].argmin())
             is_tied = np.count_nonzero(keys[0] == keys[0].item(first)) > 1
@@ -281,27 +289,28 @@ class StepwisePlanner:
         return place_on_first_node(one, room, (*keys, *self._strategy.order(one, view)))
 
     def _list_answers(self, one: Group, offers: Iterable[StepwiseView], whole: ClusterView) -> Iterator[Plan]:
-        """Yield the strategy's plan for each offer, and then for all nodes.
+        """Yield the strategy's plan for one task on each restricted view in `offers`, and finally on all nodes.
 
-        A correction must not make a fault of a valid plan. So after one, a plan outside of an offer declines it.
+        A correction must not turn a valid plan into a fault. So after a correction, a plan that uses a node outside the
+        offer counts as declining the offer.
         """
         for offer in offers:
             if not self._has_corrected:
                 yield self._call_place((one,), offer)
                 continue
             plan = self._request_plan((one,), offer)
-            if offer.why_infeasible(plan):  # It does not read `capacity`, but perhaps the free resources.
+            if offer.why_infeasible(plan):  # The strategy ignores `capacity`, but may read the free resources.
                 plan = self._request_plan((one,), offer.with_full_nodes(offer.capacity(one) == 0))
             if not offer.why_infeasible(plan):
                 yield plan
         yield self._call_place((one,), whole)
 
     def _find_filters(self, group: Group) -> set[str]:
-        """Return the plugins whose filters are called for each task. A vectorized one gets a job as a whole."""
+        """Return the plugins whose filters are called again for each task. Vectorized filters get a job only once."""
         return {each.plugin for each in self._traits.changing_filters if each.is_plain or not group.job}
 
     def _find_group_filters(self, group: Group, one: Group, view: StepwiseView, plugins: set[str]) -> set[str]:
-        """Return those of the plugins whose filters depend on the size of the group. They judge it as a whole."""
+        """Return the `plugins` whose filter results depend on the group's size, and so apply to it as a whole."""
         plugins = plugins - {each.plugin for each in self._traits.changing_filters if each.is_plain}
         if one is group or not plugins:
             return set()
@@ -315,7 +324,7 @@ class StepwisePlanner:
     def _looking_ahead(
         self, group: Group, view: ClusterView, count: int, filters: Collection[str]
     ) -> Iterator[GroupLadders | None]:
-        """Let ladders answer the calls for the group in this context, if it has enough tasks for that."""
+        """Within the block, serve a large enough group's filter and score calls from precomputed results."""
         calls, before = self._calls, self._calls.recall
         ladders = GroupLadders(calls, self._strategy, group, view, filters) if count >= MIN_AHEAD else None
         calls.recall = ladders.recall if ladders else None
@@ -327,15 +336,16 @@ class StepwisePlanner:
     # --- a plan that the steps follow
 
     def _follow(self, draft: _Draft, groups: Sequence[Group], view: StepwiseView) -> Plan:
-        """Return the draft's plan, with other nodes for tasks that a filter or a key keeps from theirs."""
+        """Return the draft plan, with tasks relocated where a filter, score or service rule rejects their node."""
         by_id = {group.id: group for group in groups}
         parts = [*join_improvable(draft.plan, by_id, draft.improvable, view)]
         followed = self._follow_parts(draft, parts, by_id, view)
         if followed is None:
             return draft.plan
 
-        # A correction may take the room that the plan has for a later group, whose tasks then stay pending. A second
-        # try keeps to the room that the whole plan leaves. Steps need none: there, an earlier task always comes first.
+        # A correction may take capacity that the plan had for a later group, whose tasks then stay pending. So try
+        # again, with corrections limited to the capacity that the whole plan leaves free. Task-by-task strategies need
+        # no second try, since there an earlier task always comes first.
         agreed, placed = _count_tasks(parts), _count_tasks(followed.placements)
         is_corrected = self._has_corrected and not self._traits.places_singly
         if is_corrected and any(not self._is_paused(by_id[name]) for name in agreed - placed):
@@ -343,11 +353,11 @@ class StepwisePlanner:
             if again is not None and _count_tasks(again.placements).total() > placed.total():
                 followed, placed = again, _count_tasks(again.placements)
 
-        # The changes may have left room for more tasks.
+        # The changes may have freed capacity for more tasks.
         rest = []
         after = view.after(draft.plan) if is_corrected else None
         for group in groups:
-            # Tasks that the plan has left pending beside free room wait on purpose.
+            # If the plan left tasks pending although they would fit, that was on purpose.
             waits = after is not None and (view.capacity(group) * after.capacity(group)).any()
             missing = (agreed[group.id] if waits else group.count) - placed[group.id]
             if missing > 0:
@@ -363,9 +373,10 @@ class StepwisePlanner:
         view: StepwiseView,
         taken: StepwiseView | None = None,
     ) -> _Followed | None:
-        """Check the draft's `parts` in their order, and replace those that do not hold. None: the plan stands.
+        """Check the draft's placements in order, and replace the invalid ones. Return None if nothing changes.
 
-        `taken`: the branch after all parts. If it is given, a correction gets only the room that is free there.
+        `taken` is the view with the whole draft applied. If it is given, a correction may use only the capacity that is
+        free in that view, plus the capacity of the placement that it replaces.
         """
         placements: list[Placement] = []
         is_changed = draft.is_refused
@@ -374,7 +385,7 @@ class StepwisePlanner:
             if self._is_paused(group):
                 continue
             found: Placement | None = planned
-            # A change may have taken the room that the plan counts on, or have left better room.
+            # An earlier change may have taken capacity that this placement needs, or have freed a better node.
             is_misfit = is_changed and view.why_infeasible(Plan((planned,)))
             if group.id in draft.improvable or (is_changed and self._is_improvable(planned, group, view)):
                 own = to_counts(planned, len(view.nodes))
@@ -384,7 +395,8 @@ class StepwisePlanner:
                     taken = taken.after(Placement.of(group.id, np.maximum(to_counts(found, len(own)) - own, 0)))
             elif self._needs_steps(group, view) or is_misfit:
                 stepped = self._take_steps(group, view, planned.total, planned)
-                if is_misfit or not _has_same_nodes(stepped, planned):  # A misfit may need other devices.
+                # An infeasible placement may need other devices on the same nodes.
+                if is_misfit or not _has_same_nodes(stepped, planned):
                     found, is_changed = stepped, True
             else:
                 self._examine(group, view, view.capacity(group), planned)
@@ -394,7 +406,10 @@ class StepwisePlanner:
         return _Followed(placements, view) if is_changed else None
 
     def _place_rest(self, rest: Sequence[Group], by_id: Mapping[str, Group], view: StepwiseView) -> Iterator[Placement]:
-        """Yield placements in the room that a changed plan has not used. `by_id` has the whole groups."""
+        """Yield placements for the still unplaced tasks `rest`, in the capacity that a changed plan leaves free.
+
+        `by_id` is {group id: the original group with all its tasks}.
+        """
         if not rest:
             return
         draft = self._call_for_draft(rest, view)
@@ -413,7 +428,7 @@ class StepwisePlanner:
     def _correct(
         self, group: Group, view: StepwiseView, planned: Placement, limit: Ints | None = None
     ) -> Placement | None:
-        """Return a placement of the same tasks in place of one that breaks a rule. `limit`: the most for each node."""
+        """Replace a placement that breaks a rule of its service. `limit`: maximum number of tasks for each node."""
         self._has_corrected = True
         if self._traits.places_singly:
             found = self._take_steps(group, view, planned.total)
@@ -435,19 +450,22 @@ class StepwisePlanner:
         return bool(find_improvable(Plan((planned,)), (group,), view, self._strategy))
 
     def _is_paused(self, group: Group) -> bool:
-        """Return whether corrections have used up the time of a live round, so that the group waits for the next."""
+        """Return whether corrections have used up a live round's time limit, so the group waits for the next round."""
         return self._has_corrected and self._pause is not None and self._pause.stops(group)
 
     # --- calls of the strategy
 
     def _call_place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
-        """Return the strategy's plan. It is a fault if that does not fit."""
+        """Call the strategy's `place` and return the plan. Raises InvalidResult if the plan is infeasible."""
         plan = self._request_plan(groups, view)
         _reject_misfit(view.why_infeasible(plan))
         return plan
 
     def _call_for_draft(self, groups: Sequence[Group], view: StepwiseView) -> _Draft:
-        """Return its plan for steps to follow. Only they can tell whether changing filters accept it."""
+        """Call the strategy's `place`, and return the plan as a draft that is then checked task by task.
+
+        An overbooked plan raises InvalidResult. A refusal by filters that change with each task does not.
+        """
         plan = self._request_plan(groups, view)
         if reason := view.why_infeasible(plan):
             _reject_misfit(view.why_overbooked(plan) if self._traits.changing_filters else reason)
@@ -459,16 +477,17 @@ class StepwisePlanner:
         return plan
 
     def _examine(self, group: Group, view: StepwiseView, room: Ints, placement: Placement | None) -> Placement | None:
-        """Add the notes about a placement, and return it."""
+        """Pass the placement to the checks that produce notes for plugin authors, and return it unchanged."""
         if placement is not None and len(placement.nodes) and not (self._is_trial or view.is_estimate):
             self._calls.plugin_notes.on_placement(self._strategy, group, view, room, placement)
         return placement
 
 
 def _list_offers(group: Group, view: ClusterView, room: Flags, best: Flags) -> Iterator[Flags]:
-    """Yield the nodes that a strategy gets until it takes one, before it gets all with `room`.
+    """Yield the node masks that are offered to a strategy, best first, until it accepts one.
 
-    If the zones a and b have 0 and 1 tasks: the best nodes of a, all of a, the best nodes of b, and all of b.
+    If the zones a and b have 0 and 1 tasks: the best nodes of a, all of a, the best nodes of b, and all of b. The mask
+    of all feasible nodes, `room`, is never yielded; the caller offers it last.
     """
     if (best == room).all():
         return
@@ -484,7 +503,7 @@ def _list_offers(group: Group, view: ClusterView, room: Flags, best: Flags) -> I
 
 
 def _count_tasks(placements: Sequence[Placement]) -> Counter[str]:
-    """Return {group: its tasks}."""
+    """Return {group id: number of its tasks in the placements}."""
     counts = Counter[str]()
     for placement in placements:
         counts[placement.group] += placement.total

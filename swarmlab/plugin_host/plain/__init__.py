@@ -1,1 +1,1 @@
-"""The objects of the plain form, and the calls of functions that take them."""
+"""The object API (*plain form*): the task, node and service objects, and the calls of functions that take them."""

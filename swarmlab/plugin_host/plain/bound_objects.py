@@ -1,7 +1,7 @@
-"""The classes of the objects that plain code gets. They read the cluster through the reader of the running call.
+"""The classes of the objects that object API functions receive. They read the cluster through the call's reader.
 
-A *stand-in* is a task that is not stored on a node: one that is being placed, or one that a goal assumes.
-A member that is unknown for it raises an error.
+A *stand-in* is a task that is not stored on a node: one that is being placed, or a hypothetical one in a cost function.
+Reading an attribute that is unknown for a stand-in raises an error.
 """
 
 from collections.abc import Callable
@@ -19,7 +19,7 @@ from swarmlab.plugin.objects import NodeView, ServiceView, TaskView
 _NO_ID = "it reads task.id of a task that is being placed, which is empty until the task has its node"
 _NO_NAME = "it reads task.name of a replica that is being placed, which has no slot yet; use task.service"
 _HAS_WAITED = "it reads age_seconds of a task that was pending, which includes that wait; uptime_seconds does not"
-#: A shorter wait, or one below a tenth of the age, gets no note.
+#: Reading a task's age produces a note only if the task was pending for longer than this, and than 1/10 of its age.
 NOTED_WAIT = 10 * api.SECOND
 
 
@@ -35,7 +35,7 @@ def _with_members[C: type](**members: Callable[[Any], object]) -> Callable[[C], 
 
 
 def _lacking[C: type](why: str, *names: str) -> Callable[[C], C]:
-    """Return a decorator after which these members raise an error."""
+    """Return a class decorator that makes the attributes `names` raise an error that they are unknown for `why`."""
 
     def to_member(name: str) -> Callable[[Any], NoReturn]:
         return lambda _: _refuse(name, why)
@@ -86,7 +86,10 @@ def _read_volumes(task: Any) -> tuple[()]:
 
 
 def _report(task: Any, member: str, why: str) -> None:
-    """Refuse a member. A rule about running tasks also meets new ones in `node.tasks`, and must not fail for that."""
+    """Raise an error for an attribute that a new task lacks; if the task already has a node, only add a note.
+
+    A rule about running tasks also sees newly placed ones in `node.tasks`, and must not fail because of them.
+    """
     if not task.node_id or isinstance(task, AssumedTask):
         _refuse(member, why)
     record_remark(f"it reads `{member}` of a new task in node.tasks, which is unknown for {why}")
@@ -111,7 +114,10 @@ def _read_id(_: Any) -> str:
 
 
 class _NamedObject:
-    """Compares by id, and equals its name: `node == "w1"` has one meaning. A task also equals its service."""
+    """Mixin for objects that compare by id, and also equal their name: `node == "w1"` works.
+
+    A task also equals the name of its service.
+    """
 
     __slots__ = ()
     _reader = property(attrgetter("_objects.reader"))
@@ -126,7 +132,7 @@ class _NamedObject:
                 record_name("node", other)
             return other in (name, own or name, getattr(self, "service", name))
         if not isinstance(other, _NamedObject):
-            return NotImplemented  # A probe must learn that it is compared.
+            return NotImplemented  # Let a node probe on the other side detect the comparison.
         return self is other or (type(self) is type(other) and bool(own) and own == other._identify()[1])
 
     def __ne__(self, other: object) -> bool:
@@ -144,7 +150,7 @@ class _NamedObject:
 
 @_with_members(age=_read_age, suspect=lambda node: node._reader.table.suspect.item(node._at))
 class BoundNode(_NamedObject, NodeView, frozen=True):
-    """A node. It lasts until a node changes."""
+    """A node as object API functions see it. The object is reused until any node changes."""
 
     @property
     def tasks(self: Any) -> list[TaskView]:
@@ -154,12 +160,12 @@ class BoundNode(_NamedObject, NodeView, frozen=True):
 
 @_with_members(image=_read_image)
 class BoundService(_NamedObject, ServiceView, frozen=True, dict=True, gc=True):
-    """A service."""
+    """A service as object API functions see it."""
 
 
 @_lacking("tasks without a service", "replicas", "mode")
 class BoundKind(BoundService, frozen=True):
-    """Stands for the service of tasks without one."""
+    """The pseudo-service that object API functions see for tasks without a service, one per kind of task."""
 
     def __repr__(self) -> str:
         return f"<tasks of the kind {self.name}, labels {dict(self.labels)}>"
@@ -172,7 +178,7 @@ class BoundKind(BoundService, frozen=True):
 @_with_members(age=_read_task_age, limits=_read_limits, image=_read_image)
 @_with_members(run_time=partial(_read_running, "run_time"), uptime=partial(_read_running, "uptime"))
 class BoundTask(_NamedObject, TaskView, frozen=True, dict=True, gc=True):
-    """A stored task. It lasts until a task of its node changes."""
+    """A stored task as object API functions see it. The object is reused until a task on its node changes."""
 
     @property
     def active(self) -> bool:
@@ -186,7 +192,7 @@ class BoundTask(_NamedObject, TaskView, frozen=True, dict=True, gc=True):
 
 @_with_members(slot=_read_slot, name=_read_name, id=_read_id, local_volumes=_read_volumes)
 class PlacedTask(BoundTask, frozen=True):
-    """The stand-in for a task that is being placed, or that the running decision has placed."""
+    """A task that is not stored yet: it is being placed, or was placed earlier in the running decision."""
 
     def _identify(self) -> tuple[str, str]:
         return self.service, ""
@@ -199,11 +205,11 @@ class PlacedTask(BoundTask, frozen=True):
 @_lacking("a hypothetical task of a cost function", "age", "run_time", "uptime")
 @_with_members(node_id=attrgetter("_reader.node_id"))
 class AssumedTask(PlacedTask, frozen=True):
-    """The stand-in for a task of a goal's candidate. One object serves all candidates."""
+    """A hypothetical task on a node that a cost function evaluates. One object is reused for all candidates."""
 
 
 class _EnumWord(str):
-    """A state or role as docker writes it, "manager". It also equals its member of the enum."""
+    """A state or role as the lowercase string that Docker prints, such as "manager". It also equals its enum member."""
 
     member: IntEnum
     name: str
@@ -219,7 +225,7 @@ class _EnumWord(str):
 
 @lru_cache(typed=True)
 def to_word(member: IntEnum) -> str:
-    """Return a state or role as plain code gets it."""
+    """Return a state or role as a lowercase string that still compares equal to the enum member."""
     word = _EnumWord(member.name.lower())
     word.member, word.name = member, member.name
     return word

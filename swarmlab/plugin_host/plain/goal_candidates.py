@@ -1,4 +1,4 @@
-"""Shows a plain goal each node with what it would hold as one candidate of a search."""
+"""Presents each *candidate* of a search, a node with a hypothetical set of tasks, to an object API cost function."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -19,11 +19,11 @@ from swarmlab.plugin_host.plain.view_reader import ViewReader
 
 
 class ServiceRows:
-    """The services of `NodeContents.counts`. A search makes many calls with the same `rows`, which share this."""
+    """Maps services to the rows of `NodeContents.counts`. Reused by all calls of a search with the same `rows`."""
 
     def __init__(self, objects: PlainObjects[ViewReader], rows: Mapping[str, int]) -> None:
         self._objects = objects
-        # Reading the image of a bound service would count as a read of the plugin.
+        # Use the stored services: reading a bound service's image would be recorded as a read by the plugin.
         services = [vars(each)["_stored"] for each in objects.services.read_all().values()]
         self.by_id: dict[api.ServiceId, int] = {each.id: rows.get(each.name, -1) for each in services}
         self._guests: list[ServiceView] = [each for each in services if not each.is_node_bound]
@@ -31,7 +31,7 @@ class ServiceRows:
         self._replicas: dict[api.ServiceId, TaskView] = {}
 
     def list_tasks(self, counts: Counts, candidate: int) -> list[TaskView]:
-        """Return the replicas of a candidate, without those that are bound to their nodes."""
+        """Return the replicas that a candidate puts on its node, except those of services bound to their nodes."""
         tasks: list[TaskView] = []
         if self._guests:
             own = counts[self._guest_rows, candidate]
@@ -48,7 +48,10 @@ class ServiceRows:
 
 
 class CandidateReader(ViewReader):
-    """Reads the candidate that was selected last. `rows` are those of an earlier call with the same services."""
+    """Reader that shows a cost function the hypothetical node content that `select` chose last.
+
+    `rows` can be passed from an earlier call with the same services, to avoid rebuilding it.
+    """
 
     def __init__(
         self, objects: PlainObjects[ViewReader], view: HostView, contents: NodeContents, rows: ServiceRows | None
@@ -61,11 +64,11 @@ class CandidateReader(ViewReader):
         self.templates = contents.standalone.list_templates(contents.node) if contents.standalone else [()] * count
         #: The node of the selected candidate.
         self.node_id = api.NodeId("")
-        #: {template: its object}. It outlasts the call.
+        #: {task template: its task object}. The cache is kept across calls.
         self._standalone_tasks: dict[str, TaskView] = objects.nodes.cache.setdefault(AssumedTask, {})
 
     def select(self, number: int) -> NodeView:
-        """Return the node of one candidate."""
+        """Make the objects show the candidate `number`, and return its node."""
         contents, self._number = self._contents, number
         at: int = contents.node.item(number)
         self.free_cpus[at] = (self.table.cpu_total.item(at) - contents.cpu.item(number)) / CORE

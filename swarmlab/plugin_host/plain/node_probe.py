@@ -1,8 +1,9 @@
-"""Calls a pure plain function once for all nodes that it cannot tell apart.
+"""Calls a pure object API function only once for each set of nodes that look identical to it.
 
-The function gets a *probe* in place of a node. Each member that it reads becomes a column for all *cases*: nodes, each
-with some more tasks of the group. Cases that are equal in all these columns have the same result. If the function does
-anything else with the probe, the attempt ends, and it is called for each real node.
+The function receives a *probe*, a proxy that records reads, in place of a node. Each attribute that it reads becomes a
+column with a value for every *case*: a node with some number of additional tasks of the group. Cases that are equal in
+all these columns form a *class*, and share one result. If the function does anything else with the probe, the attempt
+is abandoned, and the function is called for each real node.
 """
 
 from collections.abc import Callable, Hashable, Sequence
@@ -18,9 +19,9 @@ from swarmlab.plugin.objects import CORE, GIB, ServiceView, TaskView
 from swarmlab.plugin_host.inspection.purity import split_words
 from swarmlab.plugin_host.plain.view_reader import ViewReader
 
-#: Most columns for one function.
+#: Maximum number of distinct node values that one function may read before probing is abandoned.
 MAX_COLUMNS = 40
-#: Members of a node that last as long as its object, and those that only time and usage change.
+#: Node attributes that are constant for the life of a node object. `_PASSING`: those that change with time or usage.
 LASTING_MEMBERS = ("id", "name", "hostname", "role", "availability", "state", "ready")
 _PASSING = ("age", "suspect", "measured_cpus", "measured_memory_gib")
 SPECIAL_METHODS = split_words(
@@ -31,36 +32,40 @@ _Column = npt.NDArray[Any]
 
 
 class SharedResults(NamedTuple):
-    """The results for the classes of equal cases."""
+    """A function's results, one for each class of cases (nodes at a fill level) that look identical to it."""
 
     results: list[Any]
-    #: The first case of each class, and the class of each case.
+    #: For each class, the index of its first case; and for each case, the index of its class.
     firsts: Ints
     classes: Ints
 
 
 class _Escape(BaseException):
-    """Ends a call that needs more than a probe has."""
+    """Aborts a plugin call that uses its proxy node in a way that only a real node supports."""
 
 
 class NodeCases:
-    """The nodes at `places`, each with its number of `levels` more tasks of the group."""
+    """The inputs for which a function is evaluated: case `i` is node `places[i]` with `levels[i]` additional tasks."""
 
     def __init__(self, reader: ViewReader, group: Group, places: Ints, levels: Ints) -> None:
         self._reader, self._group, self._places, self._levels = reader, group, places, levels
         self.columns = _Columns(self._compute)
-        #: The members "labels" and "tasks", once the function needs more of them than single values and lengths.
+        #: Contains "labels" or "tasks" once the function needs the real collection, not just single values or its
+        #: length.
         self.whole: set[str] = set()
-        #: What the running call needs beyond its probe; empty if nothing.
+        #: What the running call needed that its proxy cannot provide: "node", "labels" or "tasks"; empty if nothing.
         self._lacking = ""
         self._classes = np.zeros(len(places), np.int64)
         self._firsts = self._classes[:1]
         self._placed: dict[int, list[TaskView]] = {}
-        #: The service that was counted last, and its column.
+        #: Cache of `read_counts`: the service that was counted last, and its task count for each case.
         self._counted, self._counts = object(), places
 
     def call(self, function: Callable[[Any], Any], is_useless: Callable[[int], bool]) -> SharedResults | None:
-        """Return the results of the function; None if it needs real nodes, or `is_useless` for so many classes."""
+        """Call the function once for each class of identical cases, and return the results.
+
+        Return None if the function needs real nodes, or if `is_useless(number of classes)` is true.
+        """
         known: dict[int, Any] = {}
         while True:
             firsts = self._firsts
@@ -73,7 +78,7 @@ class NodeCases:
                         known[case] = function(_NodeProbe(self, case))
                     except _Escape:
                         assert self._lacking
-                # The function may have caught the escape.
+                # Check the flag, since the function may have caught `_Escape`.
                 if self._lacking == "node":
                     return None
                 if self._lacking:
@@ -86,12 +91,12 @@ class NodeCases:
                 return SharedResults([known[case] for case in firsts.tolist()], firsts, self._classes)
 
     def escape(self, lacking: str) -> NoReturn:
-        """End the running call."""
+        """Abort the running plugin call, and record that it needs the real "node", "labels" or "tasks"."""
         self._lacking = self._lacking or lacking
         raise _Escape
 
     def _compute(self, key: Any) -> _Column:
-        """Return a new column, and part the classes by it."""
+        """Return the value of `key` for each case, and split the classes of identical cases where it differs."""
         member, argument = key if isinstance(key, tuple) else (key, None)
         values, codes = self._read_column(member, argument)
         if len(codes) and (codes != codes[0]).any():
@@ -103,7 +108,7 @@ class NodeCases:
         return values
 
     def _read_column(self, member: str, argument: Any) -> tuple[_Column, _Column]:
-        """Return the value for each case, and numbers that are equal only where the values are."""
+        """Return a node attribute's value for each case, and numeric codes that are equal only for equal values."""
         reader, places = self._reader, self._places
         if member in ("label", "labels", *LASTING_MEMBERS):
             cache = reader.objects.nodes.cache
@@ -155,13 +160,13 @@ class NodeCases:
         return not group.service and kind == group.service_name
 
     def read_counts(self, service: str | ServiceView) -> _Column:
-        """Return the tasks of a service for each case."""
+        """Return the number of the service's tasks on the node of each case."""
         if service is not self._counted:
             self._counts, self._counted = self.columns["count", _to_key(service)], service
         return self._counts
 
     def list_tasks(self, case: int) -> list[TaskView]:
-        """Return the tasks of a case."""
+        """Return the tasks on a case's node: its current tasks, then the additional tasks of the group."""
         self.columns["tasks"]
         at, level = self._places.item(case), self._levels.item(case)
         placed = self._placed.setdefault(at, [])
@@ -171,7 +176,7 @@ class NodeCases:
 
 
 def _number_distinct(values: _Column) -> tuple[Ints, int]:
-    """Return the rank of each value among the distinct ones, and their number. `np.unique` is slower."""
+    """Return each value's rank among the distinct values, and the count of those. Faster than `np.unique`."""
     if values.dtype.kind == "i" and values.min() >= 0 and values.max() < len(values):
         ranks = (np.bincount(values) > 0).cumsum()
         return (ranks - 1).take(values), ranks.item(-1)
@@ -190,7 +195,7 @@ class _Columns(dict[Any, _Column]):
 
 
 class _ServiceKey(str):
-    """A service as a key of columns. Names and objects of services have a loose equality."""
+    """An exact dictionary key for a service. Service names and objects compare too loosely to be keys themselves."""
 
     service: str | ServiceView
 
@@ -203,7 +208,7 @@ def _to_key(service: str | ServiceView) -> _ServiceKey:
 
 
 class _Probe:
-    """An object for one case. Each operation that its class does not define ends the call."""
+    """Proxy for the node, labels or tasks of one case. Any operation that it does not define aborts the call."""
 
     __slots__ = ("_case", "_cases")
     _stands_for = "node"

@@ -1,4 +1,4 @@
-"""Calls a plain function for a hook or method over columns: gives it its objects, and checks what it returns."""
+"""Adapts an object API function to a vectorized hook: builds its arguments, calls it, and validates its results."""
 
 import inspect
 import math
@@ -38,64 +38,65 @@ from swarmlab.plugin_host.plain.plain_objects import PlainObjects
 from swarmlab.plugin_host.plain.view_reader import ViewReader
 
 _NUMBER = "a number; float() reads one from a label"
-#: Most candidates whose costs are cached.
+#: Maximum number of cached results of a cost function.
 MAX_COSTS = 200_000
-#: With fewer nodes, calling a function for each takes less time than finding the equal ones.
+#: Minimum number of nodes for sharing one call among identical nodes. With fewer, calling for each node is faster.
 MIN_SHARING = 64
-#: A call with a probe takes so many times as long, unless it loops over the cluster.
+#: A call with a proxy node takes this many times as long as a normal call, unless it loops over the cluster.
 PROBE_COST = 3
-#: After a search for equal nodes has found too few, so many calls make none.
+#: After a search for identical nodes has not paid off, this many calls skip the search.
 UNSHARED_CALLS = 16
-#: Seconds after which the computation of a ladder is given up. That changes no decision.
+#: Time limit in seconds for precomputing a function's results. Exceeding it affects only speed, never a decision.
 LONGEST_LADDER = 0.25
-#: Why a pure function has no ladder.
+#: Reasons, shown to the author, why the results of a pure function cannot be precomputed.
 READS_OTHERS = "it reads other nodes, measured usage or, as a filter, a time"
 NEEDS_NODES = "it is slow, fails for some nodes, or uses a node itself, as in `node == other`"
-#: A score may raise these for a node that is refused.
+#: Exceptions that are ignored if a score function raises them for a node that cannot take the task anyway.
 _EXCUSABLE = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
-#: The result of such a call.
+#: Sentinel result of a call that raised one of the `_EXCUSABLE` exceptions.
 _FAILED = object()
 
 
 class ResultLadder(api.Value, frozen=True, eq=False, kw_only=True):
-    """The results of a filter or a score for each node (columns) with 0, 1, 2 or more further tasks (rows)."""
+    """Precomputed results of a filter or score for each node (columns) with 0, 1, 2, ... additional tasks (rows)."""
 
-    #: Why the function has no ladder; then there are no rows.
+    #: Why the results could not be precomputed; empty if they were. With a reason, `rows` is None.
     doubt: str = ""
     is_pure: bool = True
-    #: For a filter 1 or 0, to allow or refuse. NaN where the result is unknown.
+    #: The scores; for a filter, 1 (allow) or 0 (refuse). NaN where the result is unknown.
     rows: Floats | None = None
-    #: As in `Refusals` and `Scores`.
+    #: The refusal reason of a filter; the weight of a score, and whether it takes precedence.
     reason: str = ""
     weight: float = 1.0
     decides: bool = True
-    #: The scores stand for tuples. They have the right order, but must not be added to others.
+    #: Whether the function returned tuples. The rows then keep their order, but must not be added to other scores.
     has_tuples: bool = False
-    #: The function reads single tasks of its node. The rows have stand-ins for those, so they fit only new tasks.
+    #: Whether the function reads individual tasks of its node. The additional tasks were placeholders, so the rows are
+    #: valid only for new tasks.
     reads_tasks: bool = False
-    #: Of a score that is not pure: its last call has read nothing but the task and the node.
+    #: For a score that is not pure: whether its last call read nothing but the task and the node.
     was_local: bool = False
 
 
 class PlainCalls:
-    """Calls one plain function. Each method with the name of a hook is its implementation over columns."""
+    """Calls one object API function. Each method that is named after a hook is that hook's vectorized version."""
 
     def __init__(self, function: Callable[..., Any], names: Sequence[str], plugin: str) -> None:
         self.function, self._names, self._plugin = function, names, plugin
         self._objects = PlainObjects[ViewReader](partial(list_keys, function))
-        #: The costs of candidates, and the version of the cluster and the rows for which they hold.
+        #: Cache of the cost function: {candidate: cost}, and the (view serial, service rows) for which it is valid.
         self._costs: dict[Any, float] = {}
         self._costs_key: object = None
         self._service_rows: ServiceRows | None = None
-        #: Calls until the next search for equal nodes.
+        #: Number of calls until the next search for identical nodes.
         self._unshared = 0
-        #: The version of the cluster that was measured last.
+        #: The cluster version that the last `measure` call saw.
         self._measured = -1
-        #: As `ResultLadder.was_local`.
+        #: Whether the last `score` call read nothing but the task and the node.
         self._was_local = False
 
     def __deepcopy__(self, _: object) -> None:
-        """Leave a copy of the strategy without calls, so that it creates its own."""
+        """Return None, so that a deep copy of the strategy creates its own `PlainCalls`."""
 
     @property
     def reader(self) -> ViewReader:
@@ -104,26 +105,26 @@ class PlainCalls:
 
     @cached_property
     def allows_by_none(self) -> bool:
-        """Whether None from this filter allows a node. Otherwise None is invalid."""
+        """Whether None from this filter means "allow", since its code only returns refusals. Else None is invalid."""
         return only_refuses(self.function)
 
     def prepare(self, view: HostView, group: Group | None = None, **others: Any) -> dict[str, Any]:
-        """Begin a call, and return its arguments except for the node."""
+        """Point the objects at `view`, and return the function's possible arguments by name, except for `node`."""
         reader = ViewReader(self._objects, view, group)
         task = reader.bind_next_task(group) if group and "task" in self._names else None
         return {"cluster": PlainCluster(reader), "task": task, **others}
 
     def call(self, arguments: Mapping[str, Any]) -> Any:
-        """Call the function with those of the arguments that it takes."""
+        """Call the function with the entries of `arguments` that its signature names."""
         return self.function(*[arguments[name] for name in self._names])
 
     def _list_usable(self) -> Ints:
-        """Return the nodes that may get a task."""
+        """Return the indexes of the nodes that are ready or asleep, and so may get a task."""
         table = self.reader.table
         return (table.ready | table.asleep).nonzero()[0]
 
     def _list_calls(self, arguments: Mapping[str, Any], places: Ints) -> Iterator[tuple[Any, ...]]:
-        """Return the arguments for each of these nodes."""
+        """Return an iterator with one tuple of call arguments for each node index in `places`."""
         nodes = self._objects.nodes.all
         usable = nodes if len(places) == len(nodes) else [nodes[at] for at in places.tolist()]
         columns = [usable if name == "node" else repeat(arguments[name], len(usable)) for name in self._names]
@@ -132,7 +133,10 @@ class PlainCalls:
     def _call_probes(
         self, arguments: Mapping[str, Any], cases: NodeCases, is_useless: Callable[[int], bool]
     ) -> SharedResults | None:
-        """Return `NodeCases.call` for a pure function. A call that raises an excusable error has `_FAILED`."""
+        """Call a pure function once for each class of identical cases, with proxy nodes; None if that is not possible.
+
+        A call that raises one of the `_EXCUSABLE` exceptions has the result `_FAILED`.
+        """
         if is_debugged():  # A breakpoint must show a real node.
             return None
         function, given = self.function, [arguments.get(name) for name in self._names]
@@ -147,11 +151,11 @@ class PlainCalls:
 
         try:
             return cases.call(call, is_useless)
-        except Exception:  # The calls for the real nodes raise it again, if they get that far.
+        except Exception:  # The calls with real nodes raise the error again, if they reach that node.
             return None
 
     def _share_calls(self, arguments: Mapping[str, Any], group: Group, places: Ints) -> SharedResults | None:
-        """Return the results of a pure function for these nodes, if that saves many calls."""
+        """Call a pure function once for each set of identical nodes; return None if that saves too few calls."""
         self._unshared -= 1
         if len(places) < MIN_SHARING or self._unshared > 0 or find_doubt(self.function, is_plain=True):
             return None
@@ -185,12 +189,12 @@ class PlainCalls:
         return Refusals(refused, self.read_reason(), is_timed=self.reader.has_read_time)
 
     def read_reason(self) -> str:
-        """Return the reason of a filter."""
+        """Return a filter's refusal reason: the first line of its docstring, or else "refused by PLUGIN"."""
         reason = (self.function.__doc__ or "").strip().partition("\n")[0].removesuffix(".")
         return reason or f"refused by {self._plugin}"
 
     def score(self, group: Group, view: HostView, options: Mapping[str, Any]) -> Scores:
-        """Return the results as scores that decide. Nodes that can get no task need none, and have the lowest."""
+        """Score each node, with precedence over the strategy. Nodes that cannot get a task have the lowest score."""
         arguments, places = self.prepare(view, group, options=options), self._list_usable()
         shared = self._share_calls(arguments, group, places)
         scores = None if shared is None else self._spread_scores(shared, places)
@@ -203,18 +207,18 @@ class PlainCalls:
         return Scores(fill_undefined(values), decides=True)
 
     def score_node(self, group: Group, view: HostView, options: Mapping[str, Any], node: int) -> tuple[float, ...]:
-        """Return the entries of one node's score, which can be compared among calls; none if it has no score."""
+        """Return one node's score as a tuple that is comparable across calls; () if the node has no score."""
         arguments, places = self.prepare(view, group, options=options), np.array([node])
         if node not in self._list_usable():
             return ()
         [result] = self._call_each(arguments, places, group, view)
         if _is_undefined(result) and _are_refused(places, group, view):
             return ()
-        self._to_scores([result], places)  # That checks it.
+        self._to_scores([result], places)  # Called only to validate the result.
         return tuple(map(float, result if type(result) is tuple else (result,)))
 
     def _call_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: HostView) -> list[Any]:
-        """Return the score's result for each node; `_FAILED` for a refused one for which it fails."""
+        """Call the score function for each node. An error for a refused node becomes `_FAILED`; others are raised."""
         function, results = self.function, list[Any]()
         for each in self._list_calls(arguments, places):
             try:
@@ -226,9 +230,9 @@ class PlainCalls:
         return results
 
     def _score_each(self, arguments: Mapping[str, Any], places: Ints, group: Group, view: HostView) -> Floats:
-        """Call the function for each node, since moves also need the score of a full one.
+        """Return the score of each node in `places`, including full nodes, whose scores are needed for moves.
 
-        A score may rely on the filters, as in kube-scheduler. If it fails for a refused node, the result has NaN.
+        A score may rely on the filters, as in kube-scheduler. If it fails for a refused node, that score is NaN.
         """
         results = self._call_each(arguments, places, group, view)
         with suppress(InvalidResult):
@@ -239,7 +243,7 @@ class PlainCalls:
         return scores
 
     def _spread_scores(self, shared: SharedResults, places: Ints) -> Floats | None:
-        """Return the score of each case, NaN if its call has failed; None if a result is not valid."""
+        """Expand the results per class to a score per case, NaN for a failed call; None if a result is invalid."""
         results, has_result = shared.results, np.ones(len(shared.results), np.bool_)
         try:
             if {*map(type, results)} <= {bool, int, float}:
@@ -252,7 +256,7 @@ class PlainCalls:
             scores, defined = np.full(len(results), np.nan), [each or 0 for each in compress(results, has_result)]
             scores[has_result] = self._to_scores(defined, places[shared.firsts[has_result]])
         except InvalidResult, OverflowError:
-            return None  # The calls for the real nodes name the first one with such a result.
+            return None  # The calls with real nodes then report the first node with an invalid result.
         spread: Floats = scores[shared.classes]
         return spread
 
@@ -265,7 +269,10 @@ class PlainCalls:
         return np.array(results, np.float64)
 
     def _flatten_tuples(self, results: Sequence[Any], places: Ints) -> list[float]:
-        """Return the first entry of each tuple, raised a little to keep their order. Missing entries are 0."""
+        """Convert tuple scores to numbers with the same order: each first entry, slightly raised to break ties.
+
+        Shorter tuples are padded with 0.
+        """
         if is_node_local(type(getattr(self.function, "__self__", None))):
             raise InvalidResult("gave a tuple, wanted a number, since the strategy declares is_node_local")
         columns = [*zip_longest(*(each if type(each) is tuple else (each,) for each in results), fillvalue=0)]
@@ -280,7 +287,7 @@ class PlainCalls:
     def look_ahead(
         self, group: Group, view: HostView, options: Mapping[str, Any], depths: Ints, *, is_filter: bool
     ) -> ResultLadder:
-        """Return the ladder of a filter or a score, with up to `depths` more tasks on each node."""
+        """Precompute the results of a filter or score for each node `n` with 0 to `depths[n]` additional tasks."""
         if doubt := find_doubt(self.function, is_plain=True):
             return ResultLadder(doubt=doubt, is_pure=False, was_local=self._was_local)
         arguments, usable, reader = (
@@ -289,7 +296,7 @@ class PlainCalls:
             self.reader,
         )
         levels, columns = (np.arange(depths.max(initial=0) + 1)[:, None] <= depths[usable]).nonzero()
-        # A scale-down asks for one row, and decides by the answer. So only higher ladders may be given up.
+        # A scale-down requests only row 0, and its decision depends on the result. So that request has no time limit.
         places, end = usable[columns], time.monotonic() + (LONGEST_LADDER if depths.any() else math.inf)
         cases = NodeCases(reader, group, places, levels)
         shared = self._call_probes(arguments, cases, lambda _: reader.has_read_others or time.monotonic() > end)
@@ -305,7 +312,7 @@ class PlainCalls:
         return ResultLadder(rows=rows, reason=self.read_reason(), has_tuples=has_tuples, reads_tasks=reads_tasks)
 
     def place(self, groups: Sequence[Group], view: HostView, options: Mapping[str, Any]) -> Plan:
-        """Return the plan for one task, which is all that the host passes."""
+        """Let the function choose a feasible node for one task, and return the plan. The host passes only one task."""
         [group] = groups
         arguments, nodes = self.prepare(view, group, options=options), self._objects.nodes
         places = view.capacity(group).nonzero()[0].tolist()
@@ -321,11 +328,11 @@ class PlainCalls:
     def scale_down(
         self, group: Group, tasks: Sequence[Any], node_indexes: Ints, view: HostView, options: Mapping[str, Any]
     ) -> Scores:
-        """Return the results for the replicas as scores that decide."""
+        """Call the function for each replica, and return the results as removal scores that take precedence."""
         arguments, nodes, results = self.prepare(view, group, options=options), self._objects.nodes.all, []
         replicas = {task.id: task for task in self.reader.list_replicas(group.service, only_movable=False)}
         for name, at in zip(tasks, node_indexes.tolist(), strict=True):
-            # The lists lack a replica that a move is replacing.
+            # `replicas` lacks a replica that a move is replacing.
             task = replicas.get(name) or self._objects.bind_task(cast("TaskView", view.task(name)))
             results.append(self.call(arguments | {"task": task, "node": nodes[at]}) or 0)
         return Scores(self._to_scores(results, node_indexes), decides=True)
@@ -333,27 +340,28 @@ class PlainCalls:
     score_removals = scale_down
 
     def affinity(self, group: Group, view: HostView, options: Mapping[str, Any]) -> Any:
-        """Return the terms for the service of the group."""
+        """Call the function for the group's service, and return its affinity terms."""
         arguments, reader = self.prepare(view, group, options=options), self.reader
         return self.call(arguments | {"service": "service" in self._names and reader.find_service_of(group)})
 
     def measure(self, view: HostView, options: Mapping[str, Any]) -> Any:
-        """Return the measures."""
+        """Call the function, and return its custom metrics. Mark them as cacheable if the function is pure."""
         result = self.call(self.prepare(view, options=options))
-        is_idle, self._measured = view.version == self._measured, view.version  # Otherwise the proof seldom pays.
+        # Check purity only if the cluster is unchanged since the last call; otherwise caching seldom pays.
+        is_idle, self._measured = view.version == self._measured, view.version
         if is_idle and not (self.reader.has_read_time or find_doubt(self.function, is_plain=True)):
             view._mark_lasting()
         return result
 
     def rebalance(self, view: HostView, trigger: Trigger, options: Mapping[str, Any]) -> Moves:
-        """Return the moves. After each one that a generator yields, the objects show the cluster with it."""
+        """Call the function and return its moves. A generator sees each move that it yields applied to the cluster."""
         result = self.call(self.prepare(view, trigger=trigger, options=options))
         moves = to_moves(follow_yields(self.reader, result) if inspect.isgenerator(result) else result)
         self.reader.end_call()
         return moves
 
     def cost(self, contents: NodeContents, view: HostView, options: Mapping[str, Any]) -> Floats:
-        """Return the cost of each candidate. A search tries the same ones again and again, so they are cached."""
+        """Return the cost of each candidate. Costs are cached, since a search tries the same candidates repeatedly."""
         serial = view._serials[0]
         if not serial or self._costs_key != (serial, contents.rows) or len(self._costs) >= MAX_COSTS:
             self._costs, self._costs_key = {}, (serial, contents.rows)
@@ -372,7 +380,7 @@ class PlainCalls:
 
 
 def follow_yields(reader: ViewReader, results: Iterable[object]) -> Iterator[Move]:
-    """Yield the moves of a generator. Before it continues, the objects of the reader show the cluster with them."""
+    """Yield the moves of a plugin's generator, and apply each result to its objects before it is resumed."""
     for result in results:
         moves = resolve_moves(to_moves(result), reader.find_latest().view)
         yield from moves.moves
@@ -380,7 +388,7 @@ def follow_yields(reader: ViewReader, results: Iterable[object]) -> Iterator[Mov
 
 
 def _is_undefined(score: Any) -> bool:
-    """Return whether a call has failed, or has returned NaN or the root of a negative number."""
+    """Return whether a score is undefined: the call failed, or returned NaN or a complex number."""
     if type(score) is tuple:
         return any(map(_is_undefined, score))
     return score is _FAILED or isinstance(score, complex) or (isinstance(score, Real) and math.isnan(score))

@@ -1,7 +1,7 @@
-"""Turns hook implementations and methods in the plain form into those over columns, which are all that a host calls.
+"""Wraps object API (*plain form*) hooks and methods as vectorized ones, which are the only kind that a host calls.
 
-The names of the arguments choose the form. This runs in the process of the author's code, so a call for all nodes
-crosses to it once.
+The argument names of a function select the API. The wrapper runs in the process that has the plugin's code, so a call
+for all nodes crosses the process boundary only once.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -13,7 +13,7 @@ from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.plain.plain_calls import PlainCalls
 
-#: {hook or method: the arguments of its plain form}
+#: {hook or method: the arguments that it may take in the object API}
 PLAIN_ARGUMENTS = {
     "swarmlab_filter": ("task", "node", "cluster", "options"),
     "swarmlab_score": ("task", "node", "cluster", "options"),
@@ -27,7 +27,7 @@ PLAIN_ARGUMENTS = {
     "place": ("task", "nodes", "cluster"),
     "rebalance": ("cluster",),
 }
-#: {hook or method: the argument without which its plain form has no meaning}
+#: {hook or method: the argument that it must take to count as an object API function}
 _NEEDED = {"swarmlab_score": "node", "score": "node"}
 
 
@@ -37,19 +37,19 @@ def list_arguments(function: Callable[..., Any]) -> tuple[str, ...]:
 
 
 def is_plain(hook: str, arguments: Iterable[str]) -> bool:
-    """Return whether these arguments choose the plain form."""
+    """Return whether a function of this hook with these argument names uses the object API."""
     names = set(arguments)
     has_needed = _NEEDED[hook] in names if hook in _NEEDED else bool(names - {"options", "trigger"})
     return has_needed and names <= set(PLAIN_ARGUMENTS.get(hook, ()))
 
 
 def has_plain_form(function: object) -> bool:
-    """Return whether a loaded hook or method stands for one that its author has written in the plain form."""
+    """Return whether a loaded hook or method wraps a function that its author wrote for the object API."""
     return getattr(function, "is_plain", False)
 
 
 def to_column_hook(hook: str, function: Callable[..., Any], plugin: str) -> Callable[..., Any]:
-    """Return the implementation over columns for a plain one."""
+    """Wrap an object API hook function as a vectorized hook implementation."""
     calls = PlainCalls(function, list_arguments(function), plugin)
     call = getattr(calls, hook.removeprefix("swarmlab_"))
 
@@ -69,7 +69,10 @@ def to_column_hook(hook: str, function: Callable[..., Any], plugin: str) -> Call
 
 
 def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None:
-    """Let a method that is plain, or that takes only some of the arguments `columns`, also take exactly these."""
+    """Wrap a strategy's method in place, so that the host can call it with the vectorized arguments `columns`.
+
+    Only a method that uses the object API, or that takes just some of those arguments, needs the wrapper.
+    """
     method = getattr(cls, name)
     names = list_arguments(method)[1:]
     is_plain_method = is_plain(name, names)
@@ -81,7 +84,7 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
     def adapted(self: Strategy, *given: Any, **named: Any) -> Any:
         arguments = dict(zip(columns, given, strict=False))
         if len(given) != len(columns) or not isinstance(arguments["view"], HostView):
-            return method(self, *given, **named)  # The author calls it.
+            return method(self, *given, **named)  # A direct call from the strategy's own code.
         if not is_plain_method:
             return method(self, *map(arguments.__getitem__, names))
         arguments.pop("nodes", None)
@@ -89,7 +92,7 @@ def adapt_method(cls: type[Strategy], name: str, columns: Sequence[str]) -> None
 
     def find_calls(self: Strategy) -> PlainCalls:
         calls: PlainCalls | None = vars(self).get(key := f"_{name}_calls")
-        # A copy of the strategy, and the method of a base class, need their own.
+        # A copy of the strategy, and an overridden method of a base class, each need their own `PlainCalls`.
         if calls is None or calls.function != method.__get__(self):
             calls = vars(self)[key] = PlainCalls(method.__get__(self), names, self.name)
         return calls

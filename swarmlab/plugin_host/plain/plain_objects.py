@@ -1,6 +1,6 @@
-"""The objects of one plain function. They outlive their call and their round, so that a round costs what has changed.
+"""Caches the node, service and task objects of one object API function, so that a round rebuilds only changed ones.
 
-An object has what seldom changes, such as names and labels. It reads all else from `PlainObjects.reader`.
+An object stores what seldom changes, such as names and labels. It reads everything else from `PlainObjects.reader`.
 """
 
 from collections import Counter, defaultdict
@@ -36,7 +36,10 @@ class _Reader(Protocol):
 
 
 class PlainObjects[R: _Reader]:
-    """Binds objects, and keeps them. `list_keys` returns the texts in the function's sets and dictionaries."""
+    """Creates and caches the node, service and task objects that one object API function receives.
+
+    `list_keys` returns the strings in the function's sets and dictionaries, to warn of wrong service names.
+    """
 
     reader: R
     nodes: _NodeObjects
@@ -44,11 +47,12 @@ class PlainObjects[R: _Reader]:
 
     def __init__(self, list_keys: Callable[[], Container[str]] = frozenset) -> None:
         self._list_keys = list_keys
-        #: As `HostView._serials`.
+        #: The current view's three cache keys: its serial, the version of its nodes, and that of its services.
         self.serials = 0, 0, 0
-        #: The objects for the last serials of nodes. The scheduler and the rebalancer have their own, and call in turn.
+        #: {version of the nodes: cached objects} for the last two versions, since the scheduler and the rebalancer have
+        #: different views and call alternately.
         self._kept: dict[int, tuple[_NodeObjects, _ServiceObjects]] = {}
-        #: The usage of the tasks, once it was read from this version of the cluster.
+        #: Cached usage per task for the current view; None until it is first read.
         self.task_usage: Mapping[api.TaskId, TaskUsage] | None = None
 
     def follow(self, reader: R) -> None:
@@ -68,13 +72,13 @@ class PlainObjects[R: _Reader]:
         return self._list_keys()
 
     def bind[T: (NodeView, ServiceView, TaskView)](self, cls: type[T], stored: T, **changes: Any) -> T:
-        """Return a copy of an object that reads from here."""
+        """Return a copy of `stored` as a `cls`, with `changes`, that reads changing values from the current reader."""
         bound = cls(**asdict(stored) | changes)
         vars(bound).update(_objects=self, _stored=stored, _seen_at=self.reader.now)
         return bound
 
     def bind_service(self, service: ServiceView) -> ServiceView:
-        """Return the service as the plain form gets it. Without an id, it stands for a kind of task."""
+        """Return the object API's object for a service. One without an id represents a kind of standalone task."""
         name = ServiceName.of(service.id, service.name, service.labels, lambda _: self._find_latest(bound))
         if str(name) != service.name and service.name in self._keys and str(name) not in self._keys:
             record_remark(
@@ -91,7 +95,7 @@ class PlainObjects[R: _Reader]:
     def bind_task(
         self, task: TaskView, service: ServiceView | None = None, cls: type[BoundTask] | None = None
     ) -> TaskView:
-        """Return the task as the plain form gets it: with the name and the labels of its service."""
+        """Return the object API's object for a task, with the name and the labels of its service."""
         if task.kind and not service:
             name, size = task.kind.name, task.reservation
             kind = ServiceView(id=task.service, name=name, labels=task.kind.labels, image=task.image, reservation=size)
@@ -107,27 +111,27 @@ class PlainObjects[R: _Reader]:
 
 
 class _ServiceObjects:
-    """The services. Each object lasts until its service changes."""
+    """Cache of the service objects of one function. Each object is reused until its service changes."""
 
     def __init__(self, objects: PlainObjects[Any]) -> None:
         self._objects = objects
-        #: {(name, stack): ids}
+        #: Cache of name lookups: {(service name, stack): ids of the matching services}.
         self.ids: dict[tuple[str, str], list[api.ServiceId]] = {}
-        #: Those that were read one by one.
+        #: Services that were looked up individually by id. `_all` has the result of `read_all`.
         self._found: dict[api.ServiceId, ServiceView] = {}
         self._all: dict[api.ServiceId, ServiceView] = {}
-        #: As in `HostView._serials` and `_list_service_changes`; and whether `_all` is that of the serial.
+        #: The version of the services; the stamp of the last `_list_service_changes`; and whether `_all` is up to date.
         self._serial, self._stamp, self._is_current = 0, 0, False
-        #: How often a service has got another name or other labels. Its tasks have copies of them.
+        #: How often a service has changed its name or labels. Task objects hold copies, and must then be rebuilt.
         self.renames = 0
 
     def follow(self, serial: int) -> None:
-        """Go on to the services with this serial."""
+        """Invalidate the caches if `serial`, the version of the services, has changed."""
         if serial != self._serial:
             self._serial, self._is_current, self.ids, self._found = serial, False, {}, {}
 
     def find(self, service: api.ServiceId) -> ServiceView:
-        """Return the service with this id. One that was removed has no name."""
+        """Return the service with this id. A removed service is returned with an empty name."""
         if self._is_current and service in self._all:
             return self._all[service]
         if service not in self._found:
@@ -150,25 +154,25 @@ class _ServiceObjects:
 
 
 class _NodeObjects:
-    """What holds until a node changes, and the tasks of the nodes as they were last read."""
+    """Cache of the node objects, valid until any node changes, and of each node's tasks as they were last read."""
 
     def __init__(self, objects: PlainObjects[Any]) -> None:
         self._objects = objects
-        #: Values that follow from the nodes alone.
+        #: Cache for values that depend only on the nodes, not on their tasks.
         self.cache: dict[object, Any] = {}
-        #: {index of a node: its tasks, and when they were read}; and the same as objects, once a function needs them.
+        #: {node index: (its stored tasks, time of the read)}; `_bound` has their task objects, built on first use.
         self._tasks: dict[int, tuple[Sequence[TaskView], api.Instant]] = {}
         self._bound: dict[int, list[TaskView]] = {}
         #: The number of tasks of each node.
         self.lengths = np.zeros(len(objects.reader.table), np.int64)
-        #: {name of a kind of task: {index of a node: its tasks of that kind}}
+        #: {kind of standalone task: {node index: number of such tasks}}
         self._kinds: defaultdict[str, Counter[int]] = defaultdict(Counter)
-        #: The same as a column, for the kind that was counted last.
+        #: The kind that `count_kind` was last called for, and the number of its tasks on each node.
         self._counted: str | None = None
         self._counts = np.zeros(len(self.lengths), np.int32)
-        #: As in `HostView._list_node_tasks`.
+        #: The change stamp that `_list_node_tasks` last returned; 0 before the first read.
         self._stamp = 0
-        #: `_ServiceObjects.renames` when the tasks were bound.
+        #: The value of `_ServiceObjects.renames` when the task objects were built.
         self._renames = 0
 
     @cached_property
@@ -189,7 +193,7 @@ class _NodeObjects:
         return {node.hostname: node for node in (*self.all, *self.ready)} | {node.id: node for node in self.all}
 
     def update_tasks(self) -> None:
-        """Read the lists of tasks that differ in the present view."""
+        """Refresh the task lists of the nodes whose tasks have changed since the last update."""
         objects = self._objects
         if self._bound:
             objects.services.read_all()
@@ -225,7 +229,7 @@ class _NodeObjects:
             self._counts[at] = self._kinds[self._counted][at]
 
     def count_kind(self, kind: str) -> Counts:
-        """Return the tasks of a kind on each node."""
+        """Return the number of standalone tasks of this kind on each node. The next call may overwrite the array."""
         if kind != self._counted:
             self._counted, self._counts[:] = kind, 0
             self._counts[[*self._kinds[kind]]] = [*self._kinds[kind].values()]

@@ -1,4 +1,4 @@
-"""The reader through which the objects of a plain function see one view."""
+"""The reader through which the node, service and task objects of an object API function access one cluster view."""
 
 from collections.abc import Sequence
 from functools import cached_property
@@ -17,41 +17,44 @@ from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.plain.bound_objects import BoundTask, PlacedTask
 from swarmlab.plugin_host.plain.plain_objects import PlainObjects
 
-#: After a function has read the targets of so many tasks, those of the next ones are requested together.
+#: Once a function has read the move targets of this many tasks, the targets of the next tasks are prefetched in bulk.
 MIN_READS = 16
 
 
 class ViewReader(TableReader):
-    """Reads one view for the objects of a plain function, from now on. `group`: the tasks that are being placed."""
+    """Supplies the values of one view to a function's objects, which use this reader from its creation on.
+
+    `group` is the task group that is being placed, if any.
+    """
 
     def __init__(self, objects: PlainObjects[ViewReader], view: HostView, group: Group | None = None) -> None:
         super().__init__(view.nodes)
         self.objects, self.view, self.group, self.now = objects, view, group, view.now
         self._stack = find_stack(group.labels) if group else ""
-        #: Whether an age or a measured amount was read.
+        #: Whether the function has read a value that changes with time: an age or measured usage.
         self.has_read_time = False
-        #: Whether anything was read that a task on another node may change.
+        #: Whether the function has read anything that placing a task on another node could change.
         self.has_read_others = False
         self._has_tasks = False
-        #: {task that the running call has moved: its node}
+        #: {task that the running call has moved: its new node}
         self._moved: dict[api.TaskId, api.NodeId] = {}
-        #: {task: its targets, perhaps with its own node}. Equal tasks share a list.
+        #: {task: the nodes that it may move to, possibly including its current node}. Equivalent tasks share a list.
         self._targets: dict[api.TaskId, list[NodeView]] = {}
-        #: The tasks whose targets were read; and the place in `_movable` up to which targets were requested ahead.
+        #: The tasks whose move targets were read; and the position in `_movable` up to which targets were prefetched.
         self._read: set[api.TaskId] = set()
         self._foreseen_end = 0
-        #: The services whose targets the running call has read, and whether any targets were foreseen for it.
+        #: The services whose move targets the running call has read, and whether any targets were prefetched.
         self._read_services: dict[api.ServiceId, None] = {}
         self._has_foreseen = False
         self._replicas: dict[api.ServiceId, list[TaskView]] = {}
-        #: Earlier results of `list_tasks` and, by `node_id`, of `find_node`. Loops over tasks and their targets need
-        #: them so often that the objects read them directly.
+        #: Caches of `list_tasks` by node index, and of `find_node` by node id. They are public because the objects read
+        #: them directly, which is faster in loops over tasks and their targets.
         self.node_tasks: dict[int, list[TaskView]] = {}
         self.task_nodes: dict[api.NodeId, NodeView] = {}
         objects.follow(self)
 
     def follow_moves(self, moves: Moves) -> None:
-        """Let the objects continue on the branch after these moves."""
+        """Switch the function's objects to a new reader, whose view has these moves applied."""
         movable = self._movable
         after = ViewReader(self.objects, self.view.after(moves))
         after._movable, after._movable_replicas, after._moved = movable, self._movable_replicas, self._moved
@@ -61,11 +64,11 @@ class ViewReader(TableReader):
             movable.pop(move.task, None)
 
     def find_latest(self) -> ViewReader:
-        """Return the reader that the objects have now, after all moves."""
+        """Return the reader that the objects currently use, whose view includes all moves yielded so far."""
         return self.objects.reader
 
     def read_time(self) -> api.Instant:
-        """Return the time of the view."""
+        """Return the time of the view, and record that the function depends on time."""
         self.has_read_time = True
         return self.now
 
@@ -78,7 +81,7 @@ class ViewReader(TableReader):
         return known[key]
 
     def find_kind(self, service: str | ServiceView) -> str | None:
-        """Return the name of the kind of task that is meant; None if a service is."""
+        """Return `service` as the name of a kind of standalone task; None if it names a real service."""
         if any(self.find_ids(service)):
             return None
         name = service.name if isinstance(service, ServiceView) else service
@@ -91,11 +94,11 @@ class ViewReader(TableReader):
         return self.objects.nodes.count_kind(kind).copy()
 
     def find_service(self, service: api.ServiceId) -> ServiceView:
-        """Return the service with this id. One that was removed has no name."""
+        """Return the service with this id. A removed service is returned with an empty name."""
         return self.objects.services.find(service)
 
     def find_service_of(self, group: Group) -> ServiceView:
-        """Return the service of a group, or what stands for it."""
+        """Return the group's service, or a pseudo-service if the group consists of standalone tasks."""
         if group.service:
             return self.find_service(group.service)
         name, size = group.service_name, group.reservation
@@ -124,7 +127,7 @@ class ViewReader(TableReader):
         return self.task_nodes.setdefault(task.node_id, nodes[task.node_id])
 
     def read_tasks(self) -> None:
-        """Let the objects have the tasks of this view."""
+        """Update the cached task lists of the nodes to this view, unless that has been done."""
         if not self._has_tasks:
             self.objects.nodes.update_tasks()
             self._has_tasks = True
@@ -140,13 +143,13 @@ class ViewReader(TableReader):
 
     @cached_property
     def _movable(self) -> dict[api.TaskId, TaskView]:
-        """The tasks are those of `node.tasks`, whose objects outlast the call."""
+        """{id: task} of the movable tasks. The objects are those of `node.tasks`, which are cached across calls."""
         ids = self.view._list_movable(None, None)
         known = {task.id: task for task in self.list_tasks() if type(task) is BoundTask} if ids else {}
         return {task: known[task] for task in ids if task in known}
 
     def list_movable(self) -> list[TaskView]:
-        """Return `HostView.movable_tasks`."""
+        """Return the tasks that may be moved, except those that the running call has already moved."""
         self.has_read_others = True
         return [*self._movable.values()]
 
@@ -192,7 +195,7 @@ class ViewReader(TableReader):
         return {task: at for at, task in enumerate(self._movable)}
 
     def _foresee_targets(self, task: api.TaskId) -> None:
-        """If the function goes through the movable tasks, get the targets of the next ones in one request."""
+        """If the function seems to loop over the movable tasks, prefetch the move targets of the next ones at once."""
         count = len(self._read)
         if count >= MIN_READS and self._foreseen_end <= (at := self._places[task]) < 2 * count:
             self._foreseen_end = at + count // 2
@@ -202,7 +205,7 @@ class ViewReader(TableReader):
                 self._has_foreseen = True
 
     def end_call(self) -> None:
-        """Tell the view which foreseen targets the function has read."""
+        """Report to the view the services whose move targets the function has actually read, if any were prefetched."""
         if self._has_foreseen:
             self.view._confirm_targets(tuple(self._read_services))
 
@@ -228,7 +231,7 @@ class ViewReader(TableReader):
         return found.nano_cpus, found.memory_bytes
 
     def bind_next_task(self, group: Group, node: str = "") -> TaskView:
-        """Return the task of the group that is placed next, or that was placed on this node."""
+        """Return a task object for a new task of the group: still without a node, or as if placed on `node`."""
         task = replace(TaskView.of_group(group, node), age=api.between(group.arrived or self.now, self.now))
         service = ServiceView(id=group.service, name=group.service_name, labels=group.labels)
         return self.objects.bind_task(task, self.objects.bind_service(service) if group.service else None, PlacedTask)

@@ -1,7 +1,7 @@
-"""Ends calls of strategies and plugins that run inside the manager: those that ship with swarmlab.
+"""Enforces the deadline of built-in strategies and plugins, which run inside the manager's process.
 
-A signal interrupts the main thread, which is the one that decides. Only code of strategies is ended, at its next step
-in Python: what belongs to the manager is finished first, and so is a call in C, for example of numpy.
+A signal interrupts the main thread, which makes the decisions. Only strategy code is aborted, at its next Python
+instruction. The manager's own code is allowed to finish first, and so is a call in C, for example of NumPy.
 """
 
 import signal
@@ -15,13 +15,13 @@ from swarmlab import api
 from swarmlab.plugin_host.calls.caller import PluginCaller
 from swarmlab.plugin_host.calls.circuit_breaker import CallCancelled
 
-#: Seconds until the next attempt if the manager's own code runs at the deadline.
+#: Seconds until the interrupt is tried again, if the manager's own code is running at the deadline.
 _RETRY_SECONDS = 0.002
 _LIBRARIES = sys.stdlib_module_names | {"msgspec", "numpy", "pluggy"}
-#: Code of the manager that has no state, and runs for a strategy.
+#: Stateless helper modules of the manager that strategies call, and that are therefore safe to interrupt.
 _FOR_STRATEGIES = tuple(f"swarmlab.plugin.{name}" for name in ("filling", "groups", "placing", "resource_shares"))
 _BASE_CLASSES = ("swarmlab.plugin.strategy", "swarmlab.plugin.sorting_strategy")
-#: It decides if another strategy fails, so nothing could replace it.
+#: The fallback strategy. It is never interrupted, since no other strategy could take over.
 _LAST_RESORT = "spread"
 
 
@@ -30,7 +30,7 @@ class CallInterrupted(CallCancelled):
 
 
 def run_interruptible[T](work: Callable[[], T], due: Callable[[], api.Instant], now: Callable[[], api.Instant]) -> T:
-    """Return the result of `work`. Raise `CallInterrupted` in it after `due()`.
+    """Return the result of `work`, or abort it with `CallInterrupted` once the deadline `due()` has passed.
 
     Time in which this thread did not run does not count: a busy or suspended machine is no fault of a strategy. Other
     threads than the main one are never interrupted.
@@ -61,7 +61,10 @@ def run_interruptible[T](work: Callable[[], T], due: Callable[[], api.Instant], 
 
 
 def _find_called(frame: FrameType | None) -> str:
-    """Return the strategy or plugin of the innermost call. Any other code may run within it, such as a finalizer."""
+    """Return the name of the strategy or plugin in the innermost timed call on the stack; "" if there is none.
+
+    The running frame alone does not tell, since unrelated code such as a finalizer may run within the call.
+    """
     while frame is not None:
         if frame.f_code is PluginCaller.call_with_timeout.__code__:
             return str(frame.f_locals["plugin"])
@@ -70,7 +73,7 @@ def _find_called(frame: FrameType | None) -> str:
 
 
 def _is_of_strategy(frame: FrameType | None) -> bool:
-    """Return whether the code that runs belongs to a strategy or plugin that another one can replace."""
+    """Return whether the frame runs code of a strategy or plugin other than the fallback, and may be aborted."""
     is_of_strategy = False
     while frame is not None:
         module = str(frame.f_globals.get("__name__"))

@@ -9,12 +9,15 @@ from types import ModuleType
 
 from swarmlab import api
 
-#: The process has imported parts of these already, so it cannot take another version of them.
+#: Packages that the process has already partly imported, so it cannot switch to another version of them.
 _OWN_PACKAGES = ("swarmlab", "swarmlab_strategies", "swarmlab_plugins")
 
 
 class Checkout(api.Value, frozen=True, kw_only=True):
-    """A commit of the repository whose working copy is `root`. It is also a finder for `sys.meta_path`."""
+    """A checkout, in the directory `tree`, of one commit of the repository whose working copy is `root`.
+
+    It is also an import finder for `sys.meta_path`.
+    """
 
     root: str
     tree: str
@@ -22,7 +25,7 @@ class Checkout(api.Value, frozen=True, kw_only=True):
     packages: str = ""
 
     def to_tree(self, path: str | Path) -> Path:
-        """Return the counterpart of a path in the working copy. Other paths, and Python's environment, stay."""
+        """Map a path in the working copy to the same path in the checkout. Other paths and libraries are not mapped."""
         real = Path(path).resolve()
         if not real.is_relative_to(self.root) or real.is_relative_to(self.tree):
             return real
@@ -36,13 +39,13 @@ class Checkout(api.Value, frozen=True, kw_only=True):
             *filter(None, [self.packages]),
             *(str(self.to_tree(each)) if Path(each).is_dir() else each for each in sys.path),
         ]
-        if self not in sys.meta_path:  # A fork has it already.
+        if self not in sys.meta_path:  # A forked process has inherited the finder.
             sys.meta_path.insert(0, self)
         if (directory := self.to_tree(Path.cwd())).is_dir():
             os.chdir(directory)
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """Redirect a module that an editable installation, or a new entry of `sys.path`, finds in the working copy."""
+        """Redirect to the checkout an import that would be found in the working copy, as with an editable install."""
         if name.partition(".")[0] in _OWN_PACKAGES:
             return None
         specs = (finder.find_spec(name, path, target) for finder in sys.meta_path if finder is not self)

@@ -1,7 +1,7 @@
-"""Limits that a process puts on itself before it runs code of others. The Linux kernel keeps them until it ends.
+"""Sandbox limits that a process applies to itself before it runs untrusted code. Linux enforces them until it exits.
 
-Landlock restricts files and other processes, seccomp restricts system calls. Both bind the calling thread and what it
-starts, so a process calls these functions while it has one thread.
+Landlock restricts access to files and other processes, and seccomp restricts system calls. Both apply only to the
+calling thread and its future threads and children, so a process must call these functions while it has one thread.
 """
 
 import errno
@@ -30,7 +30,7 @@ from swarmlab.plugin_host.processes.linux_sandbox import (
     restrict_rights,
 )
 
-#: System calls of a process that computes, reads files, and talks over the connections that it has.
+#: The system calls that a process needs to compute, read files, and use connections that are already open.
 _COMPUTING = """
     access arch_prctl brk clock_getres clock_gettime clock_nanosleep close dup dup2 dup3 epoll_create1 epoll_ctl
     epoll_pwait epoll_wait eventfd2 exit exit_group faccessat faccessat2 fadvise64 fstat fstatfs futex getcpu getcwd
@@ -43,34 +43,33 @@ _COMPUTING = """
 """
 #: Flags of `open` that change a file: O_WRONLY, O_RDWR, O_CREAT, O_TRUNC, O_APPEND.
 _WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_APPEND
-#: Commands of `fcntl` that concern only the own descriptor: F_DUPFD, F_GETFD, F_SETFD, F_GETFL, F_SETFL,
-#: F_DUPFD_CLOEXEC.
+#: `fcntl` commands that affect only the given descriptor: F_DUPFD, F_GETFD, F_SETFD, F_GETFL, F_SETFL, F_DUPFD_CLOEXEC.
 _DESCRIPTOR_COMMANDS = (0, 1, 2, 3, 4, 1030)
 #: Command of `ioctl` that says whether a file is a terminal: TCGETS.
 _IS_TERMINAL = 0x5401
 #: Flags of `clone` and `mmap`: CLONE_THREAD, MAP_SHARED | MAP_ANONYMOUS.
 _THREAD, _SHARED_MEMORY = 0x10000, 0x21
 _REFUSED = FAIL | errno.EPERM
-#: What a confined process may call, beside `abort`. All else is refused.
+#: The seccomp rules of a confined process; `confine` adds one for `abort`. All other system calls are refused.
 COMPUTING = (
     *map(CallRule, _COMPUTING.split()),
     CallRule("open", ALLOW, 1, _WRITING, 0),
     CallRule("openat", ALLOW, 2, _WRITING, 0),
     *(CallRule("fcntl", ALLOW, 1, ALL, command) for command in _DESCRIPTOR_COMMANDS),
     CallRule("ioctl", ALLOW, 1, ALL, _IS_TERMINAL),
-    # Shared memory does not count for the limit of memory.
+    # Shared memory would bypass the memory limit.
     CallRule("mmap", _REFUSED, 3, _SHARED_MEMORY, _SHARED_MEMORY),
     CallRule("mmap"),
     CallRule("clone", ALLOW, 0, _THREAD, _THREAD),
-    CallRule("clone3", FAIL | errno.ENOSYS),  # Its flags are out of reach of a filter; the C library then uses `clone`.
+    CallRule("clone3", FAIL | errno.ENOSYS),  # A filter cannot inspect its flags; libc then falls back to `clone`.
     CallRule("prlimit64", ALLOW, 2, ALL, 0),  # only reads
 )
-#: Ways to leave the process group, by which the process and all that it started are ended, and to read other processes.
+#: Rules that refuse reading other processes, and leaving the process group, which would escape a kill of the group.
 LEAVING = tuple(
     CallRule(name, _REFUSED)
     for name in ("setsid", "setpgid", "ptrace", "process_vm_readv", "process_vm_writev", "pidfd_getfd")
 )
-#: Landlock version that lets a process keep the right to rename files between folders.
+#: The first Landlock version in which a restricted process can still rename files across directories.
 _RENAMES = 2
 
 
@@ -85,37 +84,37 @@ def check_confinement() -> None:
 
 
 def prepare_confinement() -> None:
-    """Do once the work of `confine` that is equal in all forks of this process."""
+    """Cache the lookups of `confine` in this process, so that its forks need not repeat them."""
     _installed_folders()
     landlock_version()
 
 
 def confine(files: Iterable[Path]) -> None:
-    """Let this process only compute, with threads, and read Python, the installed packages and `files`.
+    """Restrict this process to computing, starting threads, and reading Python, installed packages and `files`.
 
-    What is beside the files stays unreadable: in a shared folder, it may be anything. Every other attempt fails with a
-    PermissionError.
+    Other files in the same directories stay unreadable, since a shared directory may contain anything. Every forbidden
+    operation fails with a PermissionError.
 
     Raises:
         Unsupported: The system cannot do it. Nothing has changed then.
     """
     check_confinement()
     _check_threads()
-    own = [(path, READ_FILE) for path in files if path.is_file()]  # Else the error of the load names it.
+    own = [(path, READ_FILE) for path in files if path.is_file()]  # A missing file is reported on load.
     restrict_rights([*_installed_folders(), *own], files=ALL, ports=ALL, scopes=ALL)
     filter_calls((*COMPUTING, CallRule("tgkill", ALLOW, 0, ALL, os.getpid())), _REFUSED)  # `abort` in C
 
 
 def keep_apart() -> None:
-    """Keep this process, and those that it starts, from reading or stopping others, and from outliving its group.
+    """Prevent this process and its children from reading or signaling other processes, or leaving their group.
 
-    It keeps all other rights. Without Linux, nothing happens.
+    All other permissions are kept. On systems other than Linux, this does nothing.
     """
     if sys.platform != "linux":
         return
     _check_threads()
     if landlock_version() >= _RENAMES:
-        # Any ruleset protects the processes outside. This one leaves all rights on files.
+        # Any Landlock ruleset protects outside processes. This one does not restrict file access.
         restrict_rights([(Path("/"), RENAME)], files=RENAME, scopes=SIGNALS)
     if has_seccomp():
         filter_calls(LEAVING, ALLOW)
@@ -132,7 +131,7 @@ def _check_threads() -> None:
 
 @cache
 def _installed_folders() -> Sequence[tuple[Path, int]]:
-    """Return the folders of Python, of the installed packages, and of the system's libraries, with rights to read."""
+    """Return (path, Landlock read rights) for Python, the installed packages and the system libraries."""
     packages = map(import_module, ("swarmlab", "swarmlab_strategies", "swarmlab_plugins"))
     own = [path for package in packages for path in package.__path__]
     python = [sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")]

@@ -19,7 +19,10 @@ def without_debugger() -> AbstractContextManager[object]:
 
 @cache
 def warn_of_breakpoints(flag: str, spec: str) -> None:
-    """Tell the user of a debugger once that this code runs in a plugin process. `flag` loads it in `sim run`."""
+    """Under a debugger, warn once that breakpoints in `spec` have no effect, since it runs in a plugin process.
+
+    `flag` is the option that loads `spec` in the suggested `sim run` command.
+    """
     if is_debugged() and multiprocessing.parent_process() is None:
         command = f"swarmlab sim run {flag} {shlex.quote(spec)} --workload poisson:tasks=100 --cluster 10x16cpu/64GiB"
         _log.warning("Breakpoints in %s have no effect, because it runs isolated. They work in: %s", spec, command)

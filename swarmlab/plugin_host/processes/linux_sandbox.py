@@ -30,20 +30,20 @@ def _call(function: str, *arguments: int) -> int:
 
 
 def _forbid_new_privileges() -> None:
-    """Keep this thread from gaining rights, through setuid programs for example. Both sandboxes need that."""
+    """Prevent this thread from gaining privileges, as through setuid programs. Landlock and seccomp require that."""
     _call("prctl", 38, 1)  # PR_SET_NO_NEW_PRIVS
 
 
 # Landlock
 
-#: Numbers of its system calls, equal on all processors.
+#: Numbers of Landlock's system calls, which are the same on all architectures.
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
-#: Rights on files, and scopes.
+#: Landlock's bits for file access rights and, on the next line, for IPC scopes.
 READ_FILE, READ_FOLDER, RENAME = 1 << 2, 1 << 3, 1 << 13
 ABSTRACT_SOCKETS, SIGNALS = 1 << 0, 1 << 1
-#: All rights of one kind, or all bits of an argument.
+#: Bit mask with all bits set: all rights of one kind, or the whole of a system call argument.
 ALL = -1
-#: {version: rights on files, rights on ports, scopes} that the version added.
+#: {Landlock version: the (file rights, port rights, scopes) that this version added}
 _ADDED = {
     1: ((1 << 13) - 1, 0, 0),
     2: (RENAME, 0, 0),
@@ -57,7 +57,7 @@ _ADDED = {
 
 
 def landlock_version() -> int:
-    """Return the version of Landlock; 0 if there is none, or if the system forbids the question."""
+    """Return the kernel's Landlock version; 0 if Landlock is missing, or if the query is not permitted."""
     try:
         return _call("syscall", _CREATE_RULESET, 0, 0, 1)
     except OSError:
@@ -65,15 +65,15 @@ def landlock_version() -> int:
 
 
 def landlock_rights(version: int, *wanted: int) -> tuple[int, ...]:
-    """Return those of the rights on files, rights on ports, and scopes that a version of Landlock can restrict."""
+    """Reduce the masks `wanted` (file rights, port rights, scopes) to the bits that this Landlock version supports."""
     known = [added for since, added in _ADDED.items() if since <= version]
     return tuple(rights & sum(added[kind] for added in known) for kind, rights in enumerate(wanted))
 
 
 def restrict_rights(allowed: Iterable[tuple[Path, int]], files: int = 0, ports: int = 0, scopes: int = 0) -> None:
-    """Take these rights from this thread and what it starts, apart from the rights on the `allowed` files.
+    """Deny these rights to this thread and its children, except for the (path, rights) pairs in `allowed`.
 
-    A folder stands for all that is in it. Rights that the kernel cannot restrict stay.
+    A directory includes everything below it. Rights that the kernel cannot restrict are not denied.
     """
     handled = ctypes.create_string_buffer(
         struct.pack("QQQ", *landlock_rights(landlock_version(), files, ports, scopes))
@@ -122,20 +122,20 @@ def _numbers(column: int) -> dict[str, int | None]:
     return {name: None if at == "-" else int(at) for name, at in zip(words[::3], words[column::3], strict=True)}
 
 
-#: {name of the machine: (its code in a filter, {system call: its number, None if it has none})}
+#: {machine name: (seccomp's architecture code, {system call: its number, or None if it does not exist there})}
 PROCESSORS = {"x86_64": (0xC000003E, _numbers(1)), "aarch64": (0xC00000B7, _numbers(2))}
-#: From this number on, x86-64 has the system calls of x32, which repeat the others.
+#: On x86-64, numbers from here on belong to the x32 ABI, which duplicates the normal system calls.
 _X32 = 0x40000000
-#: Verdicts on a system call. `FAIL` takes an `errno`.
+#: Seccomp actions: allow the system call, fail it (ORed with an `errno`), or kill the process.
 ALLOW, FAIL, _END = 0x7FFF0000, 0x00050000, 0x80000000
-#: Instructions: load a word of the call, keep some bits, jump if equal, jump if not smaller, return a verdict.
+#: BPF opcodes: load a 32-bit word, bitwise AND, jump if equal, jump if greater or equal, return an action.
 _LOAD, _AND, _EQUAL, _AT_LEAST, _RETURN = 0x20, 0x54, 0x15, 0x35, 0x06
-#: Words of a call: its number, the processor, the first word of the first argument.
+#: Byte offsets in `seccomp_data`: the system call number, the architecture, and the first argument.
 _NUMBER, _PROCESSOR, _ARGUMENTS = 0, 4, 16
 
 
 class CallRule(NamedTuple):
-    """The verdict on a system call, if the `mask` bits of one argument have this value."""
+    """A seccomp rule: `verdict` applies to the system call if `arguments[argument] & mask == value`."""
 
     call: str
     verdict: int = ALLOW
@@ -145,9 +145,9 @@ class CallRule(NamedTuple):
 
 
 def compile_filter(machine: str, rules: Iterable[CallRule], otherwise: int) -> bytes:
-    """Return the program that decides on system calls by the first rule that matches.
+    """Return a BPF program that applies the first matching rule to each system call, or else `otherwise`.
 
-    Calls for another processor, as of 32-bit programs, end the process. Calls of x32 fail.
+    A system call of another architecture, as from a 32-bit program, kills the process. Calls of the x32 ABI fail.
     """
     code, numbers = PROCESSORS[machine]
     program = [(_LOAD, 0, 0, _PROCESSOR), (_EQUAL, 1, 0, code), (_RETURN, 0, 0, _END)]
@@ -170,18 +170,18 @@ def compile_filter(machine: str, rules: Iterable[CallRule], otherwise: int) -> b
 
 
 def has_seccomp() -> bool:
-    """Return whether the kernel takes filters, on a processor that is known here."""
+    """Return whether the kernel supports seccomp filters, on an architecture whose system calls this module lists."""
     if os.uname().machine not in PROCESSORS or struct.calcsize("P") != 8:
         return False
     try:
         _install(0)
     except OSError as error:
-        return error.errno == errno.EFAULT  # It would have read a filter.
+        return error.errno == errno.EFAULT  # The kernel tried to read the null filter, so it supports filters.
     raise AssertionError("the kernel took a filter that does not exist")
 
 
 def filter_calls(rules: Iterable[CallRule], otherwise: int) -> None:
-    """Decide on all further system calls of this thread and of what it starts, as `compile_filter` says."""
+    """Install a seccomp filter with these rules for this thread and its future threads and children."""
     program = ctypes.create_string_buffer(compile_filter(os.uname().machine, rules, otherwise))
     header = ctypes.create_string_buffer(struct.pack("HP", len(program) // 8, ctypes.addressof(program)))
     _forbid_new_privileges()

@@ -20,12 +20,12 @@ from swarmlab.plugin_host.processes.process_exit import collect_garbage
 
 _log = logging.getLogger(__name__)
 
-#: Time for each exit handler that follows an interrupted one.
+#: Seconds that each remaining exit handler still gets after the time limit for all handlers has run out.
 _LATE_SECONDS = 0.2
 
 
 class LoadedClass(NamedTuple):
-    """A strategy class, and the import of its file; None if it is installed."""
+    """A strategy class, and the import of its file. `load` is None for an installed strategy."""
 
     cls: type[Strategy]
     load: FileImport | None
@@ -40,7 +40,7 @@ class CodeOrigin(NamedTuple):
 
 
 class _ExitHandler:
-    """An exit handler of a plugin's file. `namespace` is that of the module that has registered it."""
+    """An `atexit` handler that a plugin file has registered. `namespace` is the globals of the registering module."""
 
     def __init__(self, call: partial[object], function: object, namespace: object) -> None:
         self._call, self._function, self.namespace = call, function, namespace
@@ -49,7 +49,7 @@ class _ExitHandler:
         self._call()
 
     def __eq__(self, other: object) -> bool:
-        """Let `atexit.unregister` find it by its function, too."""
+        """Also equal the wrapped function, so that `atexit.unregister(function)` finds this handler."""
         return other is self if isinstance(other, _ExitHandler) else other == self._function
 
     def __hash__(self) -> int:
@@ -59,12 +59,15 @@ class _ExitHandler:
         return repr(self._function)
 
 
-#: The exit handlers of files, in their order. Only `atexit` keeps them alive.
+#: Weak references to the exit handlers of plugin files, in registration order. Only `atexit` keeps them alive.
 _handlers: list[weakref.ref[_ExitHandler]] = []
 
 
 def track_exit_handlers() -> None:
-    """Record the exit handlers of files from now on. `atexit` cannot list them, and they keep their module alive."""
+    """Patch `atexit.register` to record the handlers of plugin files, so that a reload can run and remove them.
+
+    `atexit` cannot list its handlers, and each handler keeps its module alive.
+    """
     register = atexit.register
 
     def register_tracked(function: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
@@ -79,12 +82,15 @@ def track_exit_handlers() -> None:
     vars(atexit)["register"] = register_tracked
 
 
-#: {log handler that a file has added: {logger: id of the namespace of that file}}
+#: {log handler that a plugin file has added: {logger: id of the globals of that file}}
 _log_handlers = weakref.WeakKeyDictionary[logging.Handler, dict[logging.Logger, int]]()
 
 
 def track_log_handlers() -> None:
-    """Record the log handlers of files from now on. Loggers outlive a reload, and would write each line twice."""
+    """Patch `Logger.addHandler` to record the handlers of plugin files, so that a reload can remove them.
+
+    Loggers outlive a reload, and would otherwise write each line twice.
+    """
     add = logging.Logger.addHandler
 
     def add_tracked(self: logging.Logger, hdlr: logging.Handler) -> None:
@@ -97,23 +103,26 @@ def track_log_handlers() -> None:
 
 
 class LoadedCode:
-    """All references of a plugin server to the code of users."""
+    """Holds all of a plugin server's references to user code, so that a reload can release that code."""
 
     def __init__(self) -> None:
-        #: By "./file.py:Class" or name, and its source.
+        #: {("./file.py:Class" or strategy name, encoded sources): the loaded class}
         self.classes: dict[tuple[str, bytes], LoadedClass] = {}
         self.strategies: dict[int, Strategy] = {}
         #: {number of a plugin: its module or object}
         self.plugin_objects: dict[int, object] = {}
         #: {number of a plugin: {name of a call: its hook implementation}}
         self.plugins: dict[int, dict[str, HookFunction]] = {}
-        #: By the number of a strategy or plugin.
+        #: {number of a strategy or plugin: where it was loaded from}
         self.origins: dict[int, CodeOrigin] = {}
-        #: By that number, and the name of the call.
+        #: {(number of a strategy or plugin, name of the call): the tracer that turns that function into a formula}
         self.tracers: dict[tuple[int, str], FormulaTracer] = {}
 
     def release(self, specs: Collection[tuple[str, bool]], seconds: float) -> tuple[int, ...]:
-        """Finalize the code of each (spec, is_strategy), and return its numbers. `seconds`: for its exit handlers."""
+        """Unload each (spec, is_strategy), and return the numbers of the strategies and plugins that were unloaded.
+
+        Their exit handlers are run first, with a time limit of `seconds`.
+        """
         unused = {number: one.load for number, one in self.origins.items() if (one.spec, one.is_strategy) in specs}
         self.origins = {number: one for number, one in self.origins.items() if number not in unused}
         modules = {module for one in self.origins.values() if one.load for module in one.load.list_used_modules()}
@@ -128,25 +137,31 @@ class LoadedCode:
                 load.release(modules)
         self.classes = {key: loaded for key, loaded in self.classes.items() if (key[0], True) not in specs}
         self.tracers = {key: tracer for key, tracer in self.tracers.items() if key[0] in self.origins}
-        for clear_cache in getattr(typing, "_cleanups", ()):  # `Optional[Model]` keeps the module of that class.
+        for clear_cache in getattr(typing, "_cleanups", ()):  # `Optional[Model]` would keep Model's module alive.
             clear_cache()
         collect_garbage()
         return tuple(unused)
 
 
 def _remove_log_handlers(namespaces: Collection[int]) -> None:
-    """Remove those of all other modules. Their files close once no logger has them."""
+    """Remove the log handlers of plugin modules whose globals' ids are not in `namespaces`.
+
+    A handler's file closes once no logger refers to the handler.
+    """
     for handler, owners in list(_log_handlers.items()):
         for logger, namespace in list(owners.items()):
             if namespace not in namespaces:
                 del owners[logger]
                 logger.removeHandler(handler)
-                with suppress(OSError, ValueError):  # It is closed; `logging.shutdown` does the same.
+                with suppress(OSError, ValueError):  # The file is closed; `logging.shutdown` ignores that, too.
                     handler.flush()
 
 
 def _run_exit_handlers(namespaces: Collection[int], seconds: float) -> None:
-    """Run and unregister the handlers of all other modules. Interrupt one that still runs after these seconds."""
+    """Run and unregister the exit handlers of plugin modules whose globals' ids are not in `namespaces`.
+
+    A handler that is still running after `seconds` is interrupted.
+    """
     due = time.monotonic() + seconds
     _handlers[:] = [reference for reference in _handlers if reference() is not None]
     for reference in _handlers[::-1]:
@@ -161,7 +176,7 @@ def _run_exit_handlers(namespaces: Collection[int], seconds: float) -> None:
 
 
 def _call_with_limit(handler: _ExitHandler, seconds: float) -> None:
-    """Call it in this thread, to which objects such as an sqlite3 connection are bound."""
+    """Run an exit handler with a time limit, in this thread, since objects like sqlite3 connections are bound to it."""
     on_alarm = signal.signal(signal.SIGALRM, lambda *_: sys.exit("the exit handler took too long"))
     timer = signal.setitimer(signal.ITIMER_REAL, seconds)
     try:

@@ -1,14 +1,14 @@
-"""Starts plugin servers in milliseconds: a process that has imported everything forks for each of them.
+"""Fork server: starts plugin servers in milliseconds by forking a process that has already imported everything.
 
-`python -m swarmlab.plugin_host.processes.plugin_fork_server`: the process and its forks end with the laboratory.
-It has never seen a workload, so its forks cannot either. With `--installed`, it prepares the catalog of installed
-packages. A fork can import the shared libraries of a plugin, and then be such a server itself.
+Run as `python -m swarmlab.plugin_host.processes.plugin_fork_server`. The process and its forks end with the laboratory.
+It has never seen a workload, so its forks cannot read one from memory. With `--installed`, it prepares the catalog of
+installed packages. A fork can import the shared libraries of a plugin, and then become a fork server itself.
 """
 
 import gc
 
 if __name__ == "__main__":
-    gc.disable()  # Until `main`: imports create no garbage.
+    gc.disable()  # Until `main` enables it again, since imports create no garbage.
 
 import os
 import resource
@@ -43,15 +43,15 @@ from swarmlab.plugin_host.processes.plugin_wire import (
 from swarmlab.plugin_host.processes.process_exit import EXIT_SECONDS, flush_files
 from swarmlab.plugin_host.processes.shared_libraries import import_generators, import_libraries
 
-#: Most seconds for the imports of libraries, as for the loading of a plugin.
+#: Time limit in seconds for importing the shared libraries. Loading a plugin has the same limit.
 _IMPORT_SECONDS = 60
 
 
 def main() -> None:
     """Fork plugin servers until the laboratory ends."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # It is for plugin servers.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # SIGINT is meant for the forked plugin servers.
     _prepare_forks()
-    flush_files()  # Each fork would write the buffers again.
+    flush_files()  # Otherwise each fork would write the buffered data again.
     gc.freeze()  # A collection in a fork would write to all objects, and so copy all memory.
     gc.set_threshold(20_000, 10, 10)
     gc.enable()
@@ -59,12 +59,12 @@ def main() -> None:
 
 
 def _fork_on_requests(control: socket.socket) -> None:
-    #: {process: the seconds that it gets to exit}
+    #: {pid of a fork: seconds that it may take to exit}
     processes: dict[int, float] = {}
     while True:
         try:
             data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 3)
-        except ConnectionResetError:  # The owner was interrupted before it read the byte of `_preload`.
+        except ConnectionResetError:  # The owner was interrupted before it read the ready byte that `_preload` sent.
             break
         if not data:
             break
@@ -91,7 +91,7 @@ def _fork_on_requests(control: socket.socket) -> None:
 
 
 def _prepare_forks() -> None:
-    """Do once what each fork would do at its start. No code of others runs here."""
+    """Do the startup work of a plugin server once, so that the forks inherit it. No user code runs here."""
     if "--installed" in sys.argv:
         load_installed(shipped=True)
     prepare_confinement()
@@ -100,17 +100,20 @@ def _prepare_forks() -> None:
     for method in (Strategy.score, Strategy.place):
         types_of(method)
     for kind in (Group, Placement, NodeView, ServiceView, TaskView):
-        msgspec.msgpack.Decoder(kind)  # It stores the types of the fields in the classes.
+        msgspec.msgpack.Decoder(kind)  # Creating a decoder caches the field types on the class.
 
 
 def _find_exit_seconds(request: ForkRequest) -> float:
     if request.preloads:
-        return EXIT_SECONDS + 1  # It ends its own forks first.
+        return EXIT_SECONDS + 1  # A nested fork server first has to end its own forks.
     return EXIT_SECONDS if request.files is None else 0
 
 
 def _end_all(processes: Mapping[int, float]) -> None:
-    """End the processes that their owners have left behind, such as the workers of a pool after Ctrl-C."""
+    """Interrupt the remaining forks, {pid: seconds to exit}, and then kill them.
+
+    Their owners may have left them behind, for example the workers of a pool after Ctrl-C.
+    """
     began = time.monotonic()
     for process in processes:
         os.kill(process, signal.SIGINT)
@@ -122,7 +125,7 @@ def _end_all(processes: Mapping[int, float]) -> None:
 
 def _read_exit_code(process: int) -> int | None:
     """Return the exit code of a process; None if it runs."""
-    # The group exists until its leader is waited for, so no other one can have its number.
+    # WNOWAIT: as long as the process is not reaped, no other process group can reuse its id.
     found = os.waitid(os.P_PID, process, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     if found is None:
         return None
@@ -130,7 +133,7 @@ def _read_exit_code(process: int) -> int | None:
 
 
 def _kill(process: int) -> None:
-    for kill in (os.kill, os.killpg):  # It may not have its group yet.
+    for kill in (os.kill, os.killpg):  # The process may not have created its own group yet.
         with suppress(ProcessLookupError, PermissionError):
             kill(process, signal.SIGKILL)
     os.waitpid(process, 0)
@@ -144,10 +147,10 @@ def _enter(request: ForkRequest) -> None:
 
 
 def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
-    """Import libraries, send a byte, and become a fork server.
+    """In a fork, import the shared libraries, send one byte to signal readiness, and become a fork server.
 
-    It ends without that byte if they fail or cannot be shared. Each plugin server then imports them itself, and
-    reports any error.
+    If the imports fail or cannot be shared, the process exits without sending the byte. Each plugin server then imports
+    the libraries itself, and reports any error.
     """
     try:
         _enter(request)
@@ -171,14 +174,14 @@ def _preload(request: ForkRequest, descriptors: Sequence[int]) -> None:
 def _serve(request: ForkRequest, descriptors: Sequence[int]) -> NoReturn:
     """Become a plugin server, with the limits of the request."""
     try:
-        guard_standard_streams()  # Otherwise a plugin that prints would fail when the command's reader ends.
+        guard_standard_streams()  # Otherwise `print` in a plugin would fail once the command's output pipe closes.
         _enter(request)
         limit_memory(request.memory)
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        np.random.seed()  # All forks would draw the same numbers.
+        np.random.seed()  # Otherwise all forks would draw the same numbers.
         server = PluginServer(socket.socket(fileno=descriptors[0]))
         if request.files is None:
-            os.dup2(2, 1)  # What a strategy prints is no output of the command.
+            os.dup2(2, 1)  # Redirect to stderr, so that a strategy's prints stay out of the command's output.
             keep_apart()
         else:
             null = os.open(os.devnull, os.O_RDWR)

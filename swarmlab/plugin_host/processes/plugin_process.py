@@ -1,4 +1,4 @@
-"""The process that runs strategies and plugins which do not ship with swarmlab, for a manager or the laboratory."""
+"""Runs the users' strategies and plugins in a separate plugin process, for a manager or the laboratory."""
 
 import inspect
 import logging
@@ -60,25 +60,26 @@ from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 _log = logging.getLogger(__name__)
 
-#: Longest time for which the exit of a copy blocks the manager. It then goes on in the background.
+#: Maximum seconds that the manager waits for a cloned host's plugin process to exit. The exit then continues in the
+#: background.
 _COPY_SECONDS = 1.0
-#: Time for an import after a restart of the process, unless twice that of the first import is longer.
+#: Time limit for importing a plugin again after a process restart; twice its first import time, if that is longer.
 _IMPORT_TIME = 5 * api.SECOND
-#: A plugin server with its own interpreter.
+#: The command that starts a plugin server in a new Python interpreter.
 PLUGIN_SERVER = Program(("-m", "swarmlab.plugin_host.processes.plugin_server"))
 
 
 class CallLimits(NamedTuple):
-    """Limits of calls without a `DeadlineRunner`, as in simulations, whose own time stands still meanwhile."""
+    """Real-time limits for calls without a `DeadlineRunner`, as in simulations, whose clock stops during calls."""
 
-    #: Real time of one call. A strategy may set a longer one with `deadline_seconds`, if `may_extend`.
+    #: Limit for one call. If `may_extend` is true, a strategy may raise it with `deadline_seconds`.
     call: api.Duration = api.Duration(int(START_SECONDS) * api.SECOND)
     may_extend: bool = True
-    #: Real time of all calls; None: no limit.
+    #: Limit for the sum of all calls; None: no limit.
     total: api.Duration | None = None
-    #: Whether an error names the flag that sets its limit.
+    #: Whether timeout errors name the command-line flag that raises the limit.
     has_flags: bool = False
-    #: Real time in which the process may exit by itself; 0: it is killed.
+    #: Seconds that the process gets to exit by itself before it is killed; 0: kill it at once.
     exit_seconds: float = EXIT_SECONDS
 
     def call_of(self, remote: RemotePlugin) -> api.Duration:
@@ -87,20 +88,21 @@ class CallLimits(NamedTuple):
 
 
 class _ProcessEnded(CallCancelled):
-    """The process has ended, and with it all calls that are under way. The message says why."""
+    """The plugin process has ended, which aborts all running calls. The message says why; a timeout has none."""
 
 
 class PluginProcess:
-    """Runs what does not ship with swarmlab in a process, which is ended when a call exceeds its deadline.
+    """Runs the users' strategies and plugins in a child process, which is killed if a call exceeds its deadline.
 
-    The process starts with the first strategy or plugin that needs it. After it was ended, the next call starts a new
-    one. It never gets the store: a strategy reads the view that it was called with, through the same connection.
+    The process starts with the first strategy or plugin that needs it. After it was killed, the next call starts a new
+    one. The process never receives the store: a strategy reads the view that it was called with, through the
+    connection.
 
     Args:
         clock: Returns the current time.
         start: Starts a process.
-        limits: Limits of calls that `run` does not make.
-        sources: As for `freeze_process`.
+        limits: Limits of the calls that are made outside `run`, and so have no deadline.
+        sources: {absolute path: content} that the process imports instead of the files on disk.
         seed: Seed of the process's global random generators; None: they stay unseeded.
     """
 
@@ -117,15 +119,15 @@ class PluginProcess:
         self._clock = clock
         self._start = start
         self._limits = limits or CallLimits()
-        #: Real time of all calls without a `DeadlineRunner`.
+        #: Total real time that the calls without a `DeadlineRunner` have taken so far.
         self._used = api.Duration(0)
         self._connection: ProcessConnection | None = None
-        #: Deadline of the running call, and the time that it waited for a new process.
+        #: Returns the running call's deadline. `_starting` extends it by the time spent on process start and imports.
         self._due: Callable[[], api.Instant] | None = None
         self._starting: api.Duration = api.Duration(0)
-        #: Start of the running call without a `DeadlineRunner`, its limit, and what is left of the limit of all calls.
+        #: For the running call without a `DeadlineRunner`: (start time, its time limit, remainder of the total limit).
         self._call = api.Instant(0), 0, 0.0
-        #: By the number of a strategy or plugin, and the name of the call.
+        #: {(number of a strategy or plugin, name of the call): the formulas that were traced from that function}
         self._formulas: dict[tuple[int, str], FormulaCache] = {}
         self._copies: WeakSet[PluginProcess] = WeakSet()
         self._is_copy = False
@@ -135,22 +137,22 @@ class PluginProcess:
         self.has_hung_at_exit = False
 
     def __copy__(self) -> Self:
-        """Return another process, for a host that decides apart from this one's."""
+        """Return a new `PluginProcess` with the same settings and its own child process, for a cloned host."""
         other = type(self)(self._clock, self._start, self._limits, self._sources, self._seed)
         other._is_copy = True
         self._copies.add(other)
         return other
 
-    # The `DeadlineRunner` of a live host. Without it, `CallLimits` hold.
+    # These methods implement `DeadlineRunner` for a live host. Calls outside `run` are limited by `CallLimits`.
 
     def now(self) -> api.Instant:
         return self._clock()
 
     def run[T](self, work: Callable[[], T], due: Callable[[], api.Instant]) -> T:
-        """Return the result of `work`. Its calls end at `due()`, of this process and inside the manager.
+        """Return the result of `work`, whose plugin calls are aborted at `due()`, in the process or in the manager.
 
         Raises:
-            DeadlineExceeded: A call took too long, or the process ended. The message says why, if it was not the time.
+            DeadlineExceeded: A call took too long, or the process died. Only the second case has a message.
         """
         token = _ACTIVE.set(self)
         self._due, self._starting = due, api.Duration(0)
@@ -165,13 +167,13 @@ class PluginProcess:
             _ACTIVE.reset(token)
 
     def close(self) -> None:
-        """End the processes of the copies, and then this one, whose exit handlers thus write last."""
+        """End the plugin processes of all clones first, and this process last, so its exit handlers write last."""
         for other in list(self._copies):
             other.close()
         self._disconnect(self._limits.exit_seconds)
 
     def _disconnect(self, seconds: float = 0) -> None:
-        """End the process, after at most these seconds for its exit."""
+        """End the plugin process: wait up to `seconds` for it to exit, and then kill it."""
         connection, self._connection = self._connection, None
         if connection is None:
             return
@@ -188,7 +190,7 @@ class PluginProcess:
             _log.warning("The plugin process was killed: a call, thread or exit handler still ran after %g s", seconds)
 
     def read_memory(self) -> int:
-        """Return the resident bytes of the process; 0 if there is none, or the system does not show them."""
+        """Return the plugin process's resident memory in bytes; 0 if it is not running, or /proc is unavailable."""
         try:
             pages = Path(f"/proc/{self._connection.pid}/statm").read_text().split()[1] if self._connection else 0
         except OSError:
@@ -198,7 +200,7 @@ class PluginProcess:
     # The `PluginLoader` of a live host
 
     def load_strategy(self, spec: str) -> tuple[type[Strategy], str]:
-        """Return a class that stands for the strategy in the process, and its origin."""
+        """Load a strategy in the plugin process, and return a local proxy class for it, and its origin."""
         process = _ACTIVE.get() or self
         found: LoadedStrategy = process._guard(
             lambda connection: connection.call(SERVER, "describe_strategy", (spec, b""), LoadedStrategy), spec, ""
@@ -207,12 +209,12 @@ class PluginProcess:
         return _strategy_class(self, spec, found), found.origin
 
     def load_plugin(self, spec: str) -> tuple[Any, str]:
-        """Return an object that stands for the plugin in the process, and its name."""
+        """Load a plugin in the plugin process, and return a local proxy object for it, and its name."""
         number, process = next(NUMBERS), _ACTIVE.get() or self
         began = self._clock()
         found = process._guard(lambda connection: connection.load_plugin(number, spec, b""), spec, "")
         remote = RemotePlugin(number, found.name, spec, found.source, import_time=api.between(began, self._clock()))
-        if is_file(spec):  # Installed ones are loaded even if they are not in use.
+        if is_file(spec):  # Installed plugins are loaded even if they are not in use, so don't warn of them.
             warn_of_breakpoints("--queue" if "swarmlab_schedule" in found.hooks else "--plugin", spec)
         return _plugin_object(self, remote, found), found.name
 
@@ -226,7 +228,7 @@ class PluginProcess:
         )
 
     def begin_loading(self) -> None:
-        self._formulas.clear()  # Those of replaced code would stay for ever.
+        self._formulas.clear()  # Otherwise the formulas of replaced code would never be freed.
         self._call_server("begin_loading", (), "plugins", None)
 
     def release_code(self, specs: Sequence[tuple[str, bool]], seconds: float) -> Mapping[str, Callable[[], object]]:
@@ -255,7 +257,7 @@ class PluginProcess:
         return found
 
     def read_code(self, specs: Sequence[str]) -> dict[str, bytes]:
-        """Return the result of the function `read_code` in the process, which has loaded them."""
+        """Return {absolute path: content} of these loaded strategies and plugins and the modules that they import."""
         found = self._call_server("read_code", (specs,), "plugins", dict[bytes, bytes])
         return {os.fsdecode(path): source for path, source in found.items()}
 
@@ -272,11 +274,13 @@ class PluginProcess:
     # Calls
 
     def create(self, remote: RemotePlugin) -> tuple[str, str, int]:
-        """Create a strategy. Return its aim, its formula and `rebalance_every`."""
+        """Create a strategy or plugin in the process. Return a strategy's (aim, formula, `rebalance_every`)."""
         return self._guard(lambda connection: connection.create(remote), remote.name, "")
 
     def call(self, remote: RemotePlugin, method: str, arguments: Sequence[Any], result: Any, location: str = "") -> Any:
-        """Return the result of a method of a strategy, or of a hook. `location`: its `source_location`.
+        """Call a strategy's method or a plugin's hook in the process, and decode its result as the type `result`.
+
+        `location` is the function's file and line, for error messages.
 
         Raises:
             PluginError: It raised an exception, or its result has a wrong type.
@@ -296,7 +300,10 @@ class PluginProcess:
         return self._guard(call, remote.name, hook, self._limits.call_of(remote))
 
     def _prepare(self, work: Callable[[], object], remote: RemotePlugin) -> None:
-        """Do what a call needs first. That does not use the time of the call, or a slow import would never end."""
+        """Run setup `work`, such as an import, without counting it against the call's deadline.
+
+        Otherwise an import that is slower than a hook's timeout could never finish.
+        """
         began, before = self._clock(), self._starting
         self._starting = api.Duration(before + max(_IMPORT_TIME, 2 * remote.import_time))
         try:
@@ -305,20 +312,23 @@ class PluginProcess:
             self._starting = api.Duration(before + self._clock() - began)
 
     def evaluate(self, function: _RemoteFunction, group: Group, view: ClusterView) -> Refusals | Scores | None:
-        """Return the result of a plain filter or score from its formula; None if it has to be called."""
+        """Compute an object API filter or score locally from its traced formula; None if it must really be called."""
         connection, key = self._connection, (function.remote.number, function.method)
         if connection is None or not isinstance(view, StepwiseView):
             return None
         if key not in self._formulas:
             self._formulas[key] = FormulaCache(function, is_filter=to_hook_name(function.method) == "swarmlab_filter")
-        # Between the rounds of a live cluster, a signal handler may run, or the process may end.
+        # Include the view's serial in real time: between rounds, a signal handler may run, or the process may end.
         activity = connection.number, connection.activity, view.real_time and view.serial
         return self._formulas[key].evaluate(group, view, activity)
 
     def _guard[T](
         self, call: Callable[[ProcessConnection], T], plugin: str, hook: str, limit: api.Duration | None = None
     ) -> T:
-        """Return the result of `call`. If the process does not answer in time, end it. `limit`: by default to load."""
+        """Run `call` on the connection, and kill the plugin process if it does not answer in time.
+
+        `limit` applies to calls without a `DeadlineRunner`; by default it is the time limit for loading code.
+        """
         connection = self._connect()
         outermost, began = not connection.depth, self._clock()
         if outermost:
@@ -341,7 +351,7 @@ class PluginProcess:
                 self._disconnect(self._limits.exit_seconds)
                 raise self._to_error(plugin, hook, why, code) from None
             self._disconnect()
-            # It starts while the manager goes on.
+            # Start the replacement process now, so that it boots while the manager continues.
             self._connection = ProcessConnection(self._start, self._seconds_left)
             raise _ProcessEnded(*([why] if why else [])) from None
         except MemoryError as error:
@@ -357,9 +367,9 @@ class PluginProcess:
                 connection.forget()
 
     def _to_error(self, plugin: str, hook: str, why: str, code: int | None) -> PluginError:
-        """Return the error of a call without a `DeadlineRunner` whose process has ended, or was ended for its time."""
+        """Return the error for a call without a `DeadlineRunner` whose process died (`why`) or timed out (no `why`)."""
         if why:
-            killed = code == -signal.SIGKILL  # The kernel does that if memory runs out.
+            killed = code == -signal.SIGKILL  # The kernel sends SIGKILL if memory runs out.
             return LimitExceeded(plugin, hook, why, "too-large") if killed else PluginError(plugin, hook, why)
         _, limit, rest = self._call
         if self._limits.total is not None and rest <= limit:
@@ -392,9 +402,9 @@ class PluginProcess:
         return (began + min(limit, rest) - self._clock()) / api.SECOND
 
 
-#: The process whose host makes the running call: a clone of a host has its own.
+#: The plugin process of the host that makes the running call. A cloned host shares proxies, but has its own process.
 _ACTIVE: ContextVar[PluginProcess | None] = ContextVar("plugin process", default=None)
-#: Names under which the host reports the methods of a strategy.
+#: {method name: the name under which the host reports its faults}, where the two differ.
 _HOOK_NAMES = {
     "plan_in_background": "think",
     "rank": "standing",
@@ -404,7 +414,7 @@ _HOOK_NAMES = {
 
 
 class _RemoteFunction(NamedTuple):
-    """A hook or method in the process. For a plain filter or score, it also stands for its `FormulaTracer`."""
+    """Proxy for a hook or method in the plugin process, and for the `FormulaTracer` of a filter or score."""
 
     process: PluginProcess
     remote: RemotePlugin
@@ -429,11 +439,14 @@ class _RemoteFunction(NamedTuple):
         return self.process.call(self.remote, self.method + TRACE, arguments, bytes)
 
 
-# What stands for strategies and plugins in the manager
+# Proxies for strategies and plugins in the manager
 
 
 def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy) -> type[Strategy]:
-    """Return a class with the methods that the strategy overrides. The inherited ones run in the manager."""
+    """Return a proxy class that forwards the strategy's overridden methods to the plugin process.
+
+    The methods that the strategy inherits from `Strategy` run in the manager.
+    """
 
     def create(self: Any, **parameters: Any) -> None:
         self.remote = RemotePlugin(
@@ -485,7 +498,7 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
 
 
 def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: LoadedPlugin) -> Any:
-    """Return an object with the hook implementations of the plugin."""
+    """Return a proxy object whose hook implementations forward each call to the plugin in the plugin process."""
 
     def hook(
         name: str, names: Sequence[str], rank: int = 0, location: str = "", position: int = 0
@@ -512,7 +525,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
 
         vars(call).update(arguments=tuple(names), position=position, remote_location=location, score_node=score_node)
         vars(call).update(is_plain=called in described.plain, compute_ladder=compute_ladder, find_remote=find_remote)
-        # The arguments of a queue are not those of its hook.
+        # A queue is called with the arguments of `QueueRunner.run_turn`, which pluggy would reject for its hook.
         declared = () if name == "swarmlab_schedule" else names
         call.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
             [inspect.Parameter(name, inspect.Parameter.POSITIONAL_OR_KEYWORD) for name in declared]
@@ -547,7 +560,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
 
 
 def _to_limits(found: Any) -> Any:
-    """Return decoded limits: a limit accepts two types of arrays, which msgspec does not decode."""
+    """Convert decoded dictionaries to `Limit`s. msgspec cannot decode `Limit`, which has a union of array types."""
     if isinstance(found, list):
         return [_to_limits(one) for one in found]
     return Limit(**found) if isinstance(found, dict) and found.keys() <= set(Limit.__struct_fields__) else found

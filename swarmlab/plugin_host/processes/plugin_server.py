@@ -1,6 +1,6 @@
-"""The plugin process: runs strategies and plugins that do not ship with swarmlab, for one manager or simulation.
+"""The main program of the plugin process, which runs the users' strategies and plugins for a manager or simulation.
 
-`python -m swarmlab.plugin_host.processes.plugin_server`; it ends with the manager.
+Run as `python -m swarmlab.plugin_host.processes.plugin_server`. The process ends with the manager.
 """
 
 import inspect
@@ -122,7 +122,7 @@ from swarmlab.plugin_host.queues.job_placer import JobPlacer
 from swarmlab.plugin_host.queues.pool import PoolLoop
 from swarmlab.plugin_host.state_record import StateRecord
 
-#: {name: class} of the manager's exceptions that a plugin may catch.
+#: {name: class} of the manager's exceptions that are re-raised here with their own class, so a plugin can catch them.
 _ERRORS: Mapping[str, type[Exception]] = {
     cls.__name__: cls
     for cls in (
@@ -139,7 +139,7 @@ _ERRORS: Mapping[str, type[Exception]] = {
 
 
 class PluginServer(ManagerConnection):
-    """Answers the calls of the manager. Its own calls read the views that the manager passed."""
+    """Executes the manager's calls in the plugin process, and calls back to read the views that were passed."""
 
     ending_errors = (*ManagerConnection.ending_errors, ManagerEnded)
 
@@ -147,15 +147,15 @@ class PluginServer(ManagerConnection):
         super().__init__()
         self._connection = connection
         self._messages = MessageSocket(connection)
-        #: Whether this is the copy of the server in a fork, such as a worker of a plugin's pool.
+        #: Whether this object is a copy in a forked child, such as a worker of a plugin's process pool.
         self._is_in_fork = False
         self._code = LoadedCode()
         self._exit = ProcessExit()
-        #: Random generator of the running call: (number of the view, generator, state that the manager has).
+        #: The running call's local copy of `view.rng`: (number of the view, generator, its state in the manager).
         self._rng: tuple[int, random.Random, RngState] | None = None
-        #: `Call.values` of the last call.
+        #: Prefetched values that came with the last call: {number of a view or node table: {member: encoded value}}.
         self._values: Mapping[int, Mapping[str, msgspec.Raw]] = {}
-        #: Time limit of the last call.
+        #: Time limit of the last call in seconds, after which this process kills itself; 0: none.
         self._seconds = 0.0
         self._imports = ImportRecorder()
         #: Restores the recorded strategies and plugins at the end of a dry run.
@@ -163,7 +163,8 @@ class PluginServer(ManagerConnection):
 
     def run(self) -> None:
         """Answer calls until the manager ends. Then release the plugins, and leave the rest to Python's exit."""
-        if os.environ.get("PYTHONBREAKPOINT", "") == "":  # Otherwise it is turned off, or a remote debugger.
+        # Otherwise the user has disabled it, or set a remote debugger.
+        if os.environ.get("PYTHONBREAKPOINT", "") == "":
             sys.breakpointhook = _refuse_breakpoint
         sys.stdin = _EmptyInput(sys.stdin.buffer)
         close_files_at_exit()
@@ -187,7 +188,7 @@ class PluginServer(ManagerConnection):
     def write(self, message: bytes) -> None:
         if self._is_in_fork:
             raise RuntimeError("a child process cannot read the cluster; pass it plain values, such as numbers")
-        if self._exit.has_begun:  # The plugin has caught the exception.
+        if self._exit.has_begun:  # The plugin has caught `ManagerEnded` and continued.
             raise ManagerEnded
         try:
             self._messages.send(message)
@@ -216,7 +217,8 @@ class PluginServer(ManagerConnection):
         message = super().receive()
         self._values = message.values if isinstance(message, Call) else {}
         self._seconds = message.seconds if isinstance(message, Call) else self._seconds
-        # The signal has no handler, so it ends the process, whatever code runs: nobody else would, without a manager.
+        # SIGALRM has no handler, so it kills this process whatever code runs. If the manager has died, nothing else
+        # would end a hanging call.
         signal.setitimer(signal.ITIMER_REAL, self._seconds)
         return message
 
@@ -266,7 +268,7 @@ class PluginServer(ManagerConnection):
             self._rng = before
 
     def _find_hook(self, call: Call) -> HookFunction:
-        """Return the filter or score that a ladder or a formula is for."""
+        """Return the filter or score function that a call to precompute, trace or score one node refers to."""
         strategy = self._code.strategies.get(call.target)
         scored = strategy and find_own_score(strategy)
         return scored or self._code.plugins[call.target][call.name.partition(" ")[0]]
@@ -278,7 +280,7 @@ class PluginServer(ManagerConnection):
         return self._code.tracers[key]
 
     def to_failure(self, error: BaseException) -> CallError:
-        """Return an exception with the author's line, which only this process has."""
+        """Convert an exception to a `CallError` with the plugin's source line, which only this process knows."""
         if isinstance(error, api.PluginError):
             return super().to_failure(error)
         message = error.describe() if isinstance(error, InvalidResult) else f"{RAISED} {api.summarize_exception(error)}"
@@ -299,13 +301,13 @@ class PluginServer(ManagerConnection):
             self._rng[1].setstate(state)
         return self._rng[1]
 
-    # Calls of the manager
+    # Methods that the manager calls. Their names are part of the wire protocol.
 
     def hello(self) -> None:
         """Answer that the process is ready."""
 
     def freeze(self, sources: Mapping[bytes, bytes]) -> None:
-        """Call `freeze_process`. Paths are bytes, since they need not be UTF-8."""
+        """From now on, import from {path: content} instead of from disk. Paths are bytes, as they need not be UTF-8."""
         freeze_process({os.fsdecode(path): source for path, source in sources.items()})
 
     def seed_generators(self, seed: str) -> None:
@@ -319,7 +321,7 @@ class PluginServer(ManagerConnection):
         return self._imports.read()
 
     def describe_strategy(self, spec: str, source: bytes) -> LoadedStrategy:
-        """Load the strategy class of `spec`, as `load_strategy_class`. `source`: instead of the present file."""
+        """Load the strategy class of `spec`, and describe it. A non-empty `source` replaces its files."""
         with use_source(split_spec(spec)[0], source) as used:
             cls, origin = load_strategy_class(spec, Catalog() if is_file(spec) else self._installed)
         self._code.classes[spec, bytes(used)] = LoadedClass(cls, find_import(split_spec(spec)[0]))
@@ -328,7 +330,7 @@ class PluginServer(ManagerConnection):
     def create_strategy(
         self, number: int, spec: str, source: bytes, parameters: Mapping[str, Any]
     ) -> tuple[str, str, int]:
-        """Create a strategy of a class. Return its aim, its formula and `rebalance_every`."""
+        """Instantiate a strategy under `number`, and return its (aim, formula, `rebalance_every`)."""
         if (spec, source) not in self._code.classes:
             self.describe_strategy(spec, source)
         cls, load = self._code.classes[spec, source]
@@ -337,7 +339,7 @@ class PluginServer(ManagerConnection):
         return strategy.aim, strategy.formula(), int(strategy.rebalance_every)
 
     def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:
-        """Load the plugin that `spec` names, as the function `load_plugin`. `source`: instead of the present file."""
+        """Load the plugin of `spec` under `number`, and describe it. A non-empty `source` replaces its files."""
         with use_source(split_spec(spec)[0], source) as used:
             plugin, name = load_plugin(spec, Catalog() if is_file(spec) else self._installed)
         self._code.plugin_objects[number] = plugin
@@ -406,7 +408,7 @@ class PluginServer(ManagerConnection):
 
 @cache
 def _hook_types(call: str, names: tuple[str, ...]) -> tuple[tuple[Any, ...], Any]:
-    """Return the types of these arguments of a hook, and that of its result."""
+    """Return (types of the hook's arguments `names`, type of its result) for the hook of this call name."""
     spec = hook_signature(to_hook_name(call))
     types, result = types_of(spec)
     known = dict(zip([name for name in inspect.signature(spec).parameters if name != "self"], types, strict=True))
@@ -414,12 +416,12 @@ def _hook_types(call: str, names: tuple[str, ...]) -> tuple[tuple[Any, ...], Any
 
 
 def _refuse_breakpoint(*_: object, **__: object) -> None:
-    """Replace `breakpoint()`: this process has no terminal."""
+    """Raise an error in place of `breakpoint()`, since this process has no terminal."""
     raise RuntimeError("breakpoint() has no terminal in the plugin process; `swarmlab sim run --debug` has a debugger")
 
 
 class _EmptyInput(io.TextIOWrapper):
-    """The standard input. pdb would take its end for the command to quit."""
+    """Standard input that raises an error if pdb reads it. Otherwise pdb would take end-of-file as "quit"."""
 
     def readline(self, size: int = -1, /) -> str:  # type: ignore[override]
         if sys._getframe(1).f_globals.get("__name__") in ("cmd", "pdb"):
@@ -428,9 +430,9 @@ class _EmptyInput(io.TextIOWrapper):
 
 
 def _check_object(found: Any, result: Any, hook: str) -> Any:
-    """Return the result of a plugin. Raises InvalidResult if it is a dict or object of another type than `result`.
+    """Convert a plugin's result for sending. Raises InvalidResult for a dict or struct that is not a `result`.
 
-    It would be sent as {field: value}, and the manager would read it as the expected type with default values.
+    Such a value would be sent as {field: value}, and the manager would decode it as the expected type with defaults.
     """
     if result is Moves:
         return to_moves(found)
@@ -489,7 +491,7 @@ def serve_owner() -> None:
 
 
 def main() -> None:
-    """Call `serve_owner`. An argument is a `Checkout` as JSON."""
+    """Serve the manager. An optional command-line argument is a `Checkout` as JSON, whose code is then used."""
     if sys.argv[1:]:
         msgspec.json.decode(sys.argv[1], type=Checkout).enter()
     serve_owner()

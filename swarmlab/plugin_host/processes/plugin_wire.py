@@ -37,27 +37,29 @@ from swarmlab.plugin_host.queues.job_placer import JobPlacer
 from swarmlab.plugin_host.queues.pool import PoolLoop
 from swarmlab.plugin_host.queues.queue_runner import QueueRunner
 
-#: Extension types of msgpack: an array of numbers, and one of strings.
+#: msgpack extension type codes: for a NumPy array of numbers, and for one of strings.
 _NUMBERS, _TEXTS = 1, 2
-#: Target of calls that load and create plugins.
+#: The `Call.target` of calls to the plugin server itself, such as those that load and create plugins.
 SERVER = 0
-#: Most bytes of a request to the process that forks plugin servers.
+#: Maximum size in bytes of a request to the fork server.
 LARGEST_REQUEST = 1 << 16
 #: Exceptions of a plugin that keep their class across the connection, since swarmlab handles them.
 HANDLED_ERRORS = (MemoryError, api.MetricUnavailable, api.NotFound)
-#: Call of the `PoolLoop` of a queue.
+#: Name of the call that runs `PoolLoop.advance` for a queue.
 ADVANCE_POOL = "advance_pool"
-#: End of the name of a call of `compute_ladder`; before it stands that of the hook or method.
+#: Suffix of a call name that requests precomputed results (`compute_ladder`), as in "swarmlab_score ladder".
 LADDER = " ladder"
-#: The same for `score_node`.
+#: Suffix of a call name that requests the score of a single node (`score_node`).
 ONE_NODE = " node"
-#: The same for the methods of its `FormulaTracer`. Like a ladder, they change nothing that a pure function reads.
+#: Suffixes of call names for the methods of a function's `FormulaTracer`. Like `LADDER` calls, these calls change no
+#: state that a pure function reads.
 TRACE, READ_VERSION = " trace", " read_version"
 #: State of a `random.Random`.
 RngState = tuple[int, tuple[int, ...], float | None]
-#: Beginning of the names of calls that read `ClusterView.move_rules`.
+#: Prefix of the names of calls that read `ClusterView.move_rules`.
 RULES = "move_rules."
-#: Private members that answer at once what plugins read in loops, and those on which the plain form is built.
+#: Private members of views and tables that the plugin process may call: bulk reads that replace many single reads in
+#: loops, and the reads that the object API is built on.
 _BULK_READS = (
     "_find_equal_targets",
     "_foresee_targets",
@@ -70,9 +72,9 @@ _BULK_READS = (
     "_list_service_changes",
     "_mark_lasting",
 )
-#: {member of a view: its class}. A call named "MEMBER.NAME" reads that table.
+#: {attribute of a view that holds a table: the table's class}. A call named "nodes.ids" reads `view.nodes.ids`.
 TABLES: Mapping[str, type] = {"nodes": NodeTable, "tasks": TaskTable, "stored_tasks": TaskTable}
-#: Calls of `ClusterView.after`, by the type of their argument.
+#: {call name for `ClusterView.after`: the type of its argument}
 BRANCHES: Mapping[str, type[Any]] = {
     "after_plan": Plan,
     "after_placement": Placement,
@@ -88,17 +90,17 @@ class WrongResult(RuntimeError):
 class Call(msgspec.Struct, tag="call", array_like=True, frozen=True):
     """A call of a method, or a read of a property."""
 
-    #: Number of the object.
+    #: The number that identifies the called object: the server, a strategy, a plugin, a view or a table.
     target: int
     name: str
     arguments: msgspec.Raw
-    #: Real seconds after which the process ends itself, in case the manager has ended; 0: no limit.
+    #: Real seconds after which the plugin process kills itself, in case the manager has died; 0: no limit.
     seconds: float = 0.0
-    #: Numbers of objects that the caller no longer uses.
+    #: Numbers of the receiver's objects that the caller no longer uses, so the receiver can free them.
     released: tuple[int, ...] = ()
-    #: {number of a view or node table: {member: value}}, which the call will probably read.
+    #: Prefetched values that the call will probably read: {number of a view or node table: {member: value}}.
     values: Mapping[int, Mapping[str, msgspec.Raw]] = {}
-    #: Whether the caller is within `call_muted`.
+    #: Whether the plugin's printed output is suppressed during the call; see `call_muted`.
     is_muted: bool = False
     #: The caller's version of the plugin API. An upgrade can start a newer plugin process under a running manager.
     api: tuple[int, int] = API
@@ -108,28 +110,28 @@ class Answer(msgspec.Struct, tag="answer", array_like=True, frozen=True):
     """Result of the last call."""
 
     value: msgspec.Raw
-    #: The names that the plugin has used; see `record_name`.
+    #: (kind, name) of the services, nodes and labels that the plugin has named, for typo warnings; see `record_name`.
     names: tuple[tuple[NameKind, str], ...] = ()
-    #: Those of the kind "remark".
+    #: Warnings for the plugin's author that were recorded during the call; see `record_remark`.
     remarks: tuple[str, ...] = ()
 
 
 class CallError(msgspec.Struct, tag="failure", array_like=True, frozen=True):
     """Exception that the last call raised."""
 
-    #: Name of the class; empty if the message has it.
+    #: Name of the exception's class; empty if `message` already contains it.
     kind: str
     message: str
-    #: For a PluginError.
+    #: The attributes of a PluginError; empty for other exceptions. `near` lists similar names.
     plugin: str = ""
     hook: str = ""
     near: tuple[str, ...] = ()
-    #: The result of `format_traceback`.
+    #: The formatted traceback of the plugin author's frames; may be empty.
     traceback: str = ""
 
 
 class LoadedStrategy(api.Value, frozen=True, kw_only=True):
-    """A strategy class in the process."""
+    """Description of a strategy class in the plugin process, from which the manager builds a proxy class."""
 
     name: str
     #: Name of the class.
@@ -149,25 +151,25 @@ class LoadedStrategy(api.Value, frozen=True, kw_only=True):
     pod_spreading: str = ""
     #: {parameter of the constructor: default}
     parameters: Mapping[str, bool | int | float | str]
-    #: {inherited method that it overrides: its `source_location`}
+    #: {method of `Strategy` that the class overrides: its file and line, for error messages}
     methods: Mapping[str, str]
-    #: Those of them in the plain form.
+    #: Names of the methods that use the object API.
     plain: tuple[str, ...] = ()
     origin: str
-    #: Its file and the neighbours, as `use_source` encodes them; empty if it is installed.
+    #: The strategy's file and the modules beside it, as `use_source` encodes them; empty for an installed strategy.
     source: bytes = b""
     usage: HookUsage = HookUsage()
     real_inputs: tuple[str, ...] = ()
 
 
 class LoadedPlugin(api.Value, frozen=True, kw_only=True):
-    """A plugin in the process."""
+    """Description of a plugin in the plugin process, from which the manager builds a proxy object."""
 
     name: str
     api: tuple[int, int]
-    #: {hook: (`arguments`, `rank`, `source_location`) of each `HookFunction`}
+    #: {hook: (argument names, `HookFunction.rank`, file and line) of each of its implementations}
     hooks: Mapping[str, tuple[tuple[tuple[str, ...], int, str], ...]]
-    #: `Call.name` of those in the plain form.
+    #: Call names of the implementations that use the object API.
     plain: tuple[str, ...] = ()
     rebalance_every: int = 0
     aim: str = ""
@@ -194,31 +196,34 @@ class InstalledPlugins(api.Value, frozen=True, kw_only=True):
 
 
 class ForkRequest(api.Value, frozen=True, kw_only=True, tag="fork"):
-    """Start a plugin server. Its connection comes with the message, after the one for the answer."""
+    """Request to fork a plugin server. Two sockets come with the message: for the reply, and for the new server."""
 
     #: Working directory.
     directory: str
-    #: Bytes that it may allocate; 0: the default.
+    #: Memory limit of the new server in bytes; 0: the default.
     memory: int
-    #: Files that it may read, if it is confined.
+    #: The files that the sandboxed server may read; None: the server is not sandboxed.
     files: tuple[str, ...] | None = None
     checkout: Checkout | None = None
-    #: Start a further fork server instead. A file with its `LibraryImports` comes after the connection.
+    #: Start another fork server instead, which preloads libraries. A third descriptor holds its `LibraryImports`.
     preloads: bool = False
 
 
 class LibraryImports(api.Value, frozen=True, kw_only=True):
     """The shared libraries that a plugin server has imported, and all that is needed to import them again."""
 
-    #: In the order of their imports.
+    #: Module names, in import order.
     modules: tuple[str, ...]
-    #: `sys.path` and the environment afterwards.
+    #: `sys.path` and the environment variables after the imports.
     path: tuple[bytes, ...]
     environment: Mapping[bytes, bytes]
 
 
 class WaitRequest(api.Value, frozen=True, kw_only=True, tag="wait"):
-    """Read the exit code of a plugin server, or end it. The answer comes at once, since all runs share the server."""
+    """Request for a plugin server's exit code; `kill` also kills it.
+
+    The fork server answers at once instead of waiting, since all runs share it.
+    """
 
     process: int
     kill: bool = False
@@ -239,17 +244,20 @@ def types_of(function: Callable[..., Any]) -> tuple[tuple[Any, ...], Any]:
 
 
 def to_call_name(hook: str, position: int) -> str:
-    """Return `Call.name` for one of a plugin's implementations of a hook."""
+    """Return the call name of a plugin's n-th implementation of a hook: "hook", then "hook#1", "hook#2", ..."""
     return f"{hook}#{position}" if position else hook
 
 
 def to_hook_name(call: str) -> str:
-    """Return the hook of a result of `to_call_name`."""
+    """Return the hook name in a call name: "swarmlab_score#1" gives "swarmlab_score"."""
     return call.partition("#")[0]
 
 
 def hook_signature(hook: str) -> Callable[..., Any]:
-    """Return the function whose annotations are the types of a hook's call. A turn itself stays in the process."""
+    """Return the function whose annotations give the wire types for a call of the hook.
+
+    For a queue that is `QueueRunner.run_turn`, since the `Turn` object never leaves the plugin process.
+    """
     own: dict[str, Callable[..., Any]] = {"swarmlab_schedule": QueueRunner.run_turn, ADVANCE_POOL: PoolLoop.advance}
     found: Callable[..., Any] = own.get(hook) or getattr(hookspecs, hook)
     return found
@@ -268,15 +276,18 @@ def members_of(cls: type) -> Mapping[str, tuple[Callable[..., Any], bool]]:
 
 
 class PluginConnection(ABC):
-    """One end of the connection. Subclasses say how messages travel, and which objects the other end may call."""
+    """One end of the connection between manager and plugin process.
 
-    #: Exceptions that are no answer to a call, but end the work of this end.
+    Subclasses define the transport, and which objects the other end may call.
+    """
+
+    #: Exceptions that propagate out of `serve`, instead of being sent to the other end as the call's error.
     ending_errors: tuple[type[BaseException], ...] = (CallCancelled,)
 
     def __init__(self) -> None:
         self._encoder = msgspec.msgpack.Encoder(enc_hook=self._encode_object)
         self._decoders: dict[Any, msgspec.msgpack.Decoder[Any]] = {}
-        #: Numbers of objects of the other end that this one no longer uses.
+        #: Numbers of the other end's objects that are no longer used here. They are sent with the next call.
         self.released: list[int] = []
 
     @abstractmethod
@@ -288,26 +299,26 @@ class PluginConnection(ABC):
 
     @abstractmethod
     def to_number(self, value: object) -> int:
-        """Return the number of a view or node table."""
+        """Return the number by which a view, node table or placer is sent over the connection."""
 
     def from_number(self, kind: type, number: int) -> object:
-        """Return the view or node table with that number. Only the process of the plugins gets any."""
+        """Return a proxy for the manager's view or node table with that number. Only the plugin process has proxies."""
         raise TypeError(f"{kind.__name__} {number} was sent to its owner")
 
     @abstractmethod
     def execute(self, call: Call) -> Any:
-        """Return the result of a call of the other end."""
+        """Execute a call that the other end has sent, and return its result."""
 
     def seconds_left(self) -> float:
-        """Return the time limit that a call tells the other end; 0: none."""
+        """Return the time limit in seconds that is sent with a call; 0: no limit."""
         return 0.0
 
     def values_for(self, target: int, name: str) -> Mapping[int, Mapping[str, msgspec.Raw]]:  # noqa: ARG002
-        """Return values that a call will probably read; see `Call.values`."""
+        """Return the prefetched values to send with a call: {number of a view or node table: {member: value}}."""
         return {}
 
     def list_used_names(self) -> tuple[tuple[NameKind, str], ...]:
-        """Return `Answer.names` for the running call."""
+        """Return (kind, name) of the names and remarks that the running call has recorded, to send with its answer."""
         return ()
 
     def encode(self, value: Any) -> msgspec.Raw:
@@ -344,7 +355,7 @@ class PluginConnection(ABC):
             untyped = self.decode(data, Any)
             if type(untyped) in (dict, list):
                 raise WrongResult(f"gave a result of a wrong type: {error}") from None
-            return untyped  # The host says what it wanted.
+            return untyped  # The host's validation then reports the expected type.
 
     def serve(self, call: Call) -> None:
         """Execute a call of the other end and send the result, or the exception."""
@@ -365,7 +376,7 @@ class PluginConnection(ABC):
             raise InvalidResult(f"gave a result of a wrong type: {error}") from None
 
     def to_failure(self, error: BaseException) -> CallError:
-        """Return an exception so that the other end raises the same, as if the call had been its own."""
+        """Convert an exception to a `CallError`, from which the other end raises an equivalent exception."""
         if isinstance(error, api.PluginError):
             near = error.near if isinstance(error, api.UnknownPlugin) else ()
             return CallError(
@@ -388,13 +399,13 @@ class PluginConnection(ABC):
         return _MESSAGES.decode(self.read())
 
     def decode(self, data: msgspec.Raw, kind: Any) -> Any:
-        """Return the value of this type; a tuple of types stands for a tuple of values."""
+        """Decode `data` as the type `kind`. A tuple of types decodes a tuple with one value of each type."""
         decoder = self._decoders.get(kind)
         if decoder is None:
             hooks: Any = {"dec_hook": self._decode_object, "ext_hook": _decode_array}
             try:
                 decoder = msgspec.msgpack.Decoder(tuple[kind] if isinstance(kind, tuple) else kind, **hooks)
-            except TypeError:  # A union of array types.
+            except TypeError:  # msgspec cannot decode a union of array types.
                 decoder = msgspec.msgpack.Decoder(**hooks)
             self._decoders[kind] = decoder
         return decoder.decode(data)

@@ -38,30 +38,30 @@ from swarmlab.plugin_host.processes.plugin_wire import (
 )
 from swarmlab.plugin_host.queues.job_placer import ClusterPlacer, JobPlacer
 
-#: Seconds until a new process must answer. They do not count as time of a plugin.
+#: Time limit in seconds for a new process to answer its first call. This time is not charged to any plugin.
 START_SECONDS = 60.0
-#: Seconds between two checks of the deadline.
+#: Seconds to wait for the exit code of a process that has closed its connection.
 CHECK_SECONDS = 0.1
 #: Seconds after a deadline until the process ends itself, if no manager is left to end it.
 GRACE_SECONDS = 10.0
-#: Most bytes of a message, so that a process cannot fill the memory of the manager.
+#: Maximum size of a message in bytes, so that a plugin process cannot exhaust the manager's memory.
 LARGEST_MESSAGE = 1 << 28
-#: Numbers of the strategies, plugins and connections.
+#: Source of unique numbers that identify strategies, plugins and connections.
 NUMBERS = itertools.count(SERVER + 1)
 
 
 class InvalidMessage(ConnectionError):
-    """The process sent what a plugin server does not send."""
+    """The plugin process sent a message that is malformed or too large."""
 
 
 class RemotePlugin(NamedTuple):
-    """A strategy or a plugin in the process. A new process creates it again at its next call."""
+    """The manager's record of a strategy or plugin in the plugin process, enough to recreate it after a restart."""
 
     number: int
     name: str
     #: A name, "./file.py" or "./file.py:Class".
     spec: str
-    #: Its file and the neighbours as they were loaded. A new process gets the same, whatever they have become.
+    #: The encoded sources as they were first loaded. A restarted process imports these, even if the files changed.
     source: bytes
     #: Parameters of a strategy; None: it is a plugin.
     parameters: Mapping[str, Any] | None = None
@@ -72,23 +72,27 @@ class RemotePlugin(NamedTuple):
 
 
 class ProcessConnection(PluginConnection):
-    """A running process. It may read the views that it was called with, until the outermost call ends."""
+    """The manager's connection to one running plugin process.
+
+    The process may read the views that it was called with, until the outermost call ends.
+    """
 
     ending_errors = (CallCancelled, KeyboardInterrupt)
 
     def __init__(self, start: StartProcess, seconds_left: Callable[[], float]) -> None:
         super().__init__()
-        #: Whether the process has answered.
+        #: Whether the process has started and answered its first call.
         self.is_ready = False
         #: Number of nested calls.
         self.depth = 0
-        #: Numbers of the strategies and plugins that it has.
+        #: {number: record} of the strategies and plugins that exist in the process.
         self.created: dict[int, RemotePlugin] = {}
-        #: Numbers of those whose state it has recorded for a dry run.
+        #: Numbers of the strategies and plugins whose state the process has saved for the running dry run.
         self.recorded: set[int] = set()
-        #: Tells it from earlier processes.
+        #: Unique number that distinguishes this process from those before a restart.
         self.number = next(NUMBERS)
-        #: Counts the messages before which code may have changed what a pure function reads.
+        #: Counts the messages received from calls that may have changed plugin state. While it is unchanged, a pure
+        #: function reads the same values.
         self.activity = 0
         self._is_in_pure_call = False
         self._time_left = seconds_left
@@ -97,11 +101,13 @@ class ProcessConnection(PluginConnection):
         self._object_numbers = itertools.count()
         #: Numbers of the views and node tables in the arguments that were encoded last.
         self._sent: list[int] = []
-        #: {number: (object, method, its place in the arguments)} of these, for the calls that are under way.
+        #: {number of a view or node table: (call target, method, its position among the passed views and tables)} for
+        #: the running calls.
         self._roles: dict[int, tuple[int, str, int]] = {}
-        #: {(object, method, place): the members that earlier calls have read}
+        #: {(call target, method, position): the properties that earlier calls read from that argument}. Their values
+        #: are prefetched for the next such call.
         self._habits: dict[tuple[int, str, int], dict[str, None]] = {}
-        #: Groups and placements that were sent or received. A view has caches for exactly these objects.
+        #: Groups and placements that were sent or received. Views cache by object identity, so `same` returns these.
         self._groups: dict[str, list[Group]] = {}
         self._placements: dict[Any, Placement] = {}
         try:
@@ -111,15 +117,15 @@ class ProcessConnection(PluginConnection):
             raise PluginError("plugin process", "", f"cannot be started: {error.strerror}") from error
         self._messages = MessageSocket(self._process.connection)
         self.pid = self._process.pid
-        #: Whether the process has yet to react to the last message.
+        #: Whether a message was sent to the process and it has not replied yet.
         self._is_busy = False
 
     def close(self, seconds: float) -> bool:
-        """End the process, whatever it does. It gets these seconds to exit. Return whether it has exceeded them."""
+        """Give the process `seconds` to exit, and then kill it. Return whether it failed to exit in that time."""
         try:
             if not (seconds and self.is_ready and self._process.is_running):
                 return False
-            with suppress(OSError):  # It may have ended.
+            with suppress(OSError):  # The process may have ended.
                 self._process.connection.shutdown(socket.SHUT_RDWR)
                 if self._is_busy:
                     os.kill(self.pid, signal.SIGINT)
@@ -135,7 +141,7 @@ class ProcessConnection(PluginConnection):
             self.call(SERVER, "hello", (), None)
             if sources:
                 self.call(SERVER, "freeze", ({os.fsencode(path): code for path, code in sources.items()},), None)
-            if seed is not None:  # As a string, since it may have over 64 bits.
+            if seed is not None:  # Sent as a string, since the seed may have more than 64 bits.
                 self.call(SERVER, "seed_generators", (str(seed),), None)
         except (TimeoutError, EOFError, ConnectionError) as error:
             timed_out = isinstance(error, TimeoutError)
@@ -144,11 +150,11 @@ class ProcessConnection(PluginConnection):
         self._time_left, self.is_ready = seconds_left, True
 
     def wait(self) -> int | None:
-        """Return the exit code of the process, which has closed the connection, and may be about to end."""
+        """Wait briefly for the process to exit after it closed the connection; return its exit code, or None."""
         return self._process.wait(CHECK_SECONDS)
 
     def create(self, remote: RemotePlugin) -> tuple[str, str, int]:
-        """Create the strategy or plugin in the process. Return the same as `PluginProcess.create`."""
+        """Create the strategy or plugin in the process. Return a strategy's (aim, formula, `rebalance_every`)."""
         if remote.parameters is None:
             self.load_plugin(remote.number, remote.spec, remote.source)
             return "", "", 0
@@ -158,18 +164,18 @@ class ProcessConnection(PluginConnection):
         return found
 
     def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:
-        """Load a plugin in the process, from its present file if `source` is empty."""
+        """Load a plugin in the process: from the encoded `source`, or from its file on disk if `source` is empty."""
         found: LoadedPlugin = self.call(SERVER, "load_plugin", (number, spec, source), LoadedPlugin)
         self.created[number] = RemotePlugin(number, found.name, spec, found.source)
         return found
 
     def record_state(self, number: int) -> None:
-        """Let the process make a `StateRecord` of a strategy or plugin."""
+        """Make the process save the state of a strategy or plugin, so that it can be restored after a dry run."""
         self.call(SERVER, "record_state", (number,), None)
         self.recorded.add(number)
 
     def forget_plugins(self, numbers: Sequence[int]) -> list[RemotePlugin]:
-        """Drop what is known about strategies and plugins that the process has released, and return them."""
+        """Remove the records of the strategies and plugins that the process has unloaded, and return those records."""
         self._habits = {role: members for role, members in self._habits.items() if role[0] not in numbers}
         return [self.created.pop(number) for number in numbers if number in self.created]
 
@@ -225,7 +231,7 @@ class ProcessConnection(PluginConnection):
         return number
 
     def values_for(self, target: int, name: str) -> Mapping[int, Mapping[str, msgspec.Raw]]:
-        # Each value that the process has to ask for costs as much as the call itself.
+        # Prefetch what earlier calls have read: each separate read costs a round trip, as much as the call itself.
         values = {}
         for place, number in enumerate(self._sent):
             role = self._roles[number] = target, name, place
@@ -234,7 +240,7 @@ class ProcessConnection(PluginConnection):
         return values
 
     def execute(self, call: Call) -> Any:
-        """Read a view or node table for the process. It may use the public members, as inside the manager."""
+        """Execute the plugin process's read of a view, table or placer, with the members of the plugin API."""
         for number in call.released:
             self._objects.pop(number, None)
         if call.target not in self._objects:
@@ -263,7 +269,7 @@ class ProcessConnection(PluginConnection):
         return found
 
     def _read_rules(self, rules: MoveRules, method: str, call: Call) -> Any:
-        """Return the result of a public method of the rules; without a method, their settings."""
+        """Call a public method of the move rules; if `method` is empty, return (allowed, shared, trigger)."""
         if not method:
             return rules.allowed, rules.shared, rules.trigger
         types = types_of(members_of(MoveRules)[method][0])[0]
@@ -274,7 +280,7 @@ class ProcessConnection(PluginConnection):
         return attrgetter(path)(self._objects[number])
 
     def same(self, value: Any) -> Any:
-        """Return the equal group or placement that was sent or received before, else `value`."""
+        """Intern groups and placements: return the equal object that was sent or received earlier, or else `value`."""
         match value:
             case Group():
                 known = self._groups.setdefault(value.id, [])
@@ -287,7 +293,7 @@ class ProcessConnection(PluginConnection):
                 return self._placements.setdefault(key, value)
             case Plan():
                 return replace(value, placements=tuple(map(self.same, value.placements)))
-            case list() | tuple() if not hasattr(value, "_fields"):  # Named tuples have only plain values.
+            case list() | tuple() if not hasattr(value, "_fields"):  # Named tuples contain no groups or placements.
                 return type(value)(map(self.same, value))
         return value
 

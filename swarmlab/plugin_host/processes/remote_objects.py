@@ -1,4 +1,4 @@
-"""The views, node tables and placers of the manager, as code in the plugin process sees them."""
+"""Proxies through which code in the plugin process reads the manager's views, node tables and placers."""
 
 import inspect
 import random
@@ -29,13 +29,14 @@ from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.processes.plugin_wire import BRANCHES, RULES, PluginConnection, members_of, types_of
 from swarmlab.plugin_host.queues.job_placer import ClusterPlacer
 
-#: The counts of all services are read at once after single reads have cost as much. One costs as much as so many tasks.
+#: `tasks_of` switches from one request per service to one bulk read for all services after more than `FEW_READS`
+#: requests, once these have cost as much as the bulk read. One request costs as much as `TASKS_PER_READ` tasks in bulk.
 FEW_READS, TASKS_PER_READ = 3, 200
 #: The first version of the plugin API whose managers have task tables.
 _TASK_TABLE_API = (1, 8)
 #: Arguments of these types are compared by value.
 _SCALAR_TYPES = (str, int, float)
-#: Members of a view or node table that all its branches share.
+#: Members of a view or node table that no what-if branch changes, so all branches share their cached values.
 _SHARED = frozenset(
     (
         *("version", "now", "options", "real_time", "services", "ids", "hostnames", "cpu_total", "memory_total"),
@@ -48,18 +49,19 @@ _SHARED = frozenset(
 class ManagerConnection(PluginConnection):
     """The end of the connection in the plugin process, through which the remote objects read."""
 
-    #: The manager's version of the plugin API. It is older than this process's until an upgraded daemon is restarted.
+    #: The manager's version of the plugin API. After an upgrade, it is older than this process's until the daemon
+    #: restarts.
     manager_api = API
 
     @abstractmethod
     def rng_of(self, view: int) -> random.Random:
-        """Return the random generator of a view. The manager gets its state after the running call."""
+        """Return a local copy of a view's random generator. Its new state is sent to the manager after the call."""
 
 
 class RemoteObject:
-    """A view or table of the manager. Each value is read once."""
+    """Proxy for a view or table in the manager. Each value is fetched once, and then cached."""
 
-    #: The member of a view that returns this table.
+    #: The attribute of a view that holds this table, which prefixes the names of its remote calls.
     _table_name = "nodes"
 
     def __init__(
@@ -67,12 +69,13 @@ class RemoteObject:
     ) -> None:
         self.number = number
         self._server = server
-        #: {(member, arguments): (arguments, value)}, of all branches and of this one.
+        #: Caches {(function, arguments): (arguments, value)}: `_shared` for all branches of the view, `_own` for this
+        #: one.
         self._shared: dict[Any, Any] = {} if shared is None else shared
         self._own: dict[Any, Any] = {} if view is None else view._own
-        #: The view, for its tables.
+        #: For a table, the view that it belongs to; None for a view itself.
         self._view = view
-        #: {member: value} that came with the call.
+        #: {member: encoded value} that the manager prefetched and sent with the call.
         self.sent: Mapping[str, msgspec.Raw] = {} if view is None else view.sent
 
     def __del__(self) -> None:
@@ -82,7 +85,7 @@ class RemoteObject:
     def fetch(self, name: str, arguments: tuple[Any, ...], function: Callable[..., Any]) -> Any:
         arguments = tuple(map(to_argument, arguments))
         cache = self._shared if name in _SHARED else self._own
-        # Arguments are stored with the value, so that no other object gets their id.
+        # The cache keeps the arguments alive, so that no other object can reuse their ids.
         key = (function, *[one if isinstance(one, _SCALAR_TYPES) else id(one) for one in arguments])
         if key not in cache:
             path = name if self._view is None else f"{self._table_name}.{name}"
@@ -97,7 +100,7 @@ class RemoteObject:
 
 
 def _members(cls: type) -> dict[str, Any]:
-    """Return the public members of a class of the plugin API, each of which reads its value from the manager."""
+    """Return {name: method or property} that forward each member of a plugin API class to the manager."""
 
     def member(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
         signature = inspect.signature(function)
@@ -122,7 +125,7 @@ _TaskMembers: Any = type("_TaskMembers", (RemoteObject, TaskTable), _members(Tas
 
 
 class RemoteTaskTable(_TaskMembers):  # type: ignore[misc]
-    """The task table with this name of a view of the manager. It shares no value with other tables."""
+    """Proxy for the task table `name` of a view in the manager. Its cache is separate from those of other tables."""
 
     def __init__(self, view: RemoteView, name: str) -> None:
         if view._server.manager_api < _TASK_TABLE_API:
@@ -133,10 +136,10 @@ class RemoteTaskTable(_TaskMembers):  # type: ignore[misc]
 
 
 class RemoteNodeTable(_TableMembers):  # type: ignore[misc]
-    """A node table of the manager."""
+    """Proxy for a node table in the manager."""
 
     def __len__(self) -> int:
-        return len(self.ready)  # An array is sent faster than the ids.
+        return len(self.ready)  # A boolean array is faster to send than the ids.
 
     def __getitem__(self, index: int) -> NodeView:
         node: NodeView = self._bind(copy(super().to_list()[index]), index % len(self))
@@ -167,7 +170,7 @@ class RemoteNodeTable(_TableMembers):  # type: ignore[misc]
 
 
 class RemoteView(_ViewMembers):  # type: ignore[misc]
-    """A view of the manager."""
+    """Proxy for a cluster view in the manager."""
 
     @property
     def nodes(self) -> RemoteNodeTable:
@@ -214,7 +217,7 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
 
 
 class RemoteMoveRules(MoveRules):
-    """The rules of a view of the manager, which have the settings and guards of its rebalancer."""
+    """Proxy for a view's move rules in the manager, which hold the settings and guards of the rebalancer."""
 
     def __init__(self, view: RemoteView) -> None:
         self._view = view
@@ -244,7 +247,7 @@ _PlacerMembers: Any = type(
 
 
 class RemotePlacer(_PlacerMembers):  # type: ignore[misc]
-    """The placer of a turn, which is in the manager."""
+    """Proxy for the manager's job placer, through which a queue in the plugin process places jobs."""
 
     def __init__(self, server: ManagerConnection, number: int) -> None:
         self._server, self._number = server, number
