@@ -47,11 +47,11 @@ def swarmlab_limit(
         if service.labels.get(label) == team:
             tasks = int(nodes.tasks_of(service.id).sum())
             if tasks:
-                for kind, amount in _of_one(view.group_of(service.id).reservation).items():
+                for kind, amount in _amounts_per_task(view.group_of(service.id).reservation).items():
                     used[kind] += tasks * amount
     everywhere = np.zeros(len(nodes), np.int64)
     found = []
-    for kind, need in _of_one(group.reservation).items():
+    for kind, need in _amounts_per_task(group.reservation).items():
         if kind in quota and need:
             left = max(0, quota[kind] - used[kind])
             have, room = np.array([left], np.int64), np.array([left // need], np.int64)
@@ -90,5 +90,5 @@ def parse_limits(text: str) -> dict[str, dict[str, int]]:
     return found
 
 
-def _of_one(wanted: Reservation) -> dict[str, int]:
+def _amounts_per_task(wanted: Reservation) -> dict[str, int]:
     return {"tasks": 1, "cpus": wanted.nano_cpus, "memory": wanted.memory_bytes}

@@ -20,7 +20,7 @@ from swarmlab.plugin import MINUTE, SECOND, Duration, Instant, Option, Sample, S
 
 _log = logging.getLogger(__name__)
 #: How far in the future a line's time may be. A later time is a typo, or is in milliseconds.
-LATEST = Duration(365 * 24 * 60 * MINUTE)
+MAX_TIME_AHEAD = Duration(365 * 24 * 60 * MINUTE)
 
 
 class UsageLine(msgspec.Struct):
@@ -87,7 +87,7 @@ def _sample(text: bytes, now: Instant) -> Sample:
         raise ValueError("a number is below 0 or infinite")
     if bool(line.node) == bool(line.service):
         raise ValueError("wanted: one of node and service")
-    if line.at * SECOND > now + LATEST:
+    if line.at * SECOND > now + MAX_TIME_AHEAD:
         raise ValueError(f"at is {line.at:.0f}, years ahead; wanted: Unix time in seconds")
     return Sample(
         at=Instant(round(line.at * SECOND)),

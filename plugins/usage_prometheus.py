@@ -30,9 +30,9 @@ _MACHINE_MEMORY = "max by (instance) (node_memory_MemTotal_bytes - node_memory_M
 #: Timeout of a query, in seconds.
 TIMEOUT = 10.0
 #: A source stops its thread after this many intervals without a request for samples.
-IDLE = 20
+MAX_IDLE_INTERVALS = 20
 #: Samples older than this many intervals are stale. The hook then raises the source's last error.
-FRESH = 3
+MAX_SAMPLE_AGE_INTERVALS = 3
 
 
 def _node_query(machines: str, containers: str) -> str:
@@ -101,7 +101,7 @@ class Source:
     def _run(self) -> None:
         interval = self.settings.interval
         last = 0.0
-        while time.monotonic() - self._last_request < IDLE * interval:
+        while time.monotonic() - self._last_request < MAX_IDLE_INTERVALS * interval:
             began = time.monotonic()
             # Align to whole intervals, so that the CPU and memory series have the same timestamps.
             end = time.time() // interval * interval
@@ -209,7 +209,7 @@ class UsagePrometheus:
         if source is None or not source.serves(settings):
             source = self._source = Source(settings)
         samples, interval = source.samples, Duration(round(settings.interval * SECOND))
-        if source.error is not None and (not samples or samples[-1].at < now - FRESH * interval):
+        if source.error is not None and (not samples or samples[-1].at < now - MAX_SAMPLE_AGE_INTERVALS * interval):
             raise source.error
         return Samples(samples=samples, interval=interval)
 

@@ -19,7 +19,7 @@ from swarmlab.plugin import (
 )
 
 #: Up to this many changed nodes are updated one by one. With more, it is faster to recompute all nodes at once.
-FEW = 16
+MAX_LOOPED_NODES = 16
 #: Maximum score. An array, because numpy would convert a plain number at each use.
 _MAX_SCORE = np.array(1.0)
 
@@ -80,7 +80,7 @@ class BestFit(Strategy):
         #: cache.
         self._weights_cache: tuple[int | None, dict[tuple[str, ...], _Weights]] = (None, {})
         #: Cache for incremental updates of the free resources: (weights, `NodeTable.mark`, value of each node).
-        self._last_left: tuple[_Weights, object, Floats] | None = None
+        self._last_mean_free: tuple[_Weights, object, Floats] | None = None
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         """Score each node with 1 minus the weighted mean of its free resources after placement."""
@@ -91,14 +91,14 @@ class BestFit(Strategy):
         for family, weight in weights.devices:
             width, depth = split_device_request(wanted.devices.get(family, 0))
             taken += width * depth * weight
-        values = (1.0 + taken) - self._left(weights, nodes)
+        values = (1.0 + taken) - self._find_mean_free(weights, nodes)
         return build_scores(np.minimum(values, _MAX_SCORE, out=values), group, view, self._steps)
 
-    def _left(self, weights: _Weights, nodes: NodeTable) -> Floats:
+    def _find_mean_free(self, weights: _Weights, nodes: NodeTable) -> Floats:
         """Return the weighted mean of the free resources of each node, at most 1.0."""
-        last = self._last_left
+        last = self._last_mean_free
         changed = nodes.changed_since(last[1]) if last is not None and last[0] is weights else None
-        if last is None or changed is None or len(changed) > FEW:
+        if last is None or changed is None or len(changed) > MAX_LOOPED_NODES:
             # Convert to floats first: numpy takes twice as long if it converts during the multiplication.
             left: Floats = weights.left(nodes, methodcaller("astype", np.float64))
             np.minimum(left, 1.0, out=left)
@@ -106,7 +106,7 @@ class BestFit(Strategy):
             left = last[2].copy()
             for at in changed.tolist():
                 left[at] = min(1.0, weights.left(nodes, methodcaller("item", at)))
-        self._last_left = (weights, nodes.mark, left)
+        self._last_mean_free = (weights, nodes.mark, left)
         return left
 
     def _weights(self, generic: tuple[str, ...], nodes: NodeTable, serial: int) -> _Weights:
@@ -117,10 +117,15 @@ class BestFit(Strategy):
             families = nodes.device_families
             whole = self._cpu + self._memory + self._generic * (len(generic) + len(families))
             found = self._weights_cache[1][generic] = _Weights(
-                self._cpu / whole / _most(nodes.cpu_total),
-                self._memory / whole / _most(nodes.memory_total),
-                tuple((kind, self._generic / whole / _most(nodes.generic_total(kind))) for kind in generic),
-                tuple((family, self._generic / whole / _most(nodes.family_total(family))) for family in families),
+                self._cpu / whole / _find_largest_total(nodes.cpu_total),
+                self._memory / whole / _find_largest_total(nodes.memory_total),
+                tuple(
+                    (kind, self._generic / whole / _find_largest_total(nodes.generic_total(kind))) for kind in generic
+                ),
+                tuple(
+                    (family, self._generic / whole / _find_largest_total(nodes.family_total(family)))
+                    for family in families
+                ),
             )
         return found
 
@@ -130,6 +135,6 @@ class BestFit(Strategy):
         return f"1 - ({' + '.join(parts)}) / (sum of these weights), where left(r) = (free - need) / largest total"
 
 
-def _most(total: Ints) -> int:
+def _find_largest_total(total: Ints) -> int:
     """Return the largest amount that any node has, at least 1."""
     return max(1, int(total.max(initial=0)))

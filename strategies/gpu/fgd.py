@@ -20,7 +20,7 @@ from swarmlab.plugin import WHOLE, ClusterView, Flags, Floats, Group, Ints, Node
 __all__ = ["NO_TASK", "Fgd", "TypicalTask", "TypicalWorkload", "Weights", "parse_typical_tasks"]
 
 #: Maximum number of distinct task requests whose results are cached.
-MEMORY = 512
+MAX_CACHED_REQUESTS = 512
 
 
 class TypicalWorkload:
@@ -167,7 +167,7 @@ class Fgd(TypicalTaskStrategy):
         )
         found = self._cache[needs] = _GrowthCache(columns, growth, device)
         self._cache.move_to_end(needs)
-        if len(self._cache) > MEMORY:
+        if len(self._cache) > MAX_CACHED_REQUESTS:
             self._cache.popitem(last=False)
         return found
 

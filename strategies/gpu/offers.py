@@ -67,13 +67,13 @@ STRANDED_WEIGHT = 1.5
 #: there are tasks among them that would fit into it.
 HORIZON = 250.0
 #: Added to the numerator and denominator of a scarcity, so that the last capacity for a task has a finite price.
-RESERVE = 2.0 * WHOLE
+SCARCITY_OFFSET = 2.0 * WHOLE
 #: Maximum number of task shapes with one device, and separately with several devices. Rarer shapes are ignored.
 MAX_SHAPES = 16
 #: Maximum number of distinct sets of constraints. Typical tasks with rarer sets are ignored.
 MAX_CONSTRAINTS = 64
 #: Maximum number of nodes that one plan samples to estimate the tasks without a service.
-SAMPLED_NODES = 64
+MAX_SAMPLED_NODES = 64
 #: Costs are rounded to DIGITS decimals, and scores to multiples of 1 / SCORE_STEPS. The lower node id wins a tie.
 DIGITS, SCORE_STEPS = 2, 10**9
 #: Every possible free capacity of a device: 0 to 1000 thousandths.
@@ -322,7 +322,7 @@ class NodeOffers:
             self._cpu[nodes] - task.nano_cpus, self._memory[nodes] - task.memory_bytes, worth, idle
         )
         cost += STRANDED_WEIGHT * (demand.find_stranded(after, worth) - self._stranded[nodes])
-        scarcity = (self._worth.sum() + RESERVE) / (self._supply + RESERVE)
+        scarcity = (self._worth.sum() + SCARCITY_OFFSET) / (self._supply + SCARCITY_OFFSET)
         price = (demand.weight * scarcity**SCARCITY_POWER).T @ demand.patterns
         cost += np.einsum("ij,ij->j", price.take(demand.kinds[nodes], 1), self._offers.take(nodes, 1) - after)
         return fitting, cost.round(DIGITS)[same]
@@ -347,11 +347,11 @@ class NodeOffers:
 
 
 def _sample_tasks_without_service(view: ClusterView) -> list[tuple[Reservation, int]]:
-    """Return (reservation, task count) pairs for the tasks without a service on up to `SAMPLED_NODES` nodes."""
+    """Return (reservation, task count) pairs for the tasks without a service on up to `MAX_SAMPLED_NODES` nodes."""
     tasks = view.stored_tasks
     used = np.flatnonzero(view.nodes.tasks)
     is_sampled = np.zeros(len(view.nodes), np.bool_)
-    is_sampled[used[:: 1 + len(used) // SAMPLED_NODES]] = True
+    is_sampled[used[:: 1 + len(used) // MAX_SAMPLED_NODES]] = True
     index, reservations = tasks.by_reservation
     counts = np.bincount(index[is_sampled[tasks.node] & (tasks.service == "")])
     return [(reservations[at], int(counts[at])) for at in np.flatnonzero(counts)]

@@ -19,7 +19,7 @@ LEVELS = 16
 #: If there are more distinct share sizes than this, the sizes are rounded up to hundredths of a device.
 MAX_SHARES = 100
 #: Maximum simplex iterations per distinct share size. At the limit, the prices found so far are used.
-STEPS = 30
+MAX_ITERATIONS_PER_SHARE = 30
 #: Tolerance for comparing prices and amounts.
 EPSILON = 1e-9
 
@@ -50,7 +50,7 @@ def _solve(mix: tuple[tuple[int, int], ...]) -> Floats:
     inverse = np.diag([1.0 / (WHOLE // share) for share in shares])
     devices = inverse.sum(axis=0) * [2 ** (level / LEVELS) for _, level in mix]
     worth = np.zeros(WHOLE + 1)
-    for _ in range(STEPS * len(shares)):
+    for _ in range(MAX_ITERATIONS_PER_SHARE * len(shares)):
         prices = inverse.sum(axis=0)
         worth = _fill(shares, prices)
         if worth[WHOLE] <= 1 + EPSILON:

@@ -37,11 +37,11 @@ HORIZON = 24 * 3600
 #: The discounted duration that each time in `AHEAD` represents, in seconds.
 WEIGHTS = _WIDTHS[: len(AHEAD)] * np.exp(-AHEAD / HORIZON)
 #: Prior probability that a task ends in an age class, without any data: half of the tasks reach twice their age.
-_UNKNOWN = 0.5
+_PRIOR_HAZARD = 0.5
 #: Prior probability that a task with a declared run time ends in an earlier age class, and in the declared class.
 _EARLY, _ON_TIME = 0.01, 0.95
-#: Weight of a life table's prior, in tasks: `_FEW` for the overall table and for a service, `_SEVERAL` for a size.
-_FEW, _SEVERAL = 2, 10
+#: Weight of a life table's prior, in tasks: the first for the overall table and for a service, the second for a size.
+_PRIOR_WEIGHT, _SIZE_PRIOR_WEIGHT = 2, 10
 #: Threshold, in standard deviations, of the test that tasks do not end at the same rate at every age.
 _SIGNIFICANT = 5
 
@@ -113,7 +113,7 @@ class LifetimeForecast:
 
         ended = _rows(times.ended for times in history.sizes).sum(axis=0)
         seconds = _rows(times.seconds for times in history.sizes).sum(axis=0) + spent.sum(axis=0)
-        self._overall = _ending_shares(ended, spent.sum(axis=0) / _WIDTHS, _UNKNOWN, _FEW)
+        self._overall = _ending_shares(ended, spent.sum(axis=0) / _WIDTHS, _PRIOR_HAZARD, _PRIOR_WEIGHT)
         self._is_informative = _depends_on_age(ended, seconds) or bool(self._classes.declared.any())
 
     @cached_property
@@ -149,13 +149,17 @@ class LifetimeForecast:
     def _life_tables(self, classes: _TaskClasses) -> Floats:
         """Return [task class, age in `_LIMITS`]: the fraction of the tasks that survive to that age."""
         sizes, services = self._sizes, self._services
-        shares = _ending_shares(sizes.ended[classes.size], sizes.passed[classes.size], self._overall, _SEVERAL)
+        shares = _ending_shares(
+            sizes.ended[classes.size], sizes.passed[classes.size], self._overall, _SIZE_PRIOR_WEIGHT
+        )
         if classes.declared.any():
             due = np.searchsorted(_STARTS, classes.declared / SECOND, side="right")[:, None] - 1
             age_classes = np.arange(len(_STARTS))
-            declared = np.where(age_classes < due, _EARLY, np.where(age_classes == due, _ON_TIME, _UNKNOWN))
+            declared = np.where(age_classes < due, _EARLY, np.where(age_classes == due, _ON_TIME, _PRIOR_HAZARD))
             shares = np.where(classes.declared[:, None] > 0, declared, shares)
-        shares = _ending_shares(services.ended[classes.service], services.passed[classes.service], shares, _FEW)
+        shares = _ending_shares(
+            services.ended[classes.service], services.passed[classes.service], shares, _PRIOR_WEIGHT
+        )
         return np.concatenate([np.ones((len(shares), 1)), np.cumprod(1 - shares, axis=1)], axis=1)
 
 

@@ -94,12 +94,12 @@ class _CpSatModel:
         # Break symmetry: order interchangeable nodes by their number of tasks.
         for chain in problem.get("chains", ()):
             for first, second in itertools.pairwise(chain):
-                model.add(self._on(first) >= self._on(second))
+                model.add(self._sum_on_node(first) >= self._sum_on_node(second))
 
     def _sum(self, cells: Sequence[tuple[int, int, int]]) -> Any:
         return sum(self._cells[group, place] for group, place, _ in cells)
 
-    def _reach(self, cells: Sequence[tuple[int, int, int]]) -> int:
+    def _find_max_sum(self, cells: Sequence[tuple[int, int, int]]) -> int:
         """Return an upper bound on the sum of the given variables."""
         return sum(self._most[group, place] for group, place, _ in cells)
 
@@ -124,7 +124,7 @@ class _CpSatModel:
             conditions.append(self._any(rule["owners"]))
         if most < 0:
             self._model.add_bool_or([condition.negated() for condition in conditions])
-        elif self._reach(counted) > most:
+        elif self._find_max_sum(counted) > most:
             self._model.add(self._sum(counted) <= most).only_enforce_if(*conditions)
 
     def _near(self, rule: Mapping[str, Any]) -> None:
@@ -142,7 +142,7 @@ class _CpSatModel:
         for some, counted in spots:
             self._model.add(self._sum(counted) >= 1).only_enforce_if(some, *later)
 
-    def _on(self, place: int) -> Any:
+    def _sum_on_node(self, place: int) -> Any:
         groups = range(len(self._problem["count"]))
         return sum(self._cells[group, place] for group in groups if (group, place) in self._cells)
 
@@ -194,7 +194,7 @@ class _CpSatModel:
         self, kind: str, number: int, bound: Sequence[tuple[int, int, int]], counted: Sequence[tuple[int, int, int]]
     ) -> Any:
         """Return a variable for the cost of a weighted term. It is at least `cost_of`, and equal once minimized."""
-        most = max(self._reach(bound), self._reach(counted) - number, 0)
+        most = max(self._find_max_sum(bound), self._find_max_sum(counted) - number, 0)
         cost = self._model.new_int_var(0, most, "cost")
         if kind == "over":
             self._model.add(cost >= self._sum(counted) - number)

@@ -18,7 +18,7 @@ from .cpsat import create_goal
 from .room_search import RoomSearch, find_targets, fixed_refusals, room_reason
 
 #: The group size for which free capacity is computed: at most this many simultaneous moves of a service to one node.
-FEW = 8
+MAX_SIMULTANEOUS_MOVES = 8
 
 
 class RoomProblem:
@@ -137,7 +137,7 @@ class RoomProblem:
 
     def _capacity(self, group: Group) -> Ints:
         """Return how many more tasks of the service fit on each node now."""
-        return self._view.capacity(self._view.group_of(group.service, FEW))
+        return self._view.capacity(self._view.group_of(group.service, MAX_SIMULTANEOUS_MOVES))
 
     def _cells(self, rows: Iterable[int]) -> Iterator[tuple[int, int]]:
         return ((row, place) for row in rows for place in np.flatnonzero(self._room[row]).tolist())

@@ -33,11 +33,11 @@ from swarmlab.plugin import (
 )
 
 #: Maximum number of task sets that one search tries to move away.
-TRIES = 400
+MAX_TRIES = 400
 #: Maximum number of task sets of one size on one node whose reservations are examined.
-SETS = 5000
+MAX_SETS = 5000
 #: Maximum length of a chain in which a displaced task displaces further tasks.
-DEPTH = 2
+MAX_DEPTH = 2
 #: A move count that means "impossible": no number of moves makes the task fit.
 NEVER = 1 << 30
 
@@ -90,18 +90,18 @@ class RoomSearch:
         self._placed: dict[str, Ints] = {}
         self._released = {service: _released_amounts(group, view.nodes) for service, group in self.movable.items()}
         self._tasks: dict[ServiceId, ServiceTasks] = {}
-        self._tries = TRIES
+        self._tries = MAX_TRIES
         self._has_left_out = False
 
     @property
     def is_cut_short(self) -> bool:
-        """Whether the search was incomplete: it ran out of tries, or skipped task sets because of `SETS`."""
+        """Whether the search was incomplete: it ran out of tries, or skipped task sets because of `MAX_SETS`."""
         return self._tries <= 0 or self._has_left_out
 
     def make_room(self, group: Group) -> bool:
         """Plan moves so that one more task of the group fits. Return False, and change nothing, if none are found."""
         moved = frozenset(move.task for move in self.moves)
-        found = self._clear_best(WaitingTask(self.branch, group, moved, frozenset(), DEPTH), NEVER)
+        found = self._clear_best(WaitingTask(self.branch, group, moved, frozenset(), MAX_DEPTH), NEVER)
         if found is None:
             return False
         self.moves += found.moves
@@ -211,8 +211,8 @@ class RoomSearch:
         # If no resource is short, consider every service: a task may block the node with a host port.
         useful = [service for service in here if not lacking or any(released((service,)))]
         useful.sort(key=lambda service: (released((service,)), service))
-        self._has_left_out |= math.comb(max(0, len(useful) + size - 1), size) > SETS
-        for services in islice(combinations_with_replacement(useful, size), SETS):
+        self._has_left_out |= math.comb(max(0, len(useful) + size - 1), size) > MAX_SETS
+        for services in islice(combinations_with_replacement(useful, size), MAX_SETS):
             counts = Counter(services)
             if any(count > len(here[service]) for service, count in counts.items()):
                 continue

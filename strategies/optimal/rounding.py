@@ -12,13 +12,13 @@ from .batch_problem import Goal
 from .cpsat import value_of
 
 #: The objective is scaled to at most this value, which a float still represents exactly.
-LARGEST = 1e14
+MAX_OBJECTIVE = 1e14
 
 
 def round_down(request: Mapping[str, Any]) -> tuple[Mapping[str, Any], int]:
     """Return the request with its last goal scaled up and rounded down to integers, and the scale factor."""
     *earlier, last = map(_fold_constants, request["goals"])
-    root = max(1, math.isqrt(int(LARGEST / _find_range(last, request["room"]))))
+    root = max(1, math.isqrt(int(MAX_OBJECTIVE / _find_range(last, request["room"]))))
     factor, squares = root * root, []
     for weight, base, terms in last["squares"]:
         if isinstance(base, int):  # Leave task counts unscaled: a small range is much faster to solve.

@@ -12,9 +12,9 @@ from .proofs import count_needed
 #: Maximum problem size to search, in (group, node) pairs. The matrices of larger problems would take a gigabyte.
 MAX_PAIRS = 25_000_000
 #: The search stops emptying nodes after this many consecutive failures. Problems with rules get more attempts.
-FAILURES = 3
-#: A batch of up to FEW_TASKS tasks is annealed RESTARTS times, for at most ANNEALING steps each.
-FEW_TASKS, RESTARTS, ANNEALING = 100, 3, 100
+MAX_EMPTYING_FAILURES = 3
+#: A batch of up to MAX_ANNEALED_TASKS tasks is annealed RESTARTS times, for at most ANNEALING steps each.
+MAX_ANNEALED_TASKS, RESTARTS, ANNEALING = 100, 3, 100
 
 
 def count_steps(effort: float, tasks: int) -> float:
@@ -78,7 +78,7 @@ def lower_cost(search: LocalSearch, objective: str) -> Generator[None, None, boo
 
 def leave_local_minimum(search: LocalSearch) -> Iterator[None]:
     """Anneal and descend again, for small batches: their even load often needs several swaps at once."""
-    if search.state.wanted.sum() > FEW_TASKS:
+    if search.state.wanted.sum() > MAX_ANNEALED_TASKS:
         return
     for _ in range(RESTARTS):
         search.return_to_best()
@@ -112,7 +112,7 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
     most_idle = 6 * tasks * (tasks + 10)
     while (
         search.steps > 0
-        and failures < FAILURES + len(fees) // 20 * bool(state.rules)
+        and failures < MAX_EMPTYING_FAILURES + len(fees) // 20 * bool(state.rules)
         and len(nodes := ((state.sizes > 1) & ~tried).nonzero()[0])
     ):
         loads = (state.used[:, nodes] / np.maximum(demand, 1.0)[:, None]).sum(axis=0)

@@ -17,17 +17,17 @@ from typing import Any
 from swarmlab.plugin import MILLISECOND, ClusterView, Duration, FunctionProcess, Instant, PluginError
 
 #: Polling interval for the solver's answer. Each poll reads the whole cluster again.
-AGAIN = Duration(300 * MILLISECOND)
+POLL_INTERVAL = Duration(300 * MILLISECOND)
 #: Maximum number of solver runs whose problems and answers are cached.
-LOOKS = 16
+MAX_CACHED_ANSWERS = 16
 PROGRAM = Path(__file__).with_name("cpsat.py")
 #: Minimum timeout in wall-clock seconds, after which the solver counts as hung. Its actual work is limited by
 #: deterministic time.
-PATIENCE = 120.0
+MIN_TIMEOUT = 120.0
 #: Wall-clock seconds of timeout per deterministic second of effort: ten times what an idle processor needs.
 SECONDS_PER_EFFORT = 30.0
 #: Maximum timeout in seconds. A socket accepts no timeout of over 24 days.
-_LONGEST_TIMEOUT = 2e6
+_MAX_TIMEOUT = 2e6
 
 
 def has_solver() -> bool:
@@ -58,10 +58,10 @@ class Solver:
             raise PluginError(name, "", reason)
         self._name, self._wait = name, wait
         #: (problem, future answer) of the recent background runs of `answer`, and when the last run began.
-        self._searches: deque[tuple[Mapping[str, Any], Future[Any]]] = deque(maxlen=LOOKS)
+        self._searches: deque[tuple[Mapping[str, Any], Future[Any]]] = deque(maxlen=MAX_CACHED_ANSWERS)
         self._began = Instant(0)
         self._settings = {"effort": effort, "seed": seed}
-        self._timeout = min(max(PATIENCE, SECONDS_PER_EFFORT * effort), _LONGEST_TIMEOUT)
+        self._timeout = min(max(MIN_TIMEOUT, SECONDS_PER_EFFORT * effort), _MAX_TIMEOUT)
         _IDLE.append(_acquire_process())
 
     def solve(self, problem: Mapping[str, Any]) -> Any:
@@ -102,7 +102,7 @@ class Solver:
 
     def retry_after(self, now: Instant) -> Duration:
         """Return the delay until the next poll for the answer; 0 to give up, once the run has exceeded `wait`."""
-        return AGAIN if now - self._began < self._wait else Duration(0)
+        return POLL_INTERVAL if now - self._began < self._wait else Duration(0)
 
     def _exchange(self, problem: Mapping[str, Any], process: FunctionProcess) -> Any:
         try:

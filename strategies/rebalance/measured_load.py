@@ -38,7 +38,7 @@ from .node_load import TIE_DIVISOR, NodeLoadModel
 #: Usage is the median of the last SAMPLES samples, or of `WINDOW` if that is longer, so that a spike moves no tasks.
 SAMPLES, MEDIAN = 12, 0.5
 #: A task with fewer samples adds no load to its node. Otherwise a program that is busy at startup would move again.
-FEWEST_SAMPLES = 3
+MIN_SAMPLES = 3
 #: Utilization thresholds above which a node's cost rises faster. Without them, the slack of a busy cluster would hide
 #: an overload.
 WARM, NEARLY_FULL = 0.7, 0.9
@@ -48,7 +48,7 @@ HOT_WEIGHT, WARM_WEIGHT, FULL_WEIGHT = 0.5, 0.5, 100.0
 #: Hysteresis: load that arrives on a node counts 25 % extra, at most 3 % of the node, so that noise moves nothing back.
 CAUTION, MAX_CAUTION = 0.25, 0.03
 #: Lower limit of a node's target utilization. Without it, tiny differences in an idle cluster would make nodes cold.
-QUIET = 0.1
+MIN_FAIR_SHARE = 0.1
 #: If a refilled node stays below STARVED of its fair usage, the search aims for FED. Otherwise the node might get only
 #: idle tasks.
 STARVED, FED = 0.6, 0.7
@@ -77,7 +77,7 @@ class MeasuredRoom:
         self.has_samples = view.usage_source == "plugin" and bool(usage.known.any())
         self.has_samples = self.has_samples or any(each.samples for each in self._tasks.values())
         #: Minimum samples for a task to count as measured. It is 0 for a plugin, which may measure only nodes.
-        self._fewest = 0 if self.has_samples and view.usage_source == "plugin" else FEWEST_SAMPLES
+        self._fewest = 0 if self.has_samples and view.usage_source == "plugin" else MIN_SAMPLES
         self._claims: dict[ServiceId, Floats] = {}
 
     def size_of(self, task: TaskView) -> tuple[int, int]:
@@ -152,7 +152,7 @@ class MeasuredLoad(NodeLoadModel):
 
     def _aim_at(self, targets: NodeTargets, usable: Flags) -> None:
         self._targets = targets.levels[:2]
-        least = [[QUIET], [QUIET], [1 / max(1.0, self._sizes[-1, usable].sum())]]
+        least = [[MIN_FAIR_SHARE], [MIN_FAIR_SHARE], [1 / max(1.0, self._sizes[-1, usable].sum())]]
         #: Each node's fair amount of CPU usage, memory usage and tasks, without global services.
         self._fair = np.maximum(targets.levels[2:], least) * self._sizes[2:]
         super().__init__(usable, np.vstack((self._start, self._held[-1])))
@@ -179,7 +179,7 @@ class MeasuredLoad(NodeLoadModel):
 
     def find_starved(self, amounts: Floats) -> Flags:
         """Return a mask of the initially cold nodes whose usage with `amounts` is still below `STARVED` of fair."""
-        is_busy = (self._fair[:2] > QUIET * self._total).any(axis=0)
+        is_busy = (self._fair[:2] > MIN_FAIR_SHARE * self._total).any(axis=0)
         lacks = self.measure_lack(np.arange(len(self.usable)), amounts) > FED - STARVED
         found: Flags = is_busy & lacks & (self.heights(self.amounts) < -self._slack)
         return found

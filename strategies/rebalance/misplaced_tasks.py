@@ -35,7 +35,7 @@ from .refusal_texts import format_count, shortage
 #: Service label that controls whether tasks return to a better ranked choice: `true` or `false`.
 RETURN = "swarmlab.rebalance.return"
 #: Maximum passes in which moves use capacity freed by earlier moves. A long chain would delay the manager.
-PASSES = 8
+MAX_PASSES = 8
 
 
 class MisplacedTasks(NamedTuple):
@@ -60,7 +60,7 @@ def find_violations(plan: RestoringPlan) -> Iterator[MisplacedTasks]:
     for violation in plan.state.violations():
         found.setdefault(violation.service_id, {}).setdefault(violation.task_id, violation)
     for service, broken in found.items():
-        causes = {task: f"{broken[task].hostname}: {_words(broken[task])}" for task in broken}
+        causes = {task: f"{broken[task].hostname}: {_describe_violation(broken[task])}" for task in broken}
         is_spread = any(each.kind == "spread" for each in broken.values())
         yield MisplacedTasks(plan.view.services[service], causes, plan.state.nodes.ready, -1, breaks_spread=is_spread)
 
@@ -143,7 +143,7 @@ class RestoringPlan:
         """Plan moves for the misplaced tasks that `find` returns, in several passes: one move may enable others."""
         kept = self.unmoved
         passes = 0
-        while passes < PASSES:
+        while passes < MAX_PASSES:
             self.unmoved = dict(kept)
             restored = [misplaced for misplaced in find(self) if self._restore(misplaced)]
             if not restored:
@@ -245,7 +245,7 @@ def _cause(causes: Mapping[TaskId, str], tasks: Sequence[TaskView]) -> str:
     return causes[tasks[0].id] + (f" (and {format_count(more, 'task')} more)" if more else "")
 
 
-def _words(violation: Violation) -> str:
+def _describe_violation(violation: Violation) -> str:
     if violation.reason.startswith(violation.term):
         return violation.reason
     return f"{violation.term}: {violation.reason}"

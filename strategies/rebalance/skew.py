@@ -14,7 +14,7 @@ import numpy as np
 from swarmlab.plugin import Counts, Flags, Ints
 
 #: Size of each tree's cache of excess values, in stored per-node task counts. It limits the memory.
-KEPT_NUMBERS = 50_000
+MAX_CACHED_COUNTS = 50_000
 
 
 def codes_of_pairs(parents: Ints, codes: Counts) -> Ints:
@@ -57,7 +57,7 @@ class ServiceSkew:
             parents = children
         self._layers.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
         # Cache the results: most services have the same task counts as in the last plan.
-        self._find_excess = lru_cache(KEPT_NUMBERS // max(1, n))(self._compute_excess)
+        self._find_excess = lru_cache(MAX_CACHED_COUNTS // max(1, n))(self._compute_excess)
 
     @property
     def domains(self) -> list[Ints]:

@@ -22,7 +22,7 @@ from .main_scheduler import run_main_scheduler
 
 #: The periodic passes stop if no job has changed for this long, and no running job has a time limit. So a run ends even
 #: if some jobs can never start.
-_LONGEST_STANDSTILL = 24 * 60 * MINUTE
+_MAX_STANDSTILL = 24 * 60 * MINUTE
 #: Probability that a pass is one second late, about as in recordings of a real Slurm.
 _DRIFT = 0.25
 
@@ -114,7 +114,7 @@ class SlurmController:
         if len(table.running) > running:
             self._last_change = now
         self._free = turn.free
-        if table.queue and (now < self._last_change + _LONGEST_STANDSTILL or self._has_time_limits()):
+        if table.queue and (now < self._last_change + _MAX_STANDSTILL or self._has_time_limits()):
             turn.at(min([self._calculation.next, *(one.next for one in (self._main, self._backfill) if one.is_needed)]))
         if self._accounting.notes or table.limits.unmodelled:
             self._send_notes(turn)

@@ -52,7 +52,7 @@ def test_a_slow_shipped_strategy_is_ended_and_spread_decides(
     method: str, process: PluginProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def slow(self: BestFit, *_: object) -> None:
-        self._last_left = "half of it"  # type: ignore[assignment]
+        self._last_mean_free = "half of it"  # type: ignore[assignment]
         work_for(30)
 
     monkeypatch.setattr(BestFit, method, slow)
@@ -69,7 +69,7 @@ def test_a_slow_shipped_strategy_is_ended_and_spread_decides(
     [fault] = [fault for plugin in host.list_plugins() for fault in plugin.faults]
     assert (fault.hook, fault.state) == (method, "open")
     assert vars(host.strategy).keys() == before.keys()
-    assert host.strategy._last_left != "half of it"  # type: ignore[attr-defined]
+    assert host.strategy._last_mean_free != "half of it"  # type: ignore[attr-defined]
 
 
 @pytest.mark.parametrize(("strategy", "step", "faults"), [("binpack", "fill", 1), ("spread", "level", 0)])

@@ -181,7 +181,7 @@ def test_why_there_is_no_room(nodes, generic, reason):
     assert (kept.service, kept.reason) == ("job", reason)
 
 
-@pytest.mark.parametrize("limit", ["", "TRIES", "SETS"])
+@pytest.mark.parametrize("limit", ["", "MAX_TRIES", "MAX_SETS"])
 def test_a_search_that_was_cut_short_says_so(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
     if limit:
         set_limit(monkeypatch, "swarmlab_strategies.optimal.room_search", limit, 0)

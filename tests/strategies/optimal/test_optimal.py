@@ -238,7 +238,7 @@ def test_a_solver_that_fails_is_named_and_the_fallback_places(
 ) -> None:
     monkeypatch.setattr(solver_process, "PROGRAM", program(tmp_path, body))
     if "sleep" in body:
-        monkeypatch.setattr(solver_process, "PATIENCE", 0.2)
+        monkeypatch.setattr(solver_process, "MIN_TIMEOUT", 0.2)
         monkeypatch.setattr(solver_process, "SECONDS_PER_EFFORT", 0.0)
     with pytest.raises(PluginError, match=message):
         placed(Host.load("optimal", strict=True))

@@ -25,7 +25,7 @@ def test_the_timeout_follows_the_effort(effort, seconds, monkeypatch):
 
 
 def test_a_hung_solver_is_ended_at_a_high_effort(monkeypatch):
-    monkeypatch.setattr(solver_process, "PATIENCE", 0.01)
+    monkeypatch.setattr(solver_process, "MIN_TIMEOUT", 0.01)
     monkeypatch.setattr(solver_process, "SECONDS_PER_EFFORT", 0.002)
     with pytest.raises(PluginError, match=r"its solver gave no answer: nothing came for 0\.1 s"):
         Solver("optimal", 50, 0, SECOND).solve({"sleep": 600})
