@@ -19,11 +19,11 @@ class FirstFit(Strategy):
     is_node_local = True
 
     def __init__(self) -> None:
-        #: Cache of the age of each node's oldest task, for the branches of one view.
+        #: (`serial` of a view, age in seconds of each node's oldest task). All branches of that view share this cache.
         self._ages: tuple[int, Floats] | None = None
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return scores that grow with the age of the oldest task."""
+        """Score each node higher the older its oldest task is."""
         if self._ages is None or self._ages[0] != view.serial:
             tasks, oldest = view.stored_tasks, np.zeros(len(nodes), np.int64)
             np.maximum.at(oldest, tasks.node, tasks.age * tasks.is_guest)

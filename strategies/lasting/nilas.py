@@ -8,7 +8,7 @@ from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy
 
 from .lifetimes import ForecastCache, expected_seconds
 
-#: First second of each step of the temporal cost.
+#: Lower bounds, in seconds, of the buckets for how much longer a task keeps a node busy (the temporal cost).
 STEPS = 3600 * np.array([0, 0.5, 1, 1.5, 2, 3, 4, 6, 12, 24, 168])
 
 
@@ -31,7 +31,7 @@ class Nilas(Strategy):
         self._forecasts = ForecastCache()
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
-        """Return scores by the step of the delay, and within a step by the free resources."""
+        """Score each node by the bucket of its added busy time, and within a bucket by `best-fit`."""
         forecast = self._forecasts.of(view)
         own = expected_seconds(forecast.running_of(group))
         ends = np.where(nodes.tasks > forecast.counts, own, 0.0)
