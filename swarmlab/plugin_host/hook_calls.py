@@ -36,7 +36,7 @@ from swarmlab.plugin.terms import NODE_KEYS
 from swarmlab.plugin.views import ClusterView
 from swarmlab.plugin_host.calls.caller import GROUP_HOOKS, RULE_HOOKS, PluginCaller, to_scope
 from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult, LimitExceeded
-from swarmlab.plugin_host.calls.failing_rules import RULE_REST, RuleState
+from swarmlab.plugin_host.calls.failing_rules import RULE_PAUSE, RuleState
 from swarmlab.plugin_host.calls.hard_terms import HardTermHistory
 from swarmlab.plugin_host.calls.plugin_options import PluginOptions
 from swarmlab.plugin_host.calls.result_forms import (
@@ -80,10 +80,10 @@ from swarmlab.plugin_host.notes.slow_hooks import TIMED_HOOKS, SlowHooks
 from swarmlab.plugin_host.queues.job_placer import JobPlacer, TurnUpdate
 
 #: Maximum number of notes that a queue may add, and maximum characters per note.
-MAX_NOTES, LONGEST_NOTE = 100, 2000
+MAX_NOTES, MAX_NOTE_LENGTH = 100, 2000
 #: Minimum and maximum delay until a filter that depends on time is called again. The delay is 1/20 of the time that the
-#: task has been pending. After `LAST_RETRY` of waiting, no more retries are requested.
-FIRST_RETRY, LAST_RETRY = 5 * api.SECOND, 24 * api.HOUR
+#: task has been pending. After `MAX_RETRY_DELAY` of waiting, no more retries are requested.
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = 5 * api.SECOND, 24 * api.HOUR
 #: Markers that replace the hook name in `missing_hooks`. `_LACKING`: the leader had no copy of the plugin, or a
 #: different version. `_UNLOADED`: the plugin's rules were required, but its code was not loaded.
 _LACKING, _UNLOADED = "lacking", "unloaded"
@@ -268,7 +268,7 @@ class HookCalls:
             deadlines = self.caller.deadlines
             ended = began if deadlines is None else max(began, deadlines.now())
             # Wait at least as long as this round took: the next may be as slow, and the manager has other work.
-            self._request_round(ended + max(RULE_REST, ended - began))
+            self._request_round(ended + max(RULE_PAUSE, ended - began))
 
     def has_hard_rules(self, plugin: str) -> bool:
         """Return whether the plugin has a filter, a limit or gangs, or terms that are not declared soft."""
@@ -289,8 +289,12 @@ class HookCalls:
         filters = [each for each in self.hooks.filters if each.plugin in plugins] if plugins else self.hooks.filters
         results = self._call_hooks(filters, "swarmlab_filter", validate_refusals, group, view)
         found = tuple(refusals for _, several in results for refusals in several)
-        if group.arrived and any(each.is_timed for each in found) and (waited := view.now - group.arrived) < LAST_RETRY:
-            self._request_round(view.now + max(FIRST_RETRY, waited // 20))
+        if (
+            group.arrived
+            and any(each.is_timed for each in found)
+            and (waited := view.now - group.arrived) < MAX_RETRY_DELAY
+        ):
+            self._request_round(view.now + max(MIN_RETRY_DELAY, waited // 20))
         return found
 
     def _request_round(self, at: float) -> None:
@@ -317,7 +321,7 @@ class HookCalls:
 
     def add_note(self, text: str, is_unmodelled: bool) -> None:
         """Store a queue's note as one line, unless it is a duplicate. Raises InvalidResult if there are too many."""
-        line = "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_NOTE])
+        line = "".join(letter if letter.isprintable() else " " for letter in text[:MAX_NOTE_LENGTH])
         if line not in self.notes:
             if len(self.notes) == MAX_NOTES:
                 raise InvalidResult(f"gives {MAX_NOTES + 1} different notes, wanted: at most {MAX_NOTES}")

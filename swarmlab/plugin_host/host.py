@@ -60,11 +60,11 @@ from swarmlab.plugin_host.hooks.validation import (
     call_located,
     constructor_parameters,
     read_aim,
+    validate_deferred_groups,
     validate_moves,
     validate_order,
     validate_result,
     validate_standing,
-    validate_thinking,
 )
 from swarmlab.plugin_host.notes.plugin_notes import PluginNote
 from swarmlab.plugin_host.notes.scale_down_notes import warn_of_movers
@@ -521,7 +521,7 @@ class Host(HookCalls):
     def _defer_groups(self, strategy: Strategy, groups: Sequence[Group], view: ClusterView) -> DeferredGroups:
         return self._call_strategy(
             strategy,
-            lambda: validate_thinking(strategy.plan_in_background(groups, view), groups),
+            lambda: validate_deferred_groups(strategy.plan_in_background(groups, view), groups),
             "think",
             DeferredGroups(),
         )

@@ -63,7 +63,7 @@ class ReloadedPlugins(NamedTuple):
         Raises:
             PluginError: The first fault of a reloaded plugin. Faults of others are ignored.
         """
-        _ask_all(self.host, view)
+        _call_all_hooks(self.host, view)
         for fault in self.host.caller.pop_faults():
             if fault.plugin in self.names:
                 raise fault
@@ -108,7 +108,7 @@ def _switch_code(
         _restore_other_rules(host, loader, names)
     except api.PluginError as error:
         _release_code(host, loader, specs)
-        outcome = _describe_return(host, names, error, _load_old_code(host, loader, old_loads), is_leader)
+        outcome = _describe_rollback(host, names, error, _load_old_code(host, loader, old_loads), is_leader)
         error.message += f"; {outcome}"  # Changed in place, since the error's class decides the exit code.
         error.args = (f"{error}; {outcome}",)
         raise
@@ -176,7 +176,7 @@ def _try_loads(host: Host, loads: CodeLoads) -> dict[str, api.PluginError]:
     return errors
 
 
-def _describe_return(
+def _describe_rollback(
     host: Host, names: Collection[str], first: api.PluginError, errors: Mapping[str, api.PluginError], is_leader: bool
 ) -> str:
     """Return the part of the error message that describes the cluster's state after a failed reload of `names`.
@@ -297,7 +297,7 @@ def _score_replicas(host: Host, group: Group, view: ClusterView) -> None:
         host.scale_down(group, [*nodes], np.array([*nodes.values()], np.int64), view)
 
 
-def _ask_all(host: Host, view: ClusterView) -> None:
+def _call_all_hooks(host: Host, view: ClusterView) -> None:
     groups = [view.group_of(service) for service in list(view.services)[:DRY_RUN_SERVICES]]
     groups = groups or [Group(id="rehearsal", service_name="rehearsal")]
     for group in groups:

@@ -244,7 +244,7 @@ def test_an_impure_score_is_kept_with_few_calls_for_each_removal(by_zone, seed):
 def test_a_score_of_the_node_alone_takes_no_call_for_a_pair_however_slow_it_is(monkeypatch):
     monkeypatch.setattr(replica_scores, "HolderScores", None)
     for module in (ladders, plain_calls):
-        monkeypatch.setattr(module, "LONGEST_LADDER", -1)
+        monkeypatch.setattr(module, "MAX_LADDER_SECONDS", -1)
     for score in (lambda node: node.id == "a2", lambda nodes: Scores(nodes.label("zone") == "b", decides=True)):
         assert remove({"a1": 2, "a2": 2, "b1": 2}, 2, plugins={"p": hooks(score=score)})[0] in ({"a2": 2}, {"b1": 2})
 
@@ -441,7 +441,7 @@ def test_a_replica_of_an_earlier_spec_frees_what_it_has_reserved():
     ids=["plain", "columns"],
 )
 def test_a_ladder_has_a_row_for_each_replica_that_a_node_may_lose(score, monkeypatch):
-    monkeypatch.setattr(ladders, "LONGEST_LADDER", np.inf)
+    monkeypatch.setattr(ladders, "MAX_LADDER_SECONDS", np.inf)
     heights = []
 
     def compute(*arguments, **options):
@@ -471,7 +471,7 @@ def test_replicas_that_were_starting_count_for_no_score_once_they_are_removed():
 
 
 def test_a_ladder_of_columns_that_takes_too_long_is_given_up(monkeypatch):
-    monkeypatch.setattr(ladders, "LONGEST_LADDER", -1)
+    monkeypatch.setattr(ladders, "MAX_LADDER_SECONDS", -1)
     monkeypatch.setattr(replica_scores, "_ScoreLadders", None)
     plugins = {"p": hooks(score=lambda nodes: Scores(nodes.label("zone") == "b", decides=True))}
     assert remove({"a1": 6, "b1": 6}, 6, plugins=plugins)[0] == {"b1": 6}

@@ -31,6 +31,6 @@ def test_only_the_first_of_several_timeouts_may_be_chance(caller):
     for _ in range(2):
         call_for(caller, "web", caller.deadlines.hang)
         [breaker] = caller.breakers
-        seen.append((breaker.faults, breaker.may_be_chance))
+        seen.append((breaker.faults, breaker.is_single_timeout))
         caller.deadlines.clock.time = breaker.blocked_until
     assert seen == [(1, True), (2, False)]

@@ -199,7 +199,7 @@ def test_the_fast_way_decides_as_the_obvious_loop(seed, monkeypatch):
 @pytest.fixture(autouse=True)
 def _no_time_limit(monkeypatch):
     for module in ladders, plain_calls:
-        monkeypatch.setattr(module, "LONGEST_LADDER", 600)
+        monkeypatch.setattr(module, "MAX_LADDER_SECONDS", 600)
 
 
 @pytest.fixture

@@ -36,7 +36,7 @@ GROUP_HOOKS = (*RULE_HOOKS, "swarmlab_score", "swarmlab_scale_down")
 _SIDE_HOOKS = ("swarmlab_measure", "swarmlab_scale_down", "score_removals")
 #: Minimum lost time that is counted for a call that kills the plugin process, since the next call must wait until a new
 #: process has imported the plugins.
-_RESTART = api.SECOND
+_MIN_RESTART_TIME = api.SECOND
 
 
 def to_scope(hook: str, service: str) -> str:
@@ -146,7 +146,7 @@ class PluginCaller:
             error = self._blocked[hook][plugin]
         elif self.is_blocked(plugin, scope):
             error = self._breakers[plugin, scope].error
-        elif self.deadlines is not None and self._rule_back_off.is_resting(plugin, hook, self.deadlines.now()):
+        elif self.deadlines is not None and self._rule_back_off.is_paused(plugin, hook, self.deadlines.now()):
             error = f"{plugin}: {hook}: was not called yet, since it has failed for other services"
         else:
             return True
@@ -368,7 +368,7 @@ class PluginCaller:
         ends_process, is_trial = isinstance(fault, PluginTimeout), breaker.state == "half-open"
         breaker.record_failure(text, now, at_once=ends_process)
         if hook in RULE_HOOKS:
-            took = max(now - began, _RESTART if ends_process else 0)
+            took = max(now - began, _MIN_RESTART_TIME if ends_process else 0)
             self._rule_back_off.record_failure(breaker, took, now, self.breakers, is_trial=is_trial)
         elif ends_process and scope != hook:
             self._count_timeout(plugin, hook, scope, str(fault), now)

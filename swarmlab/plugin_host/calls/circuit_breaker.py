@@ -105,9 +105,9 @@ class CircuitBreaker:
         #: Number of all faults so far.
         self.faults = 0
         self.error = ""
-        #: `is_failing`: the last call failed. `may_be_chance`: that failure was a timeout or crash that did not follow
-        #: another failure, so it may be a one-off.
-        self.is_failing = self.may_be_chance = False
+        #: `is_failing`: the last call failed. `is_single_timeout`: that failure was a timeout or crash that did not
+        #: follow another failure, so it may be a one-off.
+        self.is_failing = self.is_single_timeout = False
         #: Time of the last fault.
         self.at: api.Instant | None = None
         #: End of the open state: the next call is a trial.
@@ -130,7 +130,7 @@ class CircuitBreaker:
     def record_failure(self, error: str, now: api.Instant, *, at_once: bool) -> None:
         """Record a fault. `at_once` opens the breaker whatever the number of faults."""
         self.faults += 1
-        self.may_be_chance = at_once and not self.is_failing
+        self.is_single_timeout = at_once and not self.is_failing
         self.error, self.at, self.is_failing = error, now, True
         self._recent.append(now)
         while api.after(self._recent[0], self._limits.window) <= now:

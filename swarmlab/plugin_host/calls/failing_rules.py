@@ -2,7 +2,7 @@
 
 A rule has a circuit breaker for each service. Its back-off does not grow, since tasks are pending meanwhile. But a rule
 may hang for hundreds of services, and the leader sends no heartbeat while it waits. So once failed calls have taken
-`_MAX_LOST` in total, the back-off restarts for all services for which the rule fails. Services whose trial call is
+`_MAX_LOST_TIME` in total, the back-off restarts for all services for which the rule fails. Services whose trial call is
 overdue get a shorter back-off than the others, so that each service gets a trial in turn.
 """
 
@@ -12,15 +12,15 @@ from enum import Enum, auto
 from swarmlab import api
 from swarmlab.plugin_host.calls.circuit_breaker import CircuitBreaker
 
-#: Pause after failed calls have taken `_MAX_LOST` in total: the leader calls no failing rule for this time. Also the
-#: minimum delay of the scheduling round that retries a failed rule.
-RULE_REST = api.Duration(2 * api.SECOND)
-_MAX_LOST = 2 * api.SECOND
+#: Pause after failed calls have taken `_MAX_LOST_TIME` in total: the leader calls no failing rule for this time. Also
+#: the minimum delay of the scheduling round that retries a failed rule.
+RULE_PAUSE = api.Duration(2 * api.SECOND)
+_MAX_LOST_TIME = 2 * api.SECOND
 #: Each second without a failing call reduces the total of lost time by this many seconds.
-_RECOVERY = 0.2
-#: Back-off multipliers, used if some services are overdue for their trial call: `_FIRST` for those services, `_LATER`
-#: for the others. The gap between the two back-offs must be long enough for one scheduling round.
-_FIRST, _LATER = 0.9, 1.2
+_RECOVERY_RATE = 0.2
+#: Back-off multipliers, used if some services are overdue for their trial call: `_OVERDUE_FACTOR` for those services,
+#: `_OTHERS_FACTOR` for the others. The gap between the two back-offs must be long enough for one scheduling round.
+_OVERDUE_FACTOR, _OTHERS_FACTOR = 0.9, 1.2
 
 
 class RuleState(Enum):
@@ -41,13 +41,13 @@ class RuleBackOff:
     def __init__(self, back_off: api.Duration) -> None:
         self._back_off = back_off
         self._lost = 0.0
-        self._failed_at = self._rest_ends = api.Instant(0)
-        #: (plugin, hook) of the rules that are paused until `_rest_ends`, because they were failing.
-        self._resting: set[tuple[str, str]] = set()
+        self._failed_at = self._pause_ends = api.Instant(0)
+        #: (plugin, hook) of the rules that are paused until `_pause_ends`, because they were failing.
+        self._paused_rules: set[tuple[str, str]] = set()
 
-    def is_resting(self, plugin: str, hook: str, now: api.Instant) -> bool:
+    def is_paused(self, plugin: str, hook: str, now: api.Instant) -> bool:
         """Return whether the rule is paused for all services, because failed calls have cost too much time."""
-        return now < self._rest_ends and (plugin, hook) in self._resting
+        return now < self._pause_ends and (plugin, hook) in self._paused_rules
 
     def record_failure(
         self,
@@ -63,24 +63,24 @@ class RuleBackOff:
         `failed` is the call's breaker, `took` its duration in nanoseconds, and `breakers` are all breakers of the host.
         """
         idle = max(0, now - took - self._failed_at)
-        self._lost, self._failed_at = max(0, self._lost - _RECOVERY * idle) + took, now
+        self._lost, self._failed_at = max(0, self._lost - _RECOVERY_RATE * idle) + took, now
         expected = took if is_trial else 0  # The next service's trial call would probably fail as slowly.
-        if self._lost + expected < _MAX_LOST:
+        if self._lost + expected < _MAX_LOST_TIME:
             return
         failing = [each for each in breakers if each.is_failing]
         self._extend(failed, failing, now)
-        if self._lost >= _MAX_LOST:
-            self._resting = {(each.plugin, each.hook) for each in failing}
-            self._lost, self._rest_ends = 0, api.after(now, RULE_REST)
+        if self._lost >= _MAX_LOST_TIME:
+            self._paused_rules = {(each.plugin, each.hook) for each in failing}
+            self._lost, self._pause_ends = 0, api.after(now, RULE_PAUSE)
 
     def _extend(self, failed: CircuitBreaker, failing: Collection[CircuitBreaker], now: api.Instant) -> None:
         """Restart the back-off of each breaker in `failing` that has the same plugin and hook as `failed`."""
         began = api.after(now, -round(self._lost))
         extended = [each for each in failing if (each.plugin, each.hook) == (failed.plugin, failed.hook)]
-        if not failed.may_be_chance:
+        if not failed.is_single_timeout:
             # Repeated failures must not delay the retry of a service that has timed out only once.
-            extended = [each for each in extended if not each.may_be_chance]
+            extended = [each for each in extended if not each.is_single_timeout]
         missed = {each for each in extended if each.state != "closed" and not each.backs_off(began)}
         for each in extended:
-            factor = _FIRST if each in missed else _LATER if missed else 1
+            factor = _OVERDUE_FACTOR if each in missed else _OTHERS_FACTOR if missed else 1
             each.open_until(api.after(now, round(self._back_off * factor)))

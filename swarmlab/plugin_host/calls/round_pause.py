@@ -28,7 +28,7 @@ class RoundPause:
         #: {failover group id: start of its share of the second period}; and the priorities of the failover groups that
         #: were stopped, which also stop all groups of lower priority.
         self._shares: dict[str, api.Instant] = {}
-        self._outranking: set[int] = set()
+        self._stopped_priorities: set[int] = set()
 
     def on_placement(self) -> None:
         """Start the time limit, unless an earlier placement has already started it."""
@@ -46,9 +46,9 @@ class RoundPause:
         if group.id in self.failover:
             own, first = self._shares.setdefault(group.id, now), next(iter(self._shares.values()))
             has_time = now <= min(own + LONGEST_ROUND // len(self.failover), first + LONGEST_ROUND)
-            if has_time and group.priority >= max(self._outranking, default=group.priority):
+            if has_time and group.priority >= max(self._stopped_priorities, default=group.priority):
                 return False
-            self._outranking.add(group.priority)
+            self._stopped_priorities.add(group.priority)
         self.stopped.add(group.id)
         return True
 

@@ -66,7 +66,7 @@ class FileImport:
         self.sources = _PINNED.get(self.file, {})
         self._shared = _shared
         #: The other imports that have executed modules which this import reuses.
-        self._lenders: set[FileImport] = set()
+        self._source_imports: set[FileImport] = set()
         self._builtins = {**vars(builtins), "__import__": self._import}
         #: The folder, the file's path within it, and the name of the top-level package if that is imported.
         self._folder, self.entry, self._package = self.file.parent, self.file.name, ""
@@ -148,14 +148,14 @@ class FileImport:
     def list_used_modules(self) -> set[ModuleType]:
         """Return this import's modules, plus the dependencies of the modules that it reuses from other imports."""
         used, files = set(self._modules.values()), {str(self._folder / file) for file in self.sources}
-        for load in self._lenders:
+        for load in self._source_imports:
             used.update(module for module in load._modules.values() if vars(module).get("__file__") in files)
         return used
 
     def release(self, used: Collection[ModuleType]) -> None:
         """Unregister and drop this import's modules, except those in `used`, which other imports still need."""
         self.share_only(used)
-        self._lenders.clear()
+        self._source_imports.clear()
         unused = {name: module for name, module in self._modules.items() if module not in used}
         for name, module in unused.items():
             package, _, member = name.rpartition(".")
@@ -297,7 +297,7 @@ class FileImport:
         path, shared = self._folder / file, self._find_shared(file)
         if shared:
             lender = self._shared[path][1]
-            self._lenders |= {lender, *lender._lenders}
+            self._source_imports |= {lender, *lender._source_imports}
         module = shared or self._create_module(self._prefix if is_top else f"{self._prefix}.{name}", path)
         self._modules[name] = sys.modules[module.__name__] = module  # For dataclasses and pickle.
         if is_public:

@@ -86,7 +86,7 @@ def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, b
             continue
         try:
             sources[path] = read_source(file)
-            files += _list_helpers(Path(path), sources[path])
+            files += _list_importable_files(Path(path), sources[path])
         except OSError, SyntaxError, ValueError:
             continue  # If the file is ever imported, that import reports the error.
     return sources
@@ -94,7 +94,7 @@ def read_code(specs: Sequence[str], imported: Iterable[str] = ()) -> dict[str, b
 
 def read_module_code(name: str) -> dict[str, bytes]:
     """Return {absolute path: content} of the module `name` and of the user's modules that it may import."""
-    return read_code((), map(str, _list_helpers(Path(), f"import {name}".encode())))
+    return read_code((), map(str, _list_importable_files(Path(), f"import {name}".encode())))
 
 
 def is_library(path: str) -> bool:
@@ -102,7 +102,7 @@ def is_library(path: str) -> bool:
     return "/site-packages/" in path or "/dist-packages/" in path or path.startswith(f"{Path(os.__file__).parent}/")
 
 
-def _list_helpers(file: Path, source: bytes) -> Iterator[Path]:
+def _list_importable_files(file: Path, source: bytes) -> Iterator[Path]:
     """Yield the paths of the user's modules that `source` may import. Some of the paths may not exist.
 
     If the code imports dynamically, also yield the files beside it, and modules whose names occur in its strings.

@@ -218,7 +218,7 @@ def load_installed(loader: PluginLoader | None = None, *, shipped: bool = False)
             continue
         try:
             read = _read_shipped_offers if ships else _read_offers
-            catalog = _joined(catalog, point.value, read(point.value, point.load(), point.name))
+            catalog = _with_module_offers(catalog, point.value, read(point.value, point.load(), point.name))
         except PluginError as error:
             broken[called] = str(error)
         except Exception as error:
@@ -246,7 +246,7 @@ def build_catalog(modules: Mapping[str, Any], broken: Mapping[str, str] | None =
     """
     catalog = Catalog(Offers({}, "strategy"), Offers({}, "plugin"), dict(broken or {}))
     for origin, module in modules.items():
-        catalog = _joined(catalog, origin, _read_offers(origin, module))
+        catalog = _with_module_offers(catalog, origin, _read_offers(origin, module))
     return catalog
 
 
@@ -284,7 +284,7 @@ def _read_offers(origin: str, module: Any, entry_point: str = "") -> _ModuleOffe
 _read_shipped_offers = cache(_read_offers)
 
 
-def _joined(catalog: Catalog, origin: str, offers: _ModuleOffers) -> Catalog:
+def _with_module_offers(catalog: Catalog, origin: str, offers: _ModuleOffers) -> Catalog:
     """Return the catalog plus everything that one module registers."""
     strategies, plugins = catalog.strategies, catalog.plugins
     assert isinstance(strategies, Offers)
@@ -545,7 +545,8 @@ def look_up(name: str, table: Mapping[str, Any], what: str, catalog: Catalog) ->
     broken += "".join(f"; {point} was not loaded: {why}" for point, why in catalog.left_out.items())
     raise UnknownPlugin(
         name,
-        f"there is no {what} of that name{hint or '.'} There are: {', '.join(table) or 'none'}{broken}. {_searched()}",
+        f"there is no {what} of that name{hint or '.'} There are: {', '.join(table) or 'none'}{broken}. "
+        f"{_describe_search()}",
         near,
     )
 
@@ -563,7 +564,7 @@ def _find_other_kind(name: str, what: str, catalog: Catalog) -> str:
     return next((kind for kind in _FLAGS if has_name[kind]), "") if what in _FLAGS else ""
 
 
-def _searched() -> str:
+def _describe_search() -> str:
     """Return a sentence that lists the searched locations."""
     folders = [path or os.curdir for path in sys.path if Path(path or os.curdir).is_dir()]
     return (

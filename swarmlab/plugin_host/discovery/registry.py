@@ -148,7 +148,7 @@ def pool_of(constraints: Iterable[str]) -> str:
 
 
 #: Values of the label `MoveRules.POLICY` that exclude a service from automatic moves.
-_LEFT_ALONE = ("never", "plan")
+_NO_AUTOMATIC_MOVES = ("never", "plan")
 
 
 class SelectedStrategy(NamedTuple):
@@ -441,7 +441,7 @@ class PluginRegistry:
             return
         if text is not None:
             self._check_moves(chosen, self.strategy, f"label {STRATEGY_LABEL}={text}")
-        if labels.get(MoveRules.POLICY) in _LEFT_ALONE:
+        if labels.get(MoveRules.POLICY) in _NO_AUTOMATIC_MOVES:
             return
         where = f"pool {pool_of(constraints)}" if text is None else f"label {STRATEGY_LABEL}={text}"
         remedy = f"label the service {MoveRules.POLICY}=never, or choose another strategy"
@@ -464,7 +464,7 @@ class PluginRegistry:
         for name, (labels, constraints) in services.items():
             text = labels.get(STRATEGY_LABEL)
             own = self._try_choice(upgrade_choice(text)) if text else pools.get(pool_of(constraints))
-            if own is not None and labels.get(MoveRules.POLICY) not in _LEFT_ALONE:
+            if own is not None and labels.get(MoveRules.POLICY) not in _NO_AUTOMATIC_MOVES:
                 remedy = f"label it {MoveRules.POLICY}=never, or choose another strategy"
                 _check_aims(rebalancing, own, f"service {name} is placed by {own.name}", remedy)
 

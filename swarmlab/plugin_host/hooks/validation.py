@@ -67,7 +67,7 @@ _METHODS = {
 
 
 _DECIDING = ("score", "place", "rebalance", "evaluate")
-_LONGEST_TIMER = 3650 * 24 * api.HOUR
+_MAX_TIMER = 3650 * 24 * api.HOUR
 
 
 def can_decide(cls: type[Strategy]) -> bool:
@@ -81,7 +81,7 @@ def can_decide(cls: type[Strategy]) -> bool:
 def validate_rebalance_interval(owner: object, name: str, *, can_move: bool) -> api.Duration:
     """Return `rebalance_every` of a plugin or strategy; 0 if it has none. Raises PluginError."""
     every: Any = getattr(owner, "rebalance_every", 0)
-    if not _is_amount(every, Real) or (every and not api.SECOND <= every <= _LONGEST_TIMER):
+    if not _is_amount(every, Real) or (every and not api.SECOND <= every <= _MAX_TIMER):
         wanted = "nanoseconds from one second to ten years, such as 10 * MINUTE"
         raise api.PluginError(name, "", f"has rebalance_every = {every!r}, wanted: {wanted}")
     if every and not can_move:
@@ -374,7 +374,7 @@ def validate_plan(given: object, groups: Sequence[Group], view: ClusterView) -> 
     return given
 
 
-def validate_thinking(given: object, groups: Sequence[Group]) -> DeferredGroups:
+def validate_deferred_groups(given: object, groups: Sequence[Group]) -> DeferredGroups:
     """Return the deferred groups if they belong to `groups`, and the duration is not negative."""
     if given is None:
         return DeferredGroups()
@@ -431,7 +431,7 @@ def validate_power_plan(given: object, power: NodePower, nodes: NodeTable) -> Po
     ):
         if wrong.any():
             raise InvalidResult(f"switches {nodes.hostnames[int(wrong.argmax())]} off {why}")
-    if at is not None and not (isinstance(at, Real) and power.now < at < power.now + _LONGEST_TIMER):
+    if at is not None and not (isinstance(at, Real) and power.now < at < power.now + _MAX_TIMER):
         raise InvalidResult(f"its retry_at is {at!r:.60}, wanted: an instant in the ten years after power.now, or None")
     at = None if at is None else math.ceil(at) if isinstance(at, float) else int(at)
     return PowerPlan(on=on & power.off, off=off & (power.on | power.booting), retry_at=at)

@@ -20,9 +20,9 @@ from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
 from swarmlab.plugin_host.hooks.validation import call_located, validate_refusals, validate_scores
 from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.inspection.purity import find_doubt
-from swarmlab.plugin_host.plain.plain_calls import LONGEST_LADDER, PlainCalls, ResultLadder
+from swarmlab.plugin_host.plain.plain_calls import MAX_LADDER_SECONDS, PlainCalls, ResultLadder
 
-_UNEVEN = "it is slow, fails for some nodes, depends on time, or the tasks need devices"
+_NO_LADDER_REASON = "it is slow, fails for some nodes, depends on time, or the tasks need devices"
 
 
 def compute_ladder(
@@ -46,9 +46,9 @@ def compute_ladder(
         return ResultLadder(doubt=doubt, is_pure=False)
     try:
         with np.errstate(all="ignore"):
-            return _climb(hook, group, view, options, depths, is_filter)
+            return _compute_vectorized_ladder(hook, group, view, options, depths, is_filter)
     except Exception:  # The regular call raises the error again, if a task reaches that fill level.
-        return ResultLadder(doubt=_UNEVEN)
+        return ResultLadder(doubt=_NO_LADDER_REASON)
 
 
 def score_node(
@@ -62,15 +62,15 @@ def score_node(
     return call_located(calls.score_node, group, view, PluginOptions(options, hook.plugin), node)
 
 
-def _climb(
+def _compute_vectorized_ladder(
     hook: HookFunction, group: Group, view: ClusterView, options: Mapping[str, Any], depths: Ints, is_filter: bool
 ) -> ResultLadder:
     """Precompute a vectorized filter or score by calling it once for each number of additional tasks per node."""
-    rows, forms, end = list[Floats](), list[dict[str, Any]](), time.monotonic() + LONGEST_LADDER
+    rows, forms, end = list[Floats](), list[dict[str, Any]](), time.monotonic() + MAX_LADDER_SECONDS
     for level in range(depths.max(initial=0) + 1):
         # Level 0 has no time limit, since a scale-down decision depends on that row.
         if group.reservation.devices or (level and time.monotonic() > end):
-            return ResultLadder(doubt=_UNEVEN)
+            return ResultLadder(doubt=_NO_LADDER_REASON)
         branch = view.after(Placement.of(group.id, np.minimum(depths, level))) if level else view
         arguments = {"group": group, "nodes": branch.nodes, "view": branch, "options": options}
         result = hook.function(*map(arguments.__getitem__, hook.arguments))
@@ -79,11 +79,11 @@ def _climb(
         elif is_filter:
             [refusals] = validate_refusals(result, len(depths), hook.plugin)
             rows.append(np.where(refusals.mask, 0.0, 1.0))
-            forms.append({"doubt": _UNEVEN} if refusals.is_timed else {"reason": refusals.reason})
+            forms.append({"doubt": _NO_LADDER_REASON} if refusals.is_timed else {"reason": refusals.reason})
         else:
             scores = validate_scores(result, len(depths), hook.plugin)
             rows.append(scores.values)
             forms.append({"weight": scores.weight, "decides": scores.decides})
     if any(form != forms[0] for form in forms):
-        return ResultLadder(doubt=_UNEVEN)
+        return ResultLadder(doubt=_NO_LADDER_REASON)
     return ResultLadder(rows=np.array(rows) if rows else None, **forms[0])

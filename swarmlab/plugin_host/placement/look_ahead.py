@@ -119,7 +119,7 @@ class GroupLadders:
             ladder = calls.call_for_group(function, hook, self._group, work)
             if calls.slow_hooks and ladder and not ladder.is_pure:
                 calls.slow_hooks.add_doubt(function, hook, ladder.doubt)
-            if ladder is None or ladder.doubt or (ladder.has_tuples and self._is_added(function, view)):
+            if ladder is None or ladder.doubt or (ladder.has_tuples and self._may_be_summed(function, view)):
                 return False
             if ladder.reads_tasks:
                 calls.task_readers |= {function.plugin}
@@ -127,13 +127,13 @@ class GroupLadders:
         self._ladders = found
         return True
 
-    def _is_added(self, function: HookFunction, view: ClusterView) -> bool:
+    def _may_be_summed(self, function: HookFunction, view: ClusterView) -> bool:
         """Return whether the function's scores may be summed with other scores, which is invalid for tuple scores."""
         others = len(self._calls.hooks.scorers) - (function != self._own)
         has_parts = view.binding_terms(self._group) or view.pod_preferences(self._group)
-        return bool(has_parts) or (others > 0 and (function != self._own or not self._decide_all()))
+        return bool(has_parts) or (others > 0 and (function != self._own or not self._do_all_scorers_decide()))
 
-    def _decide_all(self) -> bool:
+    def _do_all_scorers_decide(self) -> bool:
         return all(each.is_plain for each in self._calls.hooks.scorers)
 
     def recall(self, function: HookFunction, group: Group, view: ClusterView, call: Callable[[], Any]) -> Any:

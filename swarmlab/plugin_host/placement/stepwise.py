@@ -137,7 +137,7 @@ class StepwisePlanner:
                 if improvable := find_improvable(plan, (group,), view, self._strategy):
                     plan = self._follow(_Draft(plan, improvable), (group,), view)
                 else:
-                    self._examine(group, view, room, next(iter(plan.placements), None))
+                    self._record_notes(group, view, room, next(iter(plan.placements), None))
                 placements += plan.placements
                 view = view.after(plan) if len(groups) > 1 else view
             elif placement := self._place_stepwise(group, view, room):
@@ -176,7 +176,7 @@ class StepwisePlanner:
         """Place all tasks of the group one by one, and return the placement; None if none is placed."""
         if group.count == 1 and self._traits.follows_order and view.is_unrelated(group):
             placement = self._place_by_order(group, view, room, view._list_keys(group, room))
-            return self._examine(group, view, room, placement)
+            return self._record_notes(group, view, room, placement)
         return self._take_steps(group, view, group.count)
 
     def _take_steps(
@@ -258,18 +258,18 @@ class StepwisePlanner:
         is_planned = planned.any()
         keys = view._list_deciding_keys(group, room) if is_planned else view._list_keys(group, room)
         if self._traits.follows_order and view.is_unrelated(group):
-            return self._examine(group, view, capacity, self._place_by_order(one, step, capacity, keys))
+            return self._record_notes(group, view, capacity, self._place_by_order(one, step, capacity, keys))
 
         suitable = room if tied is None else planned | (room & tied)
         best = keep_best(suitable if suitable.any() else room, keys)
         if (wanted * best).max() > 0:
-            return self._examine(group, view, capacity, place_on_node(group, int((wanted * best).argmax())))
+            return self._record_notes(group, view, capacity, place_on_node(group, int((wanted * best).argmax())))
 
         # The strategy chooses among the best nodes. If it declines them, it is offered the next best nodes.
         whole = view.with_step(group, one, refusals) if step is view else step
         offers = _list_offers(group, view, room, best)
         narrowed = (view.with_step(group, one, [*refusals, Refusals(~each, NOT_PREFERRED)]) for each in offers)
-        plans = self._list_answers(one, narrowed, whole)
+        plans = self._iterate_offer_plans(one, narrowed, whole)
         chosen = next((found for plan in plans for found in plan.placements if found.total), None)
         if chosen is None and is_planned:  # The strategy declines single tasks, but its batch plan placed this one.
             offered = view.with_step(group, group, [*refusals, Refusals(~best, NOT_PREFERRED)])
@@ -277,7 +277,7 @@ class StepwisePlanner:
             named = to_counts(answer, len(best)) * best
             nodes = named if named.any() else keep_best(planned, keys)
             chosen = place_on_node(group, int(nodes.argmax()))
-        return self._examine(group, view, capacity, chosen)
+        return self._record_notes(group, view, capacity, chosen)
 
     def _place_by_order(self, one: Group, view: ClusterView, room: Ints, keys: Sequence[Floats]) -> Placement | None:
         """Place one task on the best feasible node by `keys`, with ties broken by the strategy's `order`."""
@@ -288,7 +288,7 @@ class StepwisePlanner:
                 return place_on_node(one, first)
         return place_on_first_node(one, room, (*keys, *self._strategy.order(one, view)))
 
-    def _list_answers(self, one: Group, offers: Iterable[StepwiseView], whole: ClusterView) -> Iterator[Plan]:
+    def _iterate_offer_plans(self, one: Group, offers: Iterable[StepwiseView], whole: ClusterView) -> Iterator[Plan]:
         """Yield the strategy's plan for one task on each restricted view in `offers`, and finally on all nodes.
 
         A correction must not turn a valid plan into a fault. So after a correction, a plan that uses a node outside the
@@ -399,7 +399,7 @@ class StepwisePlanner:
                 if is_misfit or not _has_same_nodes(stepped, planned):
                     found, is_changed = stepped, True
             else:
-                self._examine(group, view, view.capacity(group), planned)
+                self._record_notes(group, view, view.capacity(group), planned)
             if found is not None:
                 placements.append(found)
                 view = view.after_steps(found) if is_changed else view.after(found)
@@ -458,7 +458,7 @@ class StepwisePlanner:
     def _call_place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Call the strategy's `place` and return the plan. Raises InvalidResult if the plan is infeasible."""
         plan = self._request_plan(groups, view)
-        _reject_misfit(view.why_infeasible(plan))
+        _raise_if_infeasible(view.why_infeasible(plan))
         return plan
 
     def _call_for_draft(self, groups: Sequence[Group], view: StepwiseView) -> _Draft:
@@ -468,7 +468,7 @@ class StepwisePlanner:
         """
         plan = self._request_plan(groups, view)
         if reason := view.why_infeasible(plan):
-            _reject_misfit(view.why_overbooked(plan) if self._traits.changing_filters else reason)
+            _raise_if_infeasible(view.why_overbooked(plan) if self._traits.changing_filters else reason)
         return _Draft(plan, find_improvable(plan, groups, view, self._strategy), is_refused=bool(reason))
 
     def _request_plan(self, groups: Sequence[Group], view: ClusterView) -> Plan:
@@ -476,7 +476,9 @@ class StepwisePlanner:
         self._retries.append(plan.retry_at)
         return plan
 
-    def _examine(self, group: Group, view: StepwiseView, room: Ints, placement: Placement | None) -> Placement | None:
+    def _record_notes(
+        self, group: Group, view: StepwiseView, room: Ints, placement: Placement | None
+    ) -> Placement | None:
         """Pass the placement to the checks that produce notes for plugin authors, and return it unchanged."""
         if placement is not None and len(placement.nodes) and not (self._is_trial or view.is_estimate):
             self._calls.plugin_notes.on_placement(self._strategy, group, view, room, placement)
@@ -510,7 +512,7 @@ def _count_tasks(placements: Sequence[Placement]) -> Counter[str]:
     return counts
 
 
-def _reject_misfit(reason: str | None) -> None:
+def _raise_if_infeasible(reason: str | None) -> None:
     if reason is not None:
         raise InvalidResult(f"its plan does not fit: {reason}")
 

@@ -20,7 +20,7 @@ _NO_ID = "it reads task.id of a task that is being placed, which is empty until 
 _NO_NAME = "it reads task.name of a replica that is being placed, which has no slot yet; use task.service"
 _HAS_WAITED = "it reads age_seconds of a task that was pending, which includes that wait; uptime_seconds does not"
 #: Reading a task's age produces a note only if the task was pending for longer than this, and than 1/10 of its age.
-NOTED_WAIT = 10 * api.SECOND
+MIN_NOTED_WAIT = 10 * api.SECOND
 
 
 def _with_members[C: type](**members: Callable[[Any], object]) -> Callable[[C], C]:
@@ -59,7 +59,7 @@ def _read_running(member: str, task: Any) -> int:
 
 def _read_task_age(task: Any) -> int:
     age, stored = _read_age(task), task._stored
-    if stored.node_id and stored.age - stored.uptime > max(NOTED_WAIT, age // 10):
+    if stored.node_id and stored.age - stored.uptime > max(MIN_NOTED_WAIT, age // 10):
         record_remark(_HAS_WAITED)
     return age
 

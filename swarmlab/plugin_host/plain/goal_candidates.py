@@ -26,17 +26,17 @@ class ServiceRows:
         # Use the stored services: reading a bound service's image would be recorded as a read by the plugin.
         services = [vars(each)["_stored"] for each in objects.services.read_all().values()]
         self.by_id: dict[api.ServiceId, int] = {each.id: rows.get(each.name, -1) for each in services}
-        self._guests: list[ServiceView] = [each for each in services if not each.is_node_bound]
-        self._guest_rows = np.array([self.by_id[each.id] for each in self._guests], np.int64)
+        self._unpinned_services: list[ServiceView] = [each for each in services if not each.is_node_bound]
+        self._unpinned_rows = np.array([self.by_id[each.id] for each in self._unpinned_services], np.int64)
         self._replicas: dict[api.ServiceId, TaskView] = {}
 
     def list_tasks(self, counts: Counts, candidate: int) -> list[TaskView]:
         """Return the replicas that a candidate puts on its node, except those of services bound to their nodes."""
         tasks: list[TaskView] = []
-        if self._guests:
-            own = counts[self._guest_rows, candidate]
+        if self._unpinned_services:
+            own = counts[self._unpinned_rows, candidate]
             for place in own.nonzero()[0].tolist():
-                tasks += [self._bind_replica(self._guests[place])] * own.item(place)
+                tasks += [self._bind_replica(self._unpinned_services[place])] * own.item(place)
         return tasks
 
     def _bind_replica(self, service: ServiceView) -> TaskView:

@@ -21,9 +21,10 @@ from swarmlab.plugin_host.plain.view_reader import ViewReader
 
 #: Maximum number of distinct node values that one function may read before probing is abandoned.
 MAX_COLUMNS = 40
-#: Node attributes that are constant for the life of a node object. `_PASSING`: those that change with time or usage.
+#: Node attributes that are constant for the life of a node object. `_VOLATILE_MEMBERS`: those that change with time or
+#: usage.
 LASTING_MEMBERS = ("id", "name", "hostname", "role", "availability", "state", "ready")
-_PASSING = ("age", "suspect", "measured_cpus", "measured_memory_gib")
+_VOLATILE_MEMBERS = ("age", "suspect", "measured_cpus", "measured_memory_gib")
 SPECIAL_METHODS = split_words(
     "eq ne lt le gt ge hash repr str format len bool iter reversed contains getitem setitem delitem getattr add "
     "radd iadd mul rmul imul or ror ior"
@@ -115,7 +116,7 @@ class NodeCases:
             if (member, argument) not in cache:
                 cache[member, argument] = self._read_nodes(member, argument)
             return cache[member, argument][0][places], cache[member, argument][1][places]
-        if member in _PASSING:
+        if member in _VOLATILE_MEMBERS:
             values, codes = self._read_nodes(member, argument)
             return values[places], codes[places]
         numbers = self._read_numbers(member, argument)
@@ -291,5 +292,5 @@ def _to_property(member: str) -> property:
     return property(lambda probe: probe._cases.columns[member].item(probe._case))
 
 
-for _member in ("cpus", "free_cpus", "memory_gib", "free_memory_gib", *LASTING_MEMBERS, *_PASSING):
+for _member in ("cpus", "free_cpus", "memory_gib", "free_memory_gib", *LASTING_MEMBERS, *_VOLATILE_MEMBERS):
     setattr(_NodeProbe, _member, _to_property(_member))

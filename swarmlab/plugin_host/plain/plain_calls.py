@@ -47,13 +47,13 @@ PROBE_COST = 3
 #: After a search for identical nodes has not paid off, this many calls skip the search.
 UNSHARED_CALLS = 16
 #: Time limit in seconds for precomputing a function's results. Exceeding it affects only speed, never a decision.
-LONGEST_LADDER = 0.25
+MAX_LADDER_SECONDS = 0.25
 #: Reasons, shown to the author, why the results of a pure function cannot be precomputed.
 READS_OTHERS = "it reads other nodes, measured usage or, as a filter, a time"
 NEEDS_NODES = "it is slow, fails for some nodes, or uses a node itself, as in `node == other`"
 #: Exceptions that are ignored if a score function raises them for a node that cannot take the task anyway.
-_EXCUSABLE = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
-#: Sentinel result of a call that raised one of the `_EXCUSABLE` exceptions.
+_TOLERATED_ERRORS = (ArithmeticError, AssertionError, AttributeError, LookupError, TypeError, ValueError)
+#: Sentinel result of a call that raised one of the `_TOLERATED_ERRORS` exceptions.
 _FAILED = object()
 
 
@@ -135,7 +135,7 @@ class PlainCalls:
     ) -> SharedResults | None:
         """Call a pure function once for each class of identical cases, with proxy nodes; None if that is not possible.
 
-        A call that raises one of the `_EXCUSABLE` exceptions has the result `_FAILED`.
+        A call that raises one of the `_TOLERATED_ERRORS` exceptions has the result `_FAILED`.
         """
         if is_debugged():  # A breakpoint must show a real node.
             return None
@@ -146,7 +146,7 @@ class PlainCalls:
         def call(probe: object) -> Any:
             try:
                 return function(*before, probe, *after) if takes_node else function(*given)
-            except _EXCUSABLE:
+            except _TOLERATED_ERRORS:
                 return _FAILED
 
         try:
@@ -197,7 +197,7 @@ class PlainCalls:
         """Score each node, with precedence over the strategy. Nodes that cannot get a task have the lowest score."""
         arguments, places = self.prepare(view, group, options=options), self._list_usable()
         shared = self._share_calls(arguments, group, places)
-        scores = None if shared is None else self._spread_scores(shared, places)
+        scores = None if shared is None else self._expand_class_scores(shared, places)
         if scores is None or not _are_refused(places[np.isnan(scores)], group, view):
             scores = self._score_each(arguments, places, group, view)
         # The reader does not notice what is read through `cluster.view`.
@@ -223,7 +223,7 @@ class PlainCalls:
         for each in self._list_calls(arguments, places):
             try:
                 results.append(function(*each) or 0)
-            except _EXCUSABLE:
+            except _TOLERATED_ERRORS:
                 if not _are_refused(places[[len(results)]], group, view):
                     raise
                 results.append(_FAILED)
@@ -242,7 +242,7 @@ class PlainCalls:
         scores[counts] = self._to_scores([*compress(results, counts)], places[counts])
         return scores
 
-    def _spread_scores(self, shared: SharedResults, places: Ints) -> Floats | None:
+    def _expand_class_scores(self, shared: SharedResults, places: Ints) -> Floats | None:
         """Expand the results per class to a score per case, NaN for a failed call; None if a result is invalid."""
         results, has_result = shared.results, np.ones(len(shared.results), np.bool_)
         try:
@@ -297,14 +297,14 @@ class PlainCalls:
         )
         levels, columns = (np.arange(depths.max(initial=0) + 1)[:, None] <= depths[usable]).nonzero()
         # A scale-down requests only row 0, and its decision depends on the result. So that request has no time limit.
-        places, end = usable[columns], time.monotonic() + (LONGEST_LADDER if depths.any() else math.inf)
+        places, end = usable[columns], time.monotonic() + (MAX_LADDER_SECONDS if depths.any() else math.inf)
         cases = NodeCases(reader, group, places, levels)
         shared = self._call_probes(arguments, cases, lambda _: reader.has_read_others or time.monotonic() > end)
         if reader.has_read_others or (is_filter and reader.has_read_time):
             return ResultLadder(doubt=READS_OTHERS)
         if shared is None or (is_filter and {*map(type, shared.results)} != {bool}):
             return ResultLadder(doubt="it runs under a debugger" if is_debugged() else NEEDS_NODES)
-        if (values := self._spread_scores(shared, places)) is None:
+        if (values := self._expand_class_scores(shared, places)) is None:
             return ResultLadder(doubt=NEEDS_NODES)
         rows = np.full((depths.max(initial=0) + 1, len(depths)), np.nan)
         rows[levels, places] = values

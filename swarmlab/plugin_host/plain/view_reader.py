@@ -42,10 +42,10 @@ class ViewReader(TableReader):
         self._targets: dict[api.TaskId, list[NodeView]] = {}
         #: The tasks whose move targets were read; and the position in `_movable` up to which targets were prefetched.
         self._read: set[api.TaskId] = set()
-        self._foreseen_end = 0
+        self._prefetched_end = 0
         #: The services whose move targets the running call has read, and whether any targets were prefetched.
         self._read_services: dict[api.ServiceId, None] = {}
-        self._has_foreseen = False
+        self._has_prefetched = False
         self._replicas: dict[api.ServiceId, list[TaskView]] = {}
         #: Caches of `list_tasks` by node index, and of `find_node` by node id. They are public because the objects read
         #: them directly, which is faster in loops over tasks and their targets.
@@ -58,7 +58,7 @@ class ViewReader(TableReader):
         movable = self._movable
         after = ViewReader(self.objects, self.view.after(moves))
         after._movable, after._movable_replicas, after._moved = movable, self._movable_replicas, self._moved
-        after._read_services, after._has_foreseen = self._read_services, self._has_foreseen
+        after._read_services, after._has_prefetched = self._read_services, self._has_prefetched
         for move in moves.moves:
             self._moved[move.task] = move.to
             movable.pop(move.task, None)
@@ -197,16 +197,16 @@ class ViewReader(TableReader):
     def _foresee_targets(self, task: api.TaskId) -> None:
         """If the function seems to loop over the movable tasks, prefetch the move targets of the next ones at once."""
         count = len(self._read)
-        if count >= MIN_READS and self._foreseen_end <= (at := self._places[task]) < 2 * count:
-            self._foreseen_end = at + count // 2
-            following = islice(self._places, at, self._foreseen_end)
+        if count >= MIN_READS and self._prefetched_end <= (at := self._places[task]) < 2 * count:
+            self._prefetched_end = at + count // 2
+            following = islice(self._places, at, self._prefetched_end)
             for found in self.view._foresee_targets(tuple(each for each in following if each not in self._targets)):
                 self._add_targets(found)
-                self._has_foreseen = True
+                self._has_prefetched = True
 
     def end_call(self) -> None:
         """Report to the view the services whose move targets the function has actually read, if any were prefetched."""
-        if self._has_foreseen:
+        if self._has_prefetched:
             self.view._confirm_targets(tuple(self._read_services))
 
     def _note_usage(self) -> None:

@@ -22,7 +22,7 @@ _LIBRARIES = sys.stdlib_module_names | {"msgspec", "numpy", "pluggy"}
 _FOR_STRATEGIES = tuple(f"swarmlab.plugin.{name}" for name in ("filling", "groups", "placing", "resource_shares"))
 _BASE_CLASSES = ("swarmlab.plugin.strategy", "swarmlab.plugin.sorting_strategy")
 #: The fallback strategy. It is never interrupted, since no other strategy could take over.
-_LAST_RESORT = "spread"
+_FALLBACK_STRATEGY = "spread"
 
 
 class CallInterrupted(CallCancelled):
@@ -45,7 +45,7 @@ def run_interruptible[T](work: Callable[[], T], due: Callable[[], api.Instant], 
 
     def on_alarm(_: int, frame: FrameType | None) -> None:
         left = seconds_left()
-        if left <= 0 and _is_of_strategy(frame) and _find_called(frame) != _LAST_RESORT:
+        if left <= 0 and _is_of_strategy(frame) and _find_called(frame) != _FALLBACK_STRATEGY:
             raise CallInterrupted
         signal.setitimer(signal.ITIMER_REAL, max(left, _RETRY_SECONDS))
 
@@ -79,7 +79,7 @@ def _is_of_strategy(frame: FrameType | None) -> bool:
         module = str(frame.f_globals.get("__name__"))
         if module in _BASE_CLASSES and "self" in frame.f_locals:
             module = type(frame.f_locals["self"]).__module__
-        if module == f"swarmlab_strategies.{_LAST_RESORT}":
+        if module == f"swarmlab_strategies.{_FALLBACK_STRATEGY}":
             return False
         is_library = module.partition(".")[0] in _LIBRARIES or module.startswith("namedtuple_")
         if not is_library and module not in (*_FOR_STRATEGIES, *_BASE_CLASSES):

@@ -65,7 +65,7 @@ COMPUTING = (
     CallRule("prlimit64", ALLOW, 2, ALL, 0),  # only reads
 )
 #: Rules that refuse reading other processes, and leaving the process group, which would escape a kill of the group.
-LEAVING = tuple(
+ESCAPE_RULES = tuple(
     CallRule(name, _REFUSED)
     for name in ("setsid", "setpgid", "ptrace", "process_vm_readv", "process_vm_writev", "pidfd_getfd")
 )
@@ -117,7 +117,7 @@ def keep_apart() -> None:
         # Any Landlock ruleset protects outside processes. This one does not restrict file access.
         restrict_rights([(Path("/"), RENAME)], files=RENAME, scopes=SIGNALS)
     if has_seccomp():
-        filter_calls(LEAVING, ALLOW)
+        filter_calls(ESCAPE_RULES, ALLOW)
 
 
 def _check_threads() -> None:

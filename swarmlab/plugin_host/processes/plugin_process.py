@@ -122,9 +122,9 @@ class PluginProcess:
         #: Total real time that the calls without a `DeadlineRunner` have taken so far.
         self._used = api.Duration(0)
         self._connection: ProcessConnection | None = None
-        #: Returns the running call's deadline. `_starting` extends it by the time spent on process start and imports.
+        #: Returns the running call's deadline. `_setup_time` extends it by the time spent on process start and imports.
         self._due: Callable[[], api.Instant] | None = None
-        self._starting: api.Duration = api.Duration(0)
+        self._setup_time: api.Duration = api.Duration(0)
         #: For the running call without a `DeadlineRunner`: (start time, its time limit, remainder of the total limit).
         self._call = api.Instant(0), 0, 0.0
         #: {(number of a strategy or plugin, name of the call): the formulas that were traced from that function}
@@ -155,7 +155,7 @@ class PluginProcess:
             DeadlineExceeded: A call took too long, or the process died. Only the second case has a message.
         """
         token = _ACTIVE.set(self)
-        self._due, self._starting = due, api.Duration(0)
+        self._due, self._setup_time = due, api.Duration(0)
         try:
             return run_interruptible(work, due, self._clock)
         except _ProcessEnded as ended:
@@ -304,12 +304,12 @@ class PluginProcess:
 
         Otherwise an import that is slower than a hook's timeout could never finish.
         """
-        began, before = self._clock(), self._starting
-        self._starting = api.Duration(before + max(_IMPORT_TIME, 2 * remote.import_time))
+        began, before = self._clock(), self._setup_time
+        self._setup_time = api.Duration(before + max(_IMPORT_TIME, 2 * remote.import_time))
         try:
             work()
         finally:
-            self._starting = api.Duration(before + self._clock() - began)
+            self._setup_time = api.Duration(before + self._clock() - began)
 
     def evaluate(self, function: _RemoteFunction, group: Group, view: ClusterView) -> Refusals | Scores | None:
         """Compute an object API filter or score locally from its traced formula; None if it must really be called."""
@@ -392,12 +392,12 @@ class PluginProcess:
             except PluginError:
                 self._disconnect()
                 raise
-            self._starting = api.Duration(self._starting + self._clock() - began)
+            self._setup_time = api.Duration(self._setup_time + self._clock() - began)
         return connection
 
     def _seconds_left(self) -> float:
         if self._due is not None:
-            return (self._due() + self._starting - self._clock()) / api.SECOND
+            return (self._due() + self._setup_time - self._clock()) / api.SECOND
         began, limit, rest = self._call
         return (began + min(limit, rest) - self._clock()) / api.SECOND
 

@@ -41,7 +41,7 @@ from swarmlab.plugin_host.queues.job_placer import ClusterPlacer, JobPlacer
 #: Time limit in seconds for a new process to answer its first call. This time is not charged to any plugin.
 START_SECONDS = 60.0
 #: Seconds to wait for the exit code of a process that has closed its connection.
-CHECK_SECONDS = 0.1
+EXIT_CODE_SECONDS = 0.1
 #: Seconds after a deadline until the process ends itself, if no manager is left to end it.
 GRACE_SECONDS = 10.0
 #: Maximum size of a message in bytes, so that a plugin process cannot exhaust the manager's memory.
@@ -106,7 +106,7 @@ class ProcessConnection(PluginConnection):
         self._roles: dict[int, tuple[int, str, int]] = {}
         #: {(call target, method, position): the properties that earlier calls read from that argument}. Their values
         #: are prefetched for the next such call.
-        self._habits: dict[tuple[int, str, int], dict[str, None]] = {}
+        self._past_reads: dict[tuple[int, str, int], dict[str, None]] = {}
         #: Groups and placements that were sent or received. Views cache by object identity, so `same` returns these.
         self._groups: dict[str, list[Group]] = {}
         self._placements: dict[Any, Placement] = {}
@@ -151,7 +151,7 @@ class ProcessConnection(PluginConnection):
 
     def wait(self) -> int | None:
         """Wait briefly for the process to exit after it closed the connection; return its exit code, or None."""
-        return self._process.wait(CHECK_SECONDS)
+        return self._process.wait(EXIT_CODE_SECONDS)
 
     def create(self, remote: RemotePlugin) -> tuple[str, str, int]:
         """Create the strategy or plugin in the process. Return a strategy's (aim, formula, `rebalance_every`)."""
@@ -176,7 +176,7 @@ class ProcessConnection(PluginConnection):
 
     def forget_plugins(self, numbers: Sequence[int]) -> list[RemotePlugin]:
         """Remove the records of the strategies and plugins that the process has unloaded, and return those records."""
-        self._habits = {role: members for role, members in self._habits.items() if role[0] not in numbers}
+        self._past_reads = {role: members for role, members in self._past_reads.items() if role[0] not in numbers}
         return [self.created.pop(number) for number in numbers if number in self.created]
 
     def forget(self) -> None:
@@ -235,7 +235,7 @@ class ProcessConnection(PluginConnection):
         values = {}
         for place, number in enumerate(self._sent):
             role = self._roles[number] = target, name, place
-            values[number] = {path: self.encode(self._read(number, path)) for path in self._habits.get(role, ())}
+            values[number] = {path: self.encode(self._read(number, path)) for path in self._past_reads.get(role, ())}
         self._sent.clear()
         return values
 
@@ -265,7 +265,7 @@ class ProcessConnection(PluginConnection):
         if not is_property:
             return found(*map(self.same, self.decode(call.arguments, types_of(function)[0])))
         if call.target in self._roles:
-            self._habits.setdefault(self._roles[call.target], {})[name] = None
+            self._past_reads.setdefault(self._roles[call.target], {})[name] = None
         return found
 
     def _read_rules(self, rules: MoveRules, method: str, call: Call) -> Any:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmlab.plugin_host.processes.confinement import COMPUTING, LEAVING, check_confinement
+from swarmlab.plugin_host.processes.confinement import COMPUTING, ESCAPE_RULES, check_confinement
 from swarmlab.plugin_host.processes.linux_sandbox import ALL, ALLOW, FAIL, compile_filter, landlock_rights
 
 #: Codes of linux/audit.h.
@@ -84,7 +84,7 @@ def machine(request):
     [
         *((name, (), ALLOW) for name in ("read", "write", "close", "munmap", "futex", "exit_group", "getrandom")),
         *((name, (), REFUSED) for name in ("socket", "connect", "execve", "kill", "unlinkat", "openat2")),
-        *((call.call, (), REFUSED) for call in LEAVING),
+        *((call.call, (), REFUSED) for call in ESCAPE_RULES),
         ("openat", (0, 0, os.O_RDONLY | os.O_CLOEXEC), ALLOW),
         ("openat", (0, 0, os.O_WRONLY), REFUSED),
         ("openat", (0, 0, os.O_RDWR), REFUSED),
@@ -113,10 +113,10 @@ def test_a_confined_process_may_only_compute(machine, call, arguments, wanted) -
 def test_other_processes_are_refused_alone(machine) -> None:
     for call in NUMBERS:
         leaves = call in {"setsid", "setpgid", "ptrace", "process_vm_readv", "process_vm_writev", "pidfd_getfd"}
-        assert machine(LEAVING, ALLOW, call) == (REFUSED if leaves else ALLOW), call
+        assert machine(ESCAPE_RULES, ALLOW, call) == (REFUSED if leaves else ALLOW), call
 
 
-@pytest.mark.parametrize(("rules", "otherwise"), [(COMPUTING, REFUSED), (LEAVING, ALLOW)])
+@pytest.mark.parametrize(("rules", "otherwise"), [(COMPUTING, REFUSED), (ESCAPE_RULES, ALLOW)])
 def test_no_other_numbers_lead_around_a_filter(rules, otherwise) -> None:
     """X32 repeats the calls of x86-64 from 0x40000000 on. 32-bit programs number their calls differently."""
     for name, own, other in (("x86_64", X86_64, ARM64), ("aarch64", ARM64, X86_64)):
@@ -127,7 +127,7 @@ def test_no_other_numbers_lead_around_a_filter(rules, otherwise) -> None:
 
 def test_a_filter_names_only_known_calls() -> None:
     with pytest.raises(KeyError, match="ptrac"):
-        compile_filter("aarch64", [LEAVING[0]._replace(call="ptrac")], ALLOW)
+        compile_filter("aarch64", [ESCAPE_RULES[0]._replace(call="ptrac")], ALLOW)
 
 
 @pytest.mark.parametrize(
