@@ -152,7 +152,7 @@ class HookCalls:
         #: Strategies and plugins of the cluster's policy that this manager lacks or has in another version. While there
         #: are any, this manager moves no task.
         self.differing_plugins: tuple[str, ...] = ()
-        #: {plugin with hard rules: why its code is gone after a failed reload}. No node takes a task meanwhile.
+        #: {plugin with hard rules: error} for code that a failed reload left unloaded. New tasks stay pending.
         self.unloaded_rules: Mapping[str, str] = {}
         #: {strategy or plugin that a failed reload has left unloaded: function that retries its import, and error}
         self.unloaded_code: Mapping[str, FailedImport] = {}

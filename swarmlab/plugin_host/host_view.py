@@ -36,7 +36,7 @@ class HostView(ClusterView):
         """Record that the running custom metric is pure and read neither time nor usage, so its value can be cached."""
 
     def _foresee_targets(self, tasks: tuple[api.TaskId, ...]) -> tuple[EqualTargets, ...]:
-        """Prefetch the move targets of some of the tasks. They count as read only after `_confirm_targets`."""
+        """Prefetch the move targets of some of the tasks. Only `_confirm_targets` marks the targets as read."""
         return self.move_rules._foresee_targets(self, tasks)
 
     def _confirm_targets(self, services: tuple[api.ServiceId, ...]) -> None:

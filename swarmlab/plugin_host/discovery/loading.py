@@ -53,7 +53,7 @@ _RESERVED = frozenset(
     )
 )
 
-#: {kind of code: the flags that take its name}
+#: {"strategy", "plugin" or "queue": the command-line flags that select one}, for error messages.
 _FLAGS = {
     "strategy": "--strategy, or in ab as --baseline or --candidate",
     "plugin": "--plugin, or in ab also as --baseline-plugin or --candidate-plugin",
@@ -419,7 +419,7 @@ def to_plugin_name(spec: str) -> str:
     if not is_file(spec):
         return spec
     path, member = split_member(spec)
-    file = Path(os.path.abspath(path))  # noqa: PTH100 - it keeps the name of a link
+    file = Path(os.path.abspath(path))  # noqa: PTH100 - `resolve` would replace the name of a symlink
     package = file.parent.name if file.name == INIT else "" if file.suffix else file.name
     if package.startswith(PACKAGE_PREFIX):  # Use the name that the package has once it is installed.
         return member or package.removeprefix(PACKAGE_PREFIX).replace("_", "-")

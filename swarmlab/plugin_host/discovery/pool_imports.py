@@ -22,7 +22,7 @@ class _LoadedFile(NamedTuple):
     """All that a worker needs to repeat an import."""
 
     path: str
-    #: The file and its siblings, as `use_source` takes them.
+    #: The encoded sources of the file and of the modules beside it, for `use_source`.
     source: bytes
     #: Dotted names of the imported siblings. A function may have imported some of them later than the file.
     siblings: tuple[str, ...]

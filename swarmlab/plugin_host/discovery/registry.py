@@ -174,7 +174,7 @@ class MoveProposer(NamedTuple):
 
 
 def to_proposer(strategy: Strategy) -> MoveProposer:
-    """Return the proposer that calls `strategy.rebalance`. Raises PluginError if its interval is not valid."""
+    """Return the proposer that calls `strategy.rebalance`. Raises PluginError if `rebalance_every` is invalid."""
     every = validate_rebalance_interval(strategy, strategy.name, can_move=can_rebalance(strategy))
     return MoveProposer(strategy.name, "rebalance", strategy.aim, every, strategy)
 
@@ -246,7 +246,7 @@ class PluginRegistry:
         self.pools: Mapping[str, Strategy] = {}
         self._default = SelectedStrategy(initial, "start")
         self._report = report
-        #: {text of a choice: its strategy, or the error}
+        #: Cache: {"NAME KEY=VALUE ...": the strategy created from it, or the error of that attempt}.
         self._created: dict[str, Strategy | api.PluginError] = {}
         #: {name: strategy} of the rebalance strategies that were requested by name.
         self._requested: dict[str, Strategy] = {}
@@ -485,7 +485,7 @@ class PluginRegistry:
             )
 
     def _try_choice(self, text: str) -> Strategy | None:
-        """Return the strategy of a choice; None if it fails, which is reported the first time."""
+        """Return the strategy for "NAME KEY=VALUE ..."; None if it cannot be created, which is reported once."""
         known = self._created.get(text)
         if known is None:
             try:

@@ -182,7 +182,7 @@ def _list_hooks(owner: Any) -> Iterator[tuple[str, str, Any, bool, str]]:
     The tuple is (name or `specname`, closest hook name, function, whether it has `@hookimpl`, attribute name).
     """
     for name in dir(owner):
-        member = inspect.getattr_static(owner, name, None)  # It runs no property.
+        member = inspect.getattr_static(owner, name, None)  # Unlike `getattr`, this runs no property.
         if not inspect.isroutine(member):
             continue
         function = inspect.unwrap(getattr(member, "__func__", member))

@@ -411,7 +411,7 @@ def validate_moves(given: object, view: ClusterView) -> Moves:
     for name in ("imbalance_before", "imbalance_after", "bound"):
         if not math.isfinite(getattr(given, name)):
             raise InvalidResult(f"{name} is {getattr(given, name)}, wanted a finite number")
-        if isinstance(number := getattr(given, name), np.generic):  # The log cannot encode it.
+        if isinstance(number := getattr(given, name), np.generic):  # The log cannot encode NumPy scalars.
             given = replace(given, **{name: number.item()})
     if given.proof is not None:
         validate_proof(given.proof)
@@ -508,7 +508,7 @@ def validate_options(given: Mapping[str, Any], known: Mapping[str, Any], plugins
     """Return {"plugin.option": value}: the given values, converted, over the defaults `known`."""
     options = dict(known)
     for written, value in given.items():
-        # Names with capitals are those of other programs, such as Slurm, which take them in any case.
+        # Option names with capitals come from programs such as Slurm, where they are case-insensitive.
         others = (name for name in known if not name.islower() and name.lower() == written.lower())
         name = written if written in known else next(others, written)
         if name not in known:

@@ -186,7 +186,7 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
 
 
 class InstalledPlugins(api.Value, frozen=True, kw_only=True):
-    """Installed strategies and plugins that do not ship with swarmlab."""
+    """The strategies and plugins that installed third-party packages register."""
 
     strategies: tuple[LoadedStrategy, ...] = ()
     #: {plugin: its entry point}

@@ -63,7 +63,7 @@ class RemotePlugin(NamedTuple):
     spec: str
     #: The encoded sources as they were first loaded. A restarted process imports these, even if the files changed.
     source: bytes
-    #: Parameters of a strategy; None: it is a plugin.
+    #: Constructor parameters of a strategy; None for a plugin.
     parameters: Mapping[str, Any] | None = None
     #: `Strategy.deadline_seconds`
     deadline_seconds: float = 0.0

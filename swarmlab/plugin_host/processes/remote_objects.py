@@ -34,7 +34,7 @@ from swarmlab.plugin_host.queues.job_placer import ClusterPlacer
 MAX_SINGLE_READS, TASKS_PER_READ = 3, 200
 #: The first version of the plugin API whose managers have task tables.
 _TASK_TABLE_API = (1, 8)
-#: Arguments of these types are compared by value.
+#: Argument types that cache keys compare by value. All other arguments are compared by identity.
 _SCALAR_TYPES = (str, int, float)
 #: Members of a view or node table that no what-if branch changes, so all branches share their cached values.
 _SHARED = frozenset(
