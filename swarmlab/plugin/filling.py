@@ -9,12 +9,12 @@ from swarmlab.framework.reductions import add_up
 from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 from swarmlab.plugin.nodes import NodeTable
 
-#: One number per node, lowest first; or a tuple of such columns, in which later columns break ties.
+#: Sort key with one number per node, lowest first; or a tuple of such columns, in which later columns break ties.
 type Key = Ints | Counts | Floats | tuple[Ints | Counts | Floats, ...]
 
-#: Up to so many keys are sorted at once; with more it is faster to exclude most of them first.
+#: Maximum number of nodes for a full sort. With more nodes, it is faster to filter out most of them first.
 FEW = 500
-#: Size of the blocks whose minima estimate a threshold.
+#: Number of values in each block whose minimum `approximate_threshold` takes.
 DEPTH = 16
 
 
@@ -37,10 +37,11 @@ def fill(order: Ints, capacity: Ints, count: int) -> Ints:
 
 
 def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
-    """Return the tasks per node if each task goes to the node that is lowest at that point.
+    """Return the tasks per node if each task goes to the node that currently has the fewest.
 
-    Equal to `count` single steps, each of which picks the node with room that has the lowest `height`, then the lowest
-    `key`, then the lowest index, and raises its height by one. The cost is a few passes over the nodes.
+    Equal to `count` single steps, each of which picks the node with free capacity that has the lowest `height`, then
+    the lowest `key`, then the lowest index, and raises its height by one. The cost is a few passes over the nodes.
+    For example, heights [2, 0, 0], ample capacity and 4 tasks give [0, 2, 2].
 
     Args:
         height: Number of tasks that each node has already.
@@ -58,7 +59,7 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
     if count == 1 and (node := first_node(capacity, (height, *columns))) is not None:
         counts[node] = 1
         return counts
-    if len(capacity) <= MAX_SORTED and add_up(capacity) <= count:  # A backlog takes all room.
+    if len(capacity) <= MAX_SORTED and add_up(capacity) <= count:  # The tasks fill every node.
         return capacity.astype(np.int64)
     with_room = capacity > 0
     bottom = with_room & (height == height[height.argmin()])
@@ -69,7 +70,7 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
         bottom = with_room & (height == height[with_room].min())
         at_bottom = np.count_nonzero(bottom)
     if at_bottom >= count:
-        # Most common case: at least `count` nodes are lowest.
+        # Most common case: at least `count` nodes have the minimum height, so `count` of them get one task each.
         counts[_first(columns, None if at_bottom == len(counts) else np.flatnonzero(bottom), count)] = 1
         return counts
     usable = np.flatnonzero(with_room)
@@ -79,7 +80,7 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
     poured = np.clip(level - low, 0, room)
     rest = count - int(poured.sum())
     if rest:
-        # The remaining tasks do not fill a whole level: distribute them among the nodes at this level that have room.
+        # Too few tasks remain to raise all nodes again. They go to the nodes at this height that have capacity left.
         partial = (low + poured == level) & (poured < room)
         counts[_first(columns, usable[partial], rest)] = 1
     counts[usable] += poured
@@ -87,21 +88,24 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
 
 
 def first_nodes(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...], count: int) -> Ints | None:
-    """Return the `count` nodes with room that have the lowest keys, ascending; None if fewer have room."""
+    """Return the sorted indices of the `count` nodes with the lowest keys among those with free capacity.
+
+    The result is None if fewer than `count` nodes have free capacity.
+    """
     with_room = np.count_nonzero(capacity)
     if not 0 < count <= with_room:
         return None
     return _first(keys, None if with_room == len(capacity) else capacity.nonzero()[0], count)
 
 
-#: Up to so many nodes, it is faster to sort all than to search for the first.
+#: Maximum number of nodes for which a full sort is faster than a search for the best node.
 MAX_SORTED = 40
 
 
 def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int | None:
-    """Return the node with room that has the lowest keys, then the lowest index; None if no node has room.
+    """Return the index of the node with the lowest keys among those with free capacity; None if all are full.
 
-    `keys` has at least one column. Later columns break ties.
+    `keys` has at least one column. Later columns break ties, and then the lowest index wins.
     """
     if not len(capacity):
         return None
@@ -110,7 +114,7 @@ def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int 
             if capacity.item(node) > 0:
                 return int(node)
         return None
-    # Often the earlier keys are equal on all nodes, and the node with the lowest last key has room.
+    # Fast path: the earlier keys are often equal on all nodes, so the lowest last key decides if its node is not full.
     first = int(keys[-1].argmin())
     if capacity.item(first) > 0:
         for key in keys[:-1]:
@@ -134,18 +138,18 @@ def spread_over(
     count: int,
     leaf: Callable[[Ints, int], Ints],
 ) -> Ints:
-    """Return the tasks per node if they are first spread over the values of `keys`, outermost first.
+    """Return the tasks per node if the tasks are spread evenly over the label values of `keys`, outermost first.
 
-    At each level a task goes to the domain with room that has the fewest `tasks`; ties go to the domain with the fewest
-    other tasks, then to the lower value. A missing label is a value too.
+    At each level, a task goes to the domain with free capacity that has the fewest `tasks`. Ties go to the domain with
+    the fewest other tasks, then to the lower label value. The nodes without the label form one domain.
 
     Args:
         keys: Spread descriptors; those that name no label are ignored. Without any, all nodes form one leaf.
         nodes: Node table.
-        tasks: Existing tasks to balance, one entry per node; nodes without room count too.
+        tasks: Existing tasks to balance, one entry per node; those on full nodes count too.
         capacity: Maximum number of further tasks for each node.
         count: Number of tasks to distribute.
-        leaf: `leaf(indices of nodes, count)` returns the tasks for each node of one leaf.
+        leaf: `leaf(indices of nodes, count)` distributes `count` tasks over the nodes of one innermost domain.
 
     Returns:
         One entry per node.
@@ -188,9 +192,10 @@ def nth_lowest(key: Ints | Counts | Floats, count: int) -> int | float:
 
 
 def approximate_threshold(values: Ints | Counts | Floats, count: int) -> int | float:
-    """Return a threshold that at least `count` values, and few others, do not exceed.
+    """Return a threshold such that at least `count` values, and usually few more, are at or below it.
 
-    It is the `count`-th lowest of the minima of blocks of DEPTH values, which is much cheaper than the exact one.
+    The threshold is the `count`-th lowest of the minima of blocks of values. That is much cheaper to find than the
+    `count`-th lowest of all values.
     """
     width = len(values) // DEPTH
     if width < count:
@@ -204,9 +209,10 @@ def spread_keys(keys: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _first(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: int) -> Ints:
-    """Return the `count` nodes of `places` with the lowest keys, ascending; the lower place wins a tie.
+    """Return the sorted indices of the `count` nodes with the lowest keys; the lower index wins a tie.
 
-    `places` is None for all nodes. `count` is from 1 to their number.
+    `places` has the indices of the candidate nodes, or is None for all nodes. `count` is from 1 to the number of
+    candidates.
     """
     # Later columns are read only for nodes that tie in the earlier ones.
     first = key[0] if places is None else key[0][places]
@@ -218,7 +224,7 @@ def _first(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: 
         others = [column if places is None else column[places] for column in key[:0:-1]]
         return np.sort(_those(places, np.lexsort((*others, first))[:count]))
     if first.dtype.kind == "f" and len(first) >= 2 * DEPTH * count:
-        # Up to a few thousand nodes, the exact border takes fewer steps than the estimate.
+        # Up to a few thousand nodes, the exact threshold takes fewer NumPy calls than the estimate.
         find_border = nth_lowest if len(first) < 4 * FEW else approximate_threshold
         near = (first <= find_border(first, count)).nonzero()[0]
         if len(near) == count:
@@ -227,7 +233,7 @@ def _first(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: 
             return _first(key, _those(places, near), count)  # Continue with the few candidates.
     lowest = first == first[first.argmin()]
     if np.count_nonzero(lowest) >= count:
-        # Most common case: the order of `first` alone leaves enough nodes.
+        # Most common case: at least `count` nodes share the minimum of the first column.
         if len(key) > 1:
             return _first(key[1:], _those(places, np.flatnonzero(lowest)), count)
         return _those(places, first_places(lowest, count))
@@ -239,18 +245,24 @@ def _first(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: 
 
 
 def first_places(mask: Flags, count: int) -> Ints:
-    """Return the first `count` places that are set, or all if there are fewer."""
+    """Return the indices of the first `count` true entries of the mask, or of all true entries if there are fewer."""
     start = int(mask.argmax()) if len(mask) else 0
-    found: Ints = mask[start : start + FEW].nonzero()[0]  # Often enough, and much cheaper than a list of all.
+    # A short slice often has enough, and is much cheaper to scan than the whole mask.
+    found: Ints = mask[start : start + FEW].nonzero()[0]
     return found[:count] + start if len(found) >= count else mask.nonzero()[0][:count]
 
 
 def _those(places: Ints | None, chosen: Ints) -> Ints:
+    """Convert positions in `places` to node indices. If `places` is None, the positions are node indices already."""
     return chosen if places is None else places[chosen]
 
 
 def _level(low: Ints, room: Ints, count: int) -> int:
-    """Return the highest level to which `count` tasks fill all nodes, as far as these have room."""
+    """Return the greatest height to which `count` tasks can raise the nodes, by binary search.
+
+    `low` is the current height of each node, and no node gets more than its `room`. For example, heights [0, 0, 5],
+    ample room and 5 tasks give 2.
+    """
     bottom, top = int(low.min()), int((low + room).max())
     while bottom < top:
         middle = (bottom + top + 1) // 2

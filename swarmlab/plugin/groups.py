@@ -27,7 +27,7 @@ _UNLIMITED = Reservation()
 
 
 def to_limits(resources: api.ResourceRequirements | None) -> Reservation:
-    """Return the CPU limit and the memory limit of a task; 0: none."""
+    """Return the CPU and memory limits of a task as a `Reservation`, in which 0 means unlimited."""
     limits = resources.limits if resources is not None else None
     return _UNLIMITED if limits is None else Reservation(limits.nano_cpus, limits.memory_bytes)
 
@@ -75,17 +75,17 @@ class Group(api.Value, frozen=True, kw_only=True):
     user: str = ""
     #: Queue of the job; empty if unknown.
     queue: str = ""
-    #: Creation time of its oldest task; 0 for hypothetical tasks, as from `view.group_of`.
+    #: Creation time of the group's oldest task; 0 for hypothetical tasks, as from `view.group_of`.
     arrived: api.Instant = api.Instant(0)
 
     @property
     def image(self) -> str:
-        """Image of its containers. Since plugin API 1.2."""
+        """Container image of the tasks. Since plugin API 1.2."""
         return self.spec.container.image if self.spec.container is not None else ""
 
 
 def parse_switch(text: str) -> bool | str:
-    """Parse the value of a label that switches a feature on, and may name its setting.
+    """Parse the value of a label that is either a boolean or the name of a setting.
 
     Returns:
         False for "", "false", "no" and "0"; True for "true", "yes" and "1"; else the text. Case and outer spaces do not

@@ -41,7 +41,10 @@ hookspec = pluggy.HookspecMarker("swarmlab")
 
 
 class _FollowingMarker(pluggy.HookimplMarker):  # type: ignore[misc]
-    """pluggy's marker, which also lets the cluster of a unit test follow the moves of a rebalancer."""
+    """pluggy's `hookimpl` decorator, which also wraps `swarmlab_rebalance` in `with_followed_moves`.
+
+    With that wrapper, the fake cluster of a unit test reflects each move that the hook yields.
+    """
 
     def __call__(self, function: Any = None, *arguments: Any, **options: Any) -> Any:
         if function is None:
@@ -146,7 +149,7 @@ def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
 
 @hookspec
 def swarmlab_start_delay(start: TaskStart, options: Mapping[str, Any]) -> float | None:
-    """Return the seconds for which a simulated task holds its room before it runs. Since plugin API 1.6.
+    """Return the seconds for which a simulated task reserves its resources before it runs. Since plugin API 1.6.
 
     It is called once for each start on a node that is up, also of a replacement or a move. The delays of several
     plugins are added.

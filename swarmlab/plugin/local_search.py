@@ -1,15 +1,17 @@
-"""One search by moves and swaps, for placing, packing, balance and goals of users.
+"""Local search by task moves and swaps, for placement, packing, load balancing and custom cost functions.
 
-**The step.** It prices thousands of candidate swaps at once, and makes the best ones that share no node and no counter
-of a rule. Their prices are therefore exact, and a step on a large cluster makes hundreds of swaps.
+A *step* computes the *price* (the change in total cost; negative is a gain) of thousands of candidate swaps at once. It
+applies the best swaps that share no node and no rule counter. Their prices are therefore exact, and a step on a large
+cluster applies hundreds of swaps.
 
-Tasks that a rule keeps together cannot go one by one. `descend` also moves them as a set, see `tied_tasks`.
+Tasks that an affinity rule keeps together cannot move one by one. `descend` also moves them as a set; see `tied_tasks`.
 
-**The phases** differ in which swaps they take. `descend` takes gains, and `anneal` also small losses. In `repair`,
-nodes are overfull, and the weight of a lacking resource grows until a swap relieves it (the breakout method: Morris,
-AAAI 1993). Each phase is a generator that yields after a step, so a caller can pause it or end it at any time.
+The *phases* differ in which swaps they accept. `descend` accepts only gains, and `anneal` also small losses. `repair`
+starts with overfull nodes, and raises the weight of an overcommitted resource until a swap relieves it (the breakout
+method: Morris, AAAI 1993). Each phase is a generator that yields after each step, so a caller can pause or stop it at
+any time.
 
-**The budget** counts steps, and a step with many candidates counts as several. No clock takes part.
+The *budget* is a number of steps, and a step with many candidates counts as several. The search never reads a clock.
 """
 
 import math
@@ -24,41 +26,44 @@ from swarmlab.plugin.search_problem import SearchProblem
 from swarmlab.plugin.search_state import DIGITS, LocalSearchState, TaskSwaps, expand_ranges
 from swarmlab.plugin.tied_tasks import TiedTasks
 
-#: So many candidates take as long as the fixed part of a step.
+#: Number of candidate swaps that cost one step of the budget: pricing them takes as long as a step's fixed overhead.
 STEP = 1500
-#: Fewest and most candidates of a sample.
+#: Minimum and maximum number of candidate swaps in one random sample.
 MIN_SAMPLE, MAX_SAMPLE = 2000, 30_000
-#: A descent ends after so many samples in a row without a gain.
+#: A descent ends after this many consecutive samples without an improving swap.
 IDLE = 6
-#: So many sets of tied tasks are compared at a time, and a descent ends after `IDLE` such turns without a gain.
+#: Number of sets of tied tasks that are priced in one batch. A descent ends after `IDLE` batches without a gain.
 SETS = 100
-#: Most numbers in all placements together for which `try_all` lists them.
+#: `try_all` gives up if the number of placements x nodes x groups exceeds this limit.
 MAX_LISTED = 1_500_000
-#: Weight of the tiers above the objective in the price of a swap: at least, and in costs of the costliest node.
+#: In the price of a swap, the tiers above the objective are multiplied by the larger of `_ABOVE` and `_ABOVE_NODES` x
+#: the highest node cost, so that they always outweigh the objective.
 _ABOVE, _ABOVE_NODES = 1e12, 1e6
 
 
 class LocalSearch:
-    """A deterministic search that begins with the tasks `start`, and has a budget of `steps`. Provisional."""
+    """A deterministic local search from the placement `start`, with a budget of `steps`. Provisional."""
 
-    #: With more nodes, a descent trades a few more moves for time. For balance, it ends once no node costs 4 moves.
+    #: Number of nodes above which a descent accepts a few extra moves to finish sooner. Load balancing then stops once
+    #: no node's cost exceeds the price of 4 moves.
     LARGE = 300
 
     def __init__(self, problem: SearchProblem, start: Counts, steps: float, seed: int = 0) -> None:
         self.state = LocalSearchState(problem, start)
-        #: The remaining budget.
+        #: Remaining budget, in steps.
         self.steps = steps
-        #: Nodes that may get tasks.
+        #: Mask of the nodes that may receive tasks.
         self.open: Flags = np.ones(len(start), np.bool_)
-        #: `LocalSearchState.measure` of the best placement so far.
+        #: Result of `LocalSearchState.measure` for the best placement so far; lower is better, compared as a list.
         self.values: list[float] = self.state.measure()[0].tolist()
         self._best, self._seed, self._rng = self.state.cells, seed, Random(seed)
         self._above = max(_ABOVE, _ABOVE_NODES * np.abs(self.state.node_costs()).max(initial=0.0))
         self._unit = np.maximum(problem.free.mean(axis=1, keepdims=True), 1.0)
         self._task_sizes = (problem.need / self._unit).sum(axis=0)
-        #: Groups that close a node to other ones.
+        #: Mask of the groups in a hard anti-affinity rule: their tasks exclude other groups from a node.
         self._is_picky = np.zeros(len(problem.groups), np.bool_)
-        #: Groups in a hard rule to be together, which no swap can move; and {group: those that must be with it}.
+        #: `_is_tied`: mask of the groups in a hard affinity rule, whose tasks no single swap can move. `_followers`:
+        #: {group: the groups that must run with it}.
         self._is_tied, self._followers = np.zeros_like(self._is_picky), dict[int, list[int]]()
         for rule in problem.rules:
             if rule.tier is None and rule.form == "few":
@@ -83,7 +88,7 @@ class LocalSearch:
             return bool(stop.value)
 
     def keep(self) -> bool:
-        """Store the present placement, which must fit, if it is the best so far. Return whether it is."""
+        """Save the current placement if it is the best so far, and return whether it is. No node may be overfull."""
         self.steps -= 1 + self.state.counts.size / (50 * STEP)
         values = self.state.measure()[0].tolist()
         if is_better := bool(values < self.values):
@@ -91,7 +96,7 @@ class LocalSearch:
         return is_better
 
     def return_to_best(self) -> None:
-        """Continue with the best placement so far, and with all nodes."""
+        """Restore the best placement so far, and open all nodes again."""
         self.keep()
         self.state.restore(self._best)
         self.open[:] = True
@@ -106,16 +111,18 @@ class LocalSearch:
         starts_first: bool = False,
         accepts_set: Callable[[Sequence[tuple[int, int, int]]], bool] | None = None,
     ) -> Iterator[None]:
-        """Make swaps that gain, the best first. Samples depend only on the placement, so a second descent finds none.
+        """Apply improving swaps, the best first, until none is found.
+
+        The random samples depend only on the placement, so a second descent changes nothing.
 
         Args:
-            accepts: Called with the fields of `TaskSwaps` before each swap, which is made if it returns True.
-                Only `returned` can be "no task".
-            heights: For balance, whose costs are 0 or more: returns each node's load above the mean, from `load`.
-                Moves from the fullest nodes to the emptiest come first, and then samples of costly nodes.
-            starts_first: One task of a swap must fit while the other one is still there.
-            accepts_set: As `accepts`, with the group, source and target of each of some tied tasks. With `accepts`
-                alone, those stay.
+            accepts: Called with the fields of `TaskSwaps` before each swap, which is applied only if it returns True.
+                Only `returned` can be the placeholder group "no task".
+            heights: For load balancing, with node costs >= 0: maps `state.load` to each node's load above the mean.
+                Moves from the fullest nodes to the emptiest are tried first, and then samples of costly nodes.
+            starts_first: Require that one task of each swap fits on its target while the other task still runs there.
+            accepts_set: Called with (group, source, target) of each task before a set of tied tasks moves, which
+                happens only if it returns True. If only `accepts` is given, no set moves.
         """
         yield from self._swap_down(accepts, heights, starts_first)
         if self.state.rules and (accepts_set or not accepts):
@@ -130,12 +137,12 @@ class LocalSearch:
         accepts: Callable[[Sequence[tuple[int, int, int]]], bool] | None,
         heights: Callable[[Floats], Floats] | None,
     ) -> Generator[None, None, bool]:
-        """Move sets of tied tasks that gain, the best first. Return whether there were any."""
+        """Move sets of tied tasks wherever that lowers the cost, the best first. Return whether any set moved."""
         state, before, refused = self.state, self.state.cells, dict[tuple[int, ...], list[int]]()
         sets = tied.list_sets((heights(state.load) if heights else state.node_costs()).round(DIGITS))
 
         def choose_node(cells: tuple[int, ...], sums: Floats) -> tuple[float, int]:
-            """Return the lowest price of a set, and the node that has it."""
+            """Return the lowest price of moving the set to an open node, and the index of that node."""
             self.steps -= 1 + len(state.nodes) / STEP
             prices = np.where(self.open, sums[0] * self._above + sums[1].round(DIGITS), np.inf)
             prices[refused.get(cells, [])] = np.inf
@@ -158,7 +165,7 @@ class LocalSearch:
                         gaining.append((price, cells))
                     yield
             for first, cells in sorted(gaining):
-                # Earlier moves change the price. A set that has lost most of its gain waits for the next turn.
+                # Earlier moves change the price. A set that has lost half of its gain is skipped until the next pass.
                 while (best := find_best(cells))[0] < (-least if state.cells is before else first / 2):
                     if not accepts or accepts([(cell % state.width, cell // state.width, best[1]) for cell in cells]):
                         state.remove(np.array(cells))
@@ -183,7 +190,7 @@ class LocalSearch:
         while idle < IDLE and self.steps > 0:
             rng = Random((int(state.cells.sum()) * IDLE + idle << 32) + self._seed)
             size = min(MAX_SAMPLE, max(MIN_SAMPLE, 2 * len(state.nodes)) * (1 + idle))
-            # A swap restarts two running tasks, so moves come first.
+            # A swap restarts two running tasks and a move only one, so try moves first.
             only_moves = is_running and idle in (0, 2)
             listed = self._list_swaps(state.nodes, MAX_SAMPLE if idle else size, only_moves)
             if heights and self._is_even_enough():
@@ -192,9 +199,9 @@ class LocalSearch:
                 swaps = self._pair_extremes(heights(state.load), rng)
             else:
                 swaps = listed or self._sample_swaps(*self._draw_nodes(size, rng, bool(heights)), rng, only_moves)
-            # Few swaps gain, so only those are checked against the hard rules.
+            # Few swaps lower the cost, so only those are checked against the hard rules, below.
             swaps, prices, _ = self._price(swaps, starts_first, checks_hard_rules=False)
-            # A sample always finds some tiny gain for a task that moves anyway.
+            # Require a minimum gain: a random sample always finds some tiny one for a task that has moved already.
             order = (prices < (-state.problem.price / 2 if heights and not listed else 0)).nonzero()[0]
             if state.rules:
                 order = order[np.isfinite(state.rules.price_swaps(swaps.select(order))[0])]
@@ -204,10 +211,10 @@ class LocalSearch:
             if not len(order):
                 idle = IDLE if listed and not only_moves else idle + 1
                 continue
-            if is_running and not is_large:  # Small gains wait, since the large ones may make them needless.
+            if is_running and not is_large:  # Postpone small gains, since large ones may make them unnecessary.
                 order = order[prices[order] <= prices[order[0]] * (0.9 if listed else 0.1)]
             swaps = swaps.select(self._find_independent(swaps, order))
-            swaps = swaps.reverse(swaps.sent == state.none)  # A sampled source may have nothing to send.
+            swaps = swaps.reverse(swaps.sent == state.none)  # If the source sends no task, exchange the two sides.
             if accepts is not None:
                 answers = {each: accepts(*each) for each in zip(*(column.tolist() for column in swaps), strict=True)}
                 refused.update(each for each, answer in answers.items() if not answer)
@@ -217,11 +224,12 @@ class LocalSearch:
             yield
 
     def _is_even_enough(self) -> bool:
+        """Return whether load balancing can stop: the cluster is large, and no node costs more than 4 moves."""
         state = self.state
         return len(state.nodes) > self.LARGE and bool(state.node_costs().max() <= 4 * state.problem.price)
 
     def anneal(self, steps: float) -> Iterator[None]:
-        """Make random swaps for so many steps, also with losses, which get smaller (Kirkpatrick et al., 1983)."""
+        """Run simulated annealing for `steps`: accept random swaps with ever smaller losses (Kirkpatrick, 1983)."""
         state, rng, end = self.state, self._rng, self.steps - steps
         prices = self._price(self._sample_swaps(*self._draw_nodes(MIN_SAMPLE, rng), rng))[1]
         changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < self._above / 2)])
@@ -231,7 +239,7 @@ class LocalSearch:
             swaps, prices, costs = self._price(self._sample_neighbours(size))
             allowed = heat * 0.003 ** (1 - (self.steps - end) / steps) * -np.log1p(-_draw_shares(rng, len(prices)))
             order = (prices < allowed).nonzero()[0]
-            # Swaps without an effect must not take the nodes of the others.
+            # Swaps that leave the cost unchanged go last, so that they do not block the nodes of other swaps.
             chosen = self._find_independent(swaps, order[(np.abs(prices[order]) < 1e-7).argsort(kind="stable")])
             swaps = swaps.select(chosen)
             state.swap(swaps)
@@ -244,7 +252,7 @@ class LocalSearch:
         self.keep()
 
     def try_all(self) -> Generator[None, None, bool]:
-        """Find the best of all placements, if there are few. Return whether it was done."""
+        """Find the best placement by exhaustive search. Return False, without searching, if there are too many."""
         state, nodes = self.state, len(self.state.nodes)
         places, numbers = nodes + bool((state.placed[:-1] < state.wanted).any()), nodes * state.none
         for count in state.wanted.tolist():
@@ -253,7 +261,7 @@ class LocalSearch:
                 return False
         found = np.zeros((1, nodes, 0), np.int32)
         for group, count in enumerate(state.wanted.tolist()):
-            # The gaps between ascending marks are all ways to divide the tasks.
+            # Stars and bars: the gaps between ascending marks enumerate all ways to divide the tasks among the nodes.
             marks = np.array([*combinations_with_replacement(range(count + 1), places - 1)], np.int32)
             ways = np.diff(marks, prepend=0, append=count)[:, :nodes].astype(np.int32)
             ways = ways[((ways >= state.floor[:, group]) & (ways <= state.limit[:, group])).all(axis=1)]
@@ -272,15 +280,15 @@ class LocalSearch:
     # Fit tasks
 
     def fit(self, patience: float) -> Iterator[None]:
-        """Place all tasks again, as many as possible, from the highest priority down. See `repair` for `patience`."""
+        """Place as many tasks as possible from scratch, highest priority first. `patience` is passed to `repair`."""
         state = self.state
         state.restore(state.to_cells(state.floor[:, :-1]))
-        # If all tasks may fit, tied groups of lower priorities need their nodes from the beginning.
+        # If the total capacity suffices for all tasks, insert groups with hard affinity first, even at low priority.
         is_ample = ((state.problem.need * state.wanted).sum(axis=1) <= state.free.sum(axis=1)).all()
         for priority in state.levels:
             wanted = state.placed[:-1].copy()
             left = (state.free - state.used)[:, state.limit[:, :-1].any(axis=1)].sum(axis=1)
-            # The most tasks fit if those are taken that need least of the scarce resources.
+            # To fit the most tasks, select the groups that need the least of the scarce resources first.
             need = state.problem.need / np.maximum(left, 1.0)[:, None]
             sizes = (need * (need * state.wanted).sum(axis=1, keepdims=True) ** 2).sum(axis=0)
             for group in sorted(np.flatnonzero(state.priorities == priority), key=sizes.__getitem__):
@@ -296,7 +304,7 @@ class LocalSearch:
         self.keep()
 
     def pack(self, order: Ints, count: int, patience: float) -> Iterator[None]:
-        """Place the same tasks again on the first nodes of `order`: on `count` of them, and on more until they fit."""
+        """Repack the placed tasks onto the first `count` nodes of `order`, and open more nodes until they fit."""
         state, wanted = self.state, self.state.placed[:-1].copy()
         state.restore(state.to_cells(state.floor[:, :-1]))
         self.open[:] = state.sizes > 1
@@ -307,7 +315,7 @@ class LocalSearch:
                 missing > 0 if missing.any() else state.counts[(state.used > state.free).any(axis=0), :-1].any(axis=0)
             )
             useful = closed[state.limit[closed, :-1][:, crowded].any(axis=1)]
-            if missing[self._is_tied].any():  # More nodes do not help them.
+            if missing[self._is_tied].any():  # Opening more nodes does not help groups with hard affinity.
                 wanted -= missing * self._is_tied
                 continue
             if self.steps <= 0 or not len(useful):
@@ -321,7 +329,7 @@ class LocalSearch:
         self.keep()
 
     def close(self, node: int, patience: float) -> Generator[None, None, bool]:
-        """Empty and close a node if its tasks fit on the other open ones. Return whether they do."""
+        """Empty and close a node if its tasks fit on the other open nodes. Return whether the node was closed."""
         state, before, wanted = self.state, self.state.cells, self.state.placed[:-1].copy()
         was_open, self.open[node] = self.open[node], False
         self.steps -= 1
@@ -337,14 +345,15 @@ class LocalSearch:
         return False
 
     def insert(self, wanted: Ints, *, must_fit: bool = False) -> Generator[None, None, bool]:
-        """Add tasks to the least full nodes until each group has `wanted`. Return whether the rules allowed it.
+        """Add tasks to the least full nodes until each group has `wanted` tasks. Return whether all were added.
 
-        The largest tasks come first, and may overfill nodes. With `must_fit`, the smallest come first.
+        By default, the largest tasks come first, and may overfill nodes. With `must_fit`, the smallest come first, and
+        no node is overfilled.
         """
         state = self.state
         order = np.lexsort((self._task_sizes if must_fit else -self._task_sizes, ~self._is_picky, -state.priorities))
         order = np.concatenate((self._is_tied.nonzero()[0], order[~self._is_tied[order]]))
-        # The second turn is for tasks that must be with others.
+        # The second pass places tasks whose affinity partners were missing in the first.
         for group in order[(wanted > state.placed[:-1])[order]].tolist() * (2 if state.rules else 1):
             while (missing := wanted[group] - state.placed[group]) > 0 and (self.steps > 0 or must_fit):
                 if not len(nodes := self._choose_nodes(group, missing, must_fit or self._is_tied[group])):
@@ -354,7 +363,7 @@ class LocalSearch:
         return bool((state.placed[:-1] >= wanted).all())
 
     def _choose_nodes(self, group: int, most: int, must_fit: bool) -> Ints:
-        """Return the nodes of the next tasks of the group, at most `most`."""
+        """Return up to `most` different nodes, each of which should get one more task of the group."""
         state = self.state
         shares = ((state.used + state.need[:, [group]]) / np.maximum(state.free, 0.5)).max(axis=0)
         room = state.limit[:, group] - state.counts[:, group]
@@ -363,14 +372,15 @@ class LocalSearch:
         prices = state.price_arrivals(nodes, group)
         nodes = nodes[prices <= prices.min(initial=np.finfo(float).max)]
         count = min(most, 1 + len(nodes) // 10)
-        if followers := self._followers.get(group):  # Each task brings its share of them.
+        if followers := self._followers.get(group):  # Also count the load of the tasks that must run with this one.
             brought = state.need[:, followers] @ np.ceil(
                 (state.wanted - state.placed[:-1])[followers] / state.wanted[group]
             )
             used = state.used + state.need[:, [group]] + np.outer(brought, state.counts[:, group] + 1)
             shares = (used / np.maximum(state.free, 0.5)).max(axis=0)
             shares -= (state.limit[:, followers] > 0).sum(axis=1)
-        elif self._is_picky[group]:  # It stays on the nodes that are closed to its opponents already.
+        # Prefer nodes that run the group already, so that its anti-affinity blocks no further nodes.
+        elif self._is_picky[group]:
             own = nodes[(state.counts[nodes, group] > 0) & (shares[nodes] <= 1)]
             nodes, count = (own, most) if len(own) else (nodes, min(count, 1 + most // max(1, int(room.max()))))
         order: Ints = shares[nodes].argsort(kind="stable")[:count]
@@ -381,12 +391,16 @@ class LocalSearch:
         return chosen
 
     def repair(self, patience: float) -> Generator[None, None, bool]:
-        """Swap until no node is overfull, and return True; False after `patience` samples without much progress."""
+        """Swap tasks until no node is overfull, and return whether that succeeded.
+
+        The phase fails when the budget runs out, or after more than `patience` steps that reduce the overload by less
+        than 5%.
+        """
         state, rng, weights = self.state, self._rng, np.ones_like(self.state.free)
         least, idle, need, others = math.inf, 0, state.need / self._unit, self.open.nonzero()[0]
 
         def weigh(nodes: Ints, over: Floats) -> Floats:
-            # The constant makes one overfull node better than two.
+            # 0.02 is a fixed penalty, so that one overfull node costs less than two with the same total excess.
             found: Floats = (weights.take(nodes, axis=1) * (over > 1e-13) * (over + 0.02)).sum(axis=0)
             return found
 
@@ -418,10 +432,15 @@ class LocalSearch:
         return True
 
     def _measure_overload(self) -> float:
+        """Return the sum over the nodes of each node's largest excess, in units of a mean node's capacity."""
         return float(((self.state.used - self.state.free) / self._unit).max(axis=0, initial=0.0).sum())
 
     def _shed(self) -> None:
-        """Take tasks off the overfull nodes: of the lowest priority, those that need most of what is lacking."""
+        """Remove tasks until no node is overfull.
+
+        Tasks without hard affinity go first, then those of the lowest priority, then those that use the most of the
+        overcommitted resources.
+        """
         state = self.state
         while len(full := np.flatnonzero((state.used > state.free).any(axis=0))):
             rows, groups = (state.counts[full] > state.floor[full])[:, :-1].nonzero()
@@ -432,7 +451,7 @@ class LocalSearch:
     # The step
 
     def _list_swaps(self, nodes: Ints, most: int, only_moves: bool = False) -> TaskSwaps | None:
-        """Return all swaps of the tasks on these nodes; None if there are more than `most`."""
+        """Return all swaps between a task on `nodes` and an open node; None if there are more than `most` swaps."""
         state, sizes = self.state, self.state.sizes[nodes] - 1
         if np.count_nonzero(sizes) * np.count_nonzero(self.open) > most:
             return None
@@ -447,10 +466,13 @@ class LocalSearch:
         return TaskSwaps(places[own], groups[own], places[others], groups[others])
 
     def _pair_extremes(self, heights: Floats, rng: Random) -> TaskSwaps:
-        """Return moves from the fullest nodes to the emptiest; and of the costly nodes, once there are few."""
+        """Return candidate moves from the fullest nodes to the emptiest.
+
+        Once only a few nodes cost more than a move, each candidate has one of those nodes as its source or target.
+        """
         state, order = self.state, heights.round(DIGITS).argsort(kind="stable")
         if (takes_part := (state.sizes[order] > 1) | (heights[order] <= 0)).any():
-            order = order[takes_part]  # A full node may have nothing to give.
+            order = order[takes_part]  # Skip nodes above the mean that hold no task of the problem.
         count = max(1, len(order) // 6)
         size = max(MIN_SAMPLE, 12 * count)
         pairs = np.arange(size) % count
@@ -462,7 +484,7 @@ class LocalSearch:
         return self._sample_swaps(sources, targets, rng, only_moves=True)
 
     def _draw_nodes(self, size: int, rng: Random, by_cost: bool = False) -> tuple[Ints, Ints]:
-        """Return random sources and targets."""
+        """Return `size` random source nodes and target nodes. `by_cost` favors nodes with high costs."""
         state = self.state
         sources, targets = _draw(state.cells, size, rng) // state.width, _draw(state.nodes, size, rng)
         if by_cost and (costs := state.node_costs().round(DIGITS - 4)).any():
@@ -472,7 +494,7 @@ class LocalSearch:
         return sources, targets
 
     def _draw_tasks(self, nodes: Ints, rng: Random, reach: float = 1.0) -> Ints:
-        """Return the group of a random task on each node. With the chance 1 - 1 / `reach`, it is "no task"."""
+        """Return the group of a random task on each node, or "no task" with the probability 1 - 1 / `reach`."""
         state, sizes = self.state, self.state.sizes[nodes] - 1
         back = np.maximum(sizes - (_draw_shares(rng, len(nodes)) * reach * sizes).astype(np.int64), 0)
         groups: Ints = state.cells[state.sizes.cumsum()[nodes] - 1 - back] - nodes * state.width
@@ -483,7 +505,10 @@ class LocalSearch:
         return TaskSwaps(sources, self._draw_tasks(sources, rng), targets, returned)
 
     def _sample_neighbours(self, size: int) -> TaskSwaps:
-        """Return random swaps. Half of them send a task to a group that shares a node with its own group somewhere."""
+        """Return random swaps, half of which favor groups that already share nodes.
+
+        For example, if groups A and B share some node, a task of A may be sent to another node that runs B.
+        """
         state, rng = self.state, self._rng
         sources, targets = self._draw_nodes(size, rng)
         sent, (places, groups) = self._draw_tasks(sources, rng), np.divmod(state.cells, state.width)
@@ -501,7 +526,7 @@ class LocalSearch:
     def _price(
         self, swaps: TaskSwaps, starts_first: bool = False, *, checks_hard_rules: bool = True
     ) -> tuple[TaskSwaps, Floats, Floats]:
-        """Return the swaps that fit, what each adds to the cost, and the new costs of its source and its target."""
+        """Return the feasible swaps, the change in total cost of each, and the new costs of their two nodes."""
         state, left = self.state, self.state.free - self.state.used
         self.steps -= 1 + len(swaps.source) / STEP
         here, there = left.take(swaps.source, axis=1), left.take(swaps.target, axis=1)
@@ -520,11 +545,15 @@ class LocalSearch:
         return swaps, above * self._above + prices.round(DIGITS), costs.reshape(2, -1)
 
     def _pay_rules(self, swaps: TaskSwaps) -> None:
+        """Subtract the work of evaluating the swaps' domain rules from the budget."""
         if rules := self.state.rules:
             self.steps -= (rules.degree[swaps.sent].sum() + rules.degree[swaps.returned].sum()) / STEP
 
     def _find_independent(self, swaps: TaskSwaps, order: Ints) -> Ints:
-        """Return indices of swaps that share no node and no counter. Those that come first in `order` win."""
+        """Return the indices of a subset of swaps that share no node and no rule counter.
+
+        Of two conflicting swaps, the earlier one in `order` wins.
+        """
         rules, count = self.state.rules, len(self.state.nodes)
         own, ranks = swaps.select(order), np.arange(len(order))
         users, claims = np.concatenate((ranks, ranks)), np.concatenate((own.source, own.target))
@@ -532,7 +561,8 @@ class LocalSearch:
             which, _, counters = rules.find(
                 np.tile(claims, 2), np.concatenate((own.sent, own.sent, own.returned, own.returned))
             )
-            # A swap within a domain leaves its counter alone. A new task has itself as the other side.
+            # A swap within one domain does not change that domain's counter. An inserted task, which is passed as a
+            # swap whose source is its target, does.
             here, there = (counters[which // max(1, len(order)) % 2 == side] for side in (0, 1))
             which = which[which // max(1, len(order)) % 2 == 0] % max(1, len(order))
             changes = (here != there) | (own.source == own.target)[which]
@@ -559,5 +589,5 @@ def _draw(values: Ints, size: int, rng: Random) -> Ints:
 
 
 def _draw_shares(rng: Random, size: int) -> Floats:
-    """Return random numbers in [0, 1). Those of numpy's generators may change between its versions."""
+    """Return `size` random numbers in [0, 1). NumPy's generators are avoided, since versions may differ."""
     return np.frombuffer(rng.randbytes(4 * size), "<u4").astype(np.float64) / (1 << 32)

@@ -1,4 +1,4 @@
-"""Rules for which running tasks may move, as far as they follow from a service's labels and a task's mounts."""
+"""Rules for which running tasks may move, based on the labels of their services and on their mounts."""
 
 from collections.abc import Callable, Iterable, Sequence
 from posixpath import normpath
@@ -8,14 +8,14 @@ from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.objects import ServiceView, TaskView
 
-#: What `MoveRules.ALLOW` can let move.
+#: Values of the label `MoveRules.ALLOW`. Each makes one kind of otherwise immovable task movable.
 ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE = "one-replica", "volumes", "jobs", "unknown-image"
 NODE_ADDRESS, UNPINNED_IMAGE = "node-address", "unpinned-image"
 
-#: For each task: a key that sorts the newest first and that time does not change, and its id.
+#: (sort key, task id) of each movable task. The key is the negated creation time, so the newest task sorts first.
 MovableTasks = Sequence[tuple[int, api.TaskId]]
 
-#: A value of the reasons that suggest this flag.
+#: The command-line flag that declares shared storage. It is a separate argument of the reasons that suggest it.
 SHARED_FLAG = "--shared"
 #: Why tasks of global services and jobs do not move.
 NOT_REPLICATED = api.Reason("policy", "only tasks of replicated services are moved")
@@ -26,17 +26,17 @@ ONLY_REPLICA = api.Reason(
 
 
 def not_running(state: api.TaskState, desired: api.TaskState) -> api.Reason:
-    """Return why a task in these states does not move."""
+    """Return the reason why a task is not movable: its current or its desired state is not RUNNING."""
     return api.Reason("other", "the task is {}, wanted {}", (state.name, desired.name))
 
 
 def split_list(text: str) -> tuple[str, ...]:
-    """Return the items of a text with commas."""
+    """Split a comma-separated string into its stripped, non-empty items."""
     return tuple(item for part in text.split(",") if (item := part.strip()))
 
 
 def is_below(source: str, folders: Iterable[str]) -> bool:
-    """Return whether the source of a mount is one of these, or a path in one of them."""
+    """Return whether a mount's source is one of `folders`, or a path inside one of them."""
     path = f"{normpath(source)}/"
     return bool(source) and any(path.startswith(f"{normpath(folder).rstrip('/')}/") for folder in folders)
 
@@ -47,20 +47,21 @@ class MoveRules:
     Strategies and the rebalancer read the same rules: `ClusterView.movable_tasks` returns what they allow.
     """
 
-    #: Service label, its policy: `auto`, `plan` (move tasks on request only) or `never`. A node may have `never`.
+    #: Service label with the move policy: `auto`, `plan` (move tasks on request only) or `never`. As a node label, it
+    #: accepts `never`.
     POLICY: ClassVar[str] = "swarmlab.rebalance"
     #: Service label that lifts exclusions, separated by commas: `one-replica`, `volumes`, `jobs`, `unknown-image`,
     #: `unpinned-image`, `node-address`.
     ALLOW: ClassVar[str] = "swarmlab.rebalance.allow"
-    #: Service label: folders and volumes that have the same data on all nodes, separated by commas.
+    #: Service label: directories and volumes that have the same data on all nodes, separated by commas.
     SHARED: ClassVar[str] = "swarmlab.rebalance.shared"
-    #: Service label: its tasks keep state on their node.
+    #: Service label that declares that the tasks keep state on their node, and so are not movable.
     STATEFUL: ClassVar[str] = "swarmlab.stateful"
-    #: Service label in earlier recordings of a Docker Swarm: why none of its tasks can move.
+    #: Service label in older recordings of a Docker Swarm. Its value is the reason why no task of the service can move.
     OBJECTION: ClassVar[str] = "swarmlab.move.objection"
-    #: Service label in such recordings: why its tasks move only on request.
+    #: Service label in older recordings of a Docker Swarm. Its value is the reason why the tasks move only on request.
     DELAY: ClassVar[str] = "swarmlab.move.delay"
-    #: Kinds of the triggers that users request.
+    #: Values of `Trigger.kind` for a rebalance that a user has requested.
     ON_DEMAND: ClassVar[tuple[str, ...]] = ("manual", "repair")
 
     #: Values of `ALLOW` that apply to all services.
@@ -71,17 +72,18 @@ class MoveRules:
     trigger: Trigger = Trigger("manual")
 
     def service_exclusion(self, service: ServiceView, trigger: Trigger) -> str:
-        """Return the text of `check_service`, or an empty one."""
+        """Return why no task of the service may move now, as a string; empty if its tasks may move."""
         return str(self.check_service(service, trigger) or "")
 
     def task_exclusion(self, task: TaskView, service: ServiceView) -> str:
-        """Return the text of `check_task`, or an empty one."""
+        """Return why this task of a movable service may not move now, as a string; empty if it may move."""
         return str(self.check_task(task, service) or "")
 
     def explain_staying(self, service: ServiceView, tasks: Iterable[TaskView], trigger: Trigger) -> str:
-        """Return why the first of these tasks that must stay does so; empty if all may move.
+        """Return the reason why the service, or one of these tasks, is not movable; empty if all may move.
 
-        Of several reasons, that of the only replica comes last: its way out helps only if there is no other.
+        A reason about a task's volumes or policy takes precedence over "the service has one replica", because `--allow
+        one-replica` would not make that task movable.
         """
         why = self.check_service(service, trigger)
         if why in (None, ONLY_REPLICA):
@@ -109,7 +111,7 @@ class MoveRules:
         return None
 
     def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
-        """Return why this task of a movable service must stay for now; None if it may move."""
+        """Return why this task of a movable service may not move now; None if it may move."""
         if not task.state == task.desired_state == api.TaskState.RUNNING:
             return not_running(task.state, task.desired_state)
         data = self.find_local_data(task, service) if task.local_volumes else None
@@ -128,15 +130,15 @@ class MoveRules:
         return api.Reason("volume", text, (kind, target, source, SHARED_FLAG, self.SHARED, way_out))
 
     def _recall_movable(self, service: ServiceView, check: Callable[[], MovableTasks]) -> MovableTasks:  # noqa: ARG002
-        """Return the result of `check`, which calls `check_task` for the stored tasks of the service, or a kept one."""
+        """Return the service's movable tasks, as `check` computes them. A subclass may return a cached result."""
         return check()
 
     def _foresee_targets(self, view: Any, tasks: Sequence[api.TaskId]) -> tuple[Any, ...]:  # noqa: ARG002
-        """Return `HostView._foresee_targets`."""
+        """Prefetch the move targets of the tasks, as `EqualTargets`. This base class prefetches nothing."""
         return ()
 
     def _confirm_targets(self, services: Iterable[api.ServiceId]) -> None:
-        """Do `HostView._confirm_targets`."""
+        """Mark the prefetched move targets of the services as read by the plugin. This base class does nothing."""
 
     def find_local_data(self, task: TaskView, service: ServiceView) -> tuple[str, str, str] | None:
         """Return the first of the task's `local_volumes` that no label or setting declares as shared."""
@@ -144,5 +146,5 @@ class MoveRules:
         return next((each for each in task.local_volumes if not is_below(each[1], shared)), None)
 
     def allows(self, service: ServiceView, what: str) -> bool:
-        """Return whether the service's label, a setting or a flag lifts this exclusion."""
+        """Return whether the exclusion `what`, such as "volumes", is lifted by the service's label or for all."""
         return what in self.allowed or what in split_list(service.labels.get(self.ALLOW, ""))

@@ -1,7 +1,7 @@
-"""Names as authors type them: of services within their stacks, and of labels.
+"""Resolves the service names and label keys that plugin authors type, such as "web" for "shop_web".
 
-A name that matches nothing is no error, since its service or node may come later. It is recorded, and the host reports
-those that never existed.
+A name that matches nothing is not an error, since the service or node may be created later. The name is recorded, and
+the plugin host reports the names that never existed as probable typos.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -13,29 +13,30 @@ from swarmlab.api.label_keys import to_label_key as to_label_key
 from swarmlab.api.service_labels import STACK_LABEL, WORKLOAD
 from swarmlab.plugin.groups import Group
 
-#: A "remark" is no name, but a whole note.
+#: What a recorded name refers to. An entry of the kind "remark" holds a whole sentence for the author instead of a
+#: name.
 NameKind = Literal["service", "service label", "kind of task", "node", "node label", "resource", "remark"]
-#: Most names that are recorded for one plugin.
+#: Maximum number of names that are recorded for one plugin.
 MAX_NAMES = 200
-#: The names that the running plugin has used.
+#: The (kind, name) pairs that the currently running plugin has used; None if names are not being recorded.
 USED_NAMES: ContextVar[set[tuple[NameKind, str]] | None] = ContextVar("used names", default=None)
 
 
 def record_name(kind: NameKind, name: object) -> None:
-    """Record that the running plugin has used this name."""
+    """Record that the running plugin has used this name, so that the host can report it if it never exists."""
     used = USED_NAMES.get()
     if used is not None and type(name) is str and name and len(used) < MAX_NAMES:
         used.add((kind, name[:100]))
 
 
 def record_remark(text: str) -> None:
-    """Record a note about the running plugin."""
+    """Record a sentence of advice for the author of the running plugin."""
     if (used := USED_NAMES.get()) is not None and len(used) < MAX_NAMES:
         used.add(("remark", text))
 
 
 def find_stack(labels: Mapping[str, str]) -> str:
-    """Return the stack of a service with these labels, or its namespace of Kubernetes; empty if it has none."""
+    """Return the stack or Kubernetes namespace of a service with these labels; empty if it has none."""
     return labels.get(STACK_LABEL) or labels.get(WORKLOAD, "").partition("/")[0]
 
 
@@ -45,7 +46,7 @@ def to_short_name(name: str, labels: Mapping[str, str]) -> str:
 
 
 def list_service_names(group: Group) -> tuple[str, str, str]:
-    """Return all that a term may call the service of a group: its id, its full name, and that within its stack."""
+    """Return the three names by which a term may refer to the group's service: id, full name and short name."""
     return group.service, group.service_name, to_short_name(group.service_name, group.labels)
 
 
@@ -61,7 +62,11 @@ class ServiceIndex:
             self._short.setdefault(to_short_name(name, labels), []).append(service)
 
     def find(self, name: str, stack: str = "") -> tuple[api.ServiceId, ...]:
-        """Return the service with exactly that name, else the one in `stack`, else those of any stack."""
+        """Return the ids of the services that match a name.
+
+        An exact id or full name wins, then the service with that short name in `stack`, then all services with that
+        short name in any stack.
+        """
         name = to_argument(name)
         found = self._exact.get(name) or self._exact.get(f"{stack}_{name}")
         if not found and name not in self._short:
@@ -70,7 +75,7 @@ class ServiceIndex:
 
 
 def to_only_service(name: str, found: Sequence[str]) -> api.ServiceId:
-    """Return the only service that was found for a name; the name itself if none was. Raises InvalidSpec."""
+    """Return the single service in `found`, or `name` if `found` is empty. Raises InvalidSpec for several."""
     if len(found) > 1:
         raise api.InvalidSpec(f"{len(found)} stacks have a service {name}, wanted: its full name, STACK_{name}")
     return api.ServiceId(found[0] if found else name)
@@ -89,7 +94,7 @@ class ServiceName(str):
     def of(
         cls, service: api.ServiceId, name: str, labels: Mapping[str, str], find: Callable[[api.ServiceId], object]
     ) -> ServiceName:
-        """Return the name of a service. `find` returns the service, whose members the name has, too."""
+        """Create a service's name. Other attributes, such as `replicas`, are read from `find(service)`."""
         short = cls(to_short_name(name, labels))
         short.id, short.full_name, short._find = service, name, find
         return short
@@ -119,12 +124,15 @@ class ServiceName(str):
 
 
 def to_argument(value: Any) -> Any:
-    """Return the id for a `ServiceName`, whose text may fit several services; any other value as it is."""
+    """Return the id of a `ServiceName`, since its short name may be ambiguous. Other values are unchanged."""
     return value.id if isinstance(value, ServiceName) else value
 
 
 class TaskLabels(dict[str, str]):
-    """Labels that record the keys which they lack. Later calls get the same object, so it cannot be changed."""
+    """Read-only labels that record each lookup of a missing key, so that the host can report typos.
+
+    They are read-only because later hook calls receive the same object.
+    """
 
     def _refuse(self, *_: Any, **__: Any) -> Any:
         raise TypeError("labels cannot be changed; dict(labels) is a copy that can")
@@ -152,7 +160,10 @@ class TaskLabels(dict[str, str]):
 
 
 class NodeLabels(TaskLabels):
-    """The same for a node. They also take the keys of constraints and of Kubernetes."""
+    """Read-only node labels that record each lookup of a missing key.
+
+    They also accept a key in the notation of constraints (`node.labels.zone`) or of Kubernetes.
+    """
 
     def _find(self, key: str) -> str | None:
         record_name("node label", key)

@@ -1,4 +1,4 @@
-"""The argument of the hook `swarmlab_cost`: what nodes would hold."""
+"""The argument of the hook `swarmlab_cost`: nodes with the tasks that a search proposes for them."""
 
 from collections.abc import Mapping, Sequence
 
@@ -17,7 +17,7 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
 
     #: Index of the node in the columns of `NodeTable`.
     node: Ints
-    #: Number of the tasks that keep it in use, as `NodeTable.guests`.
+    #: Number of tasks, without those of global services and DaemonSets, as in `NodeTable.guests`.
     tasks: Floats
     #: Reserved nano-CPUs.
     cpu: Floats
@@ -27,9 +27,9 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
     rows: Mapping[str, int]
     #: Task counts, with a row for each service and a column for each candidate.
     counts: Counts
-    #: Tasks of each row in the whole cluster, with those that are being placed.
+    #: For each row of `counts`, the service's tasks in the whole cluster, including those that are being placed.
     totals: Ints
-    #: {name within a stack: the keys of `rows` for it}
+    #: {short name of a service: the full names that it may stand for, which are keys of `rows`}
     full_names: Mapping[str, Sequence[str]] = field(default_factory=dict)
     #: The tasks without a service; None if there are none.
     standalone: StandaloneTasks | None = None
@@ -40,7 +40,7 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
 
     @classmethod
     def of(cls, nodes: NodeTable, services: Mapping[str, api.ServiceId]) -> NodeContents:
-        """Return what the nodes of a table hold. `services`: {name: id}."""
+        """Return one candidate per node of the table, with its current tasks. `services` maps names to ids."""
         counts = np.array([*map(nodes.tasks_of, services.values()), np.zeros(len(nodes))], np.int32)
         return cls(
             node=np.arange(len(nodes)),
@@ -53,21 +53,21 @@ class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
         )
 
     def tasks_of(self, service: str | Sequence[str]) -> Counts:
-        """Return the tasks of the service or task kind with this name, or a row for each of several names.
+        """Return each candidate's number of tasks of the named service or task kind; a row per name for a list.
 
         An unknown name has 0 tasks.
         """
         return self._count(service)[0]
 
     def share_of(self, service: str | Sequence[str]) -> Floats:
-        """Return `tasks_of`, divided by all tasks of the service or task kind."""
+        """Return the fraction of all tasks of the service or task kind that each candidate has."""
         counts, totals = self._count(service)
         shares: Floats = counts.astype(np.float64)
         shares *= 1.0 / np.maximum(totals[..., None], 1)
         return shares
 
     def _count(self, service: str | Sequence[str]) -> tuple[Counts, Ints]:
-        """Return `tasks_of`, and the tasks of each name in the whole cluster."""
+        """Return the tasks of each named service on each candidate, and its total tasks in the cluster."""
         names = [service] if isinstance(service, str) else service
         rows = np.array([*map(self._find_row, names)], np.int64)
         counts, totals = self.counts[rows], self.totals[rows]

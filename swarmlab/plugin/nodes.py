@@ -17,7 +17,7 @@ from swarmlab.plugin.objects import CORE, GIB, NodeView, ObjectReader, ServiceVi
 
 #: One whole device in thousandths: 1000.
 WHOLE = 1000
-#: Number of recent task failures from which a node is chosen last: 5, as `maxFailures` in SwarmKit's scheduler.
+#: Number of recent task failures at which a node is chosen last: 5, like `maxFailures` in SwarmKit's scheduler.
 FAILURES = 5
 
 _ASKED = re.compile(r"(.+)_any")
@@ -31,7 +31,7 @@ def family_asked(kind: str) -> str:
 
 
 def families(kinds: Iterable[str]) -> dict[str, tuple[str, ...]]:
-    """Return {family: its kinds, by number}, sorted by family, of the `kinds` that are devices."""
+    """Group device kinds by family: `["gpu_1", "gpu_0", "ssd"]` gives `{"gpu": ("gpu_0", "gpu_1")}`."""
     numbered: dict[str, dict[int, str]] = {}
     for kind in kinds:
         found = _DEVICE.fullmatch(kind)
@@ -64,10 +64,11 @@ def room_of(free: Ints, amount: int, count: int) -> Ints:
 
 
 def tightest(left: Sequence[int], width: int, depth: int) -> tuple[int, ...]:
-    """Return the rows of the devices that a task gets by default: the fullest ones on which it fits, ascending.
+    """Return the sorted rows of the devices that a task gets by default: the fullest ones on which it fits.
 
-    The first device wins a tie. If it fits on too few, the emptiest others are added. `width` and `depth` are the
-    results of `split_device_request`.
+    `left` has the free thousandths of each device. The task needs `width` devices with `depth` thousandths each; see
+    `split_device_request`. The first device wins a tie. If too few devices have enough left, the emptiest others are
+    added.
     """
     if width == 1:
         ascending = sorted(left)
@@ -85,7 +86,7 @@ class NodeTable(ABC):
     reservations of all tasks from ASSIGNED to RUNNING, also of stopping ones, and may be negative.
     """
 
-    #: Begins the error for a misspelled member; see `summarize_exception`.
+    #: Start of the error message for a misspelled attribute; see `summarize_exception`.
     __missing_member__ = "nodes has no column"
 
     @abstractmethod
@@ -110,7 +111,7 @@ class NodeTable(ABC):
         return TableReader(self)
 
     def _bind(self, node: NodeView, index: int) -> NodeView:
-        """Let a node read its resources and counts from this table, and return it."""
+        """Attach a `NodeView` to this table, from which it then reads its resources and task counts. Return it."""
         vars(node).update(_reader=self._reader, _at=index)
         return node
 
@@ -155,7 +156,10 @@ class NodeTable(ABC):
 
     @property
     def guests(self) -> Counts:
-        """`tasks` without global services and DaemonSets. A node with a guest is *in use*. Since plugin API 1.2."""
+        """Number of active tasks, except those of global services and DaemonSets. Since plugin API 1.2.
+
+        A node with at least one such guest is *in use*.
+        """
         return self.tasks
 
     @property
@@ -190,7 +194,7 @@ class NodeTable(ABC):
         return np.zeros(len(self), np.bool_)
 
     def _list_task_counts(self) -> Mapping[api.ServiceId, Mapping[int, int]]:
-        """Return `tasks_of` of many services at once, as {index of a node: tasks}. Any service may be left out."""
+        """Return {service id: {node index: active tasks}} in one call. Any service may be missing from the result."""
         return {}
 
     @abstractmethod
@@ -281,7 +285,10 @@ class NodeTable(ABC):
 
 
 class TableReader(ObjectReader):
-    """Reads the columns of a table for its nodes, as lists: their entries are read faster than those of arrays."""
+    """Supplies the attributes of `NodeView` objects from a `NodeTable`.
+
+    Columns are cached as lists, since indexing a list is faster than indexing an array.
+    """
 
     def __init__(self, table: NodeTable) -> None:
         self.table = table
@@ -306,21 +313,21 @@ class TableReader(ObjectReader):
         return _to_units(self.table.memory_free, GIB)
 
     def find_ids(self, service: str | ServiceView) -> Sequence[api.ServiceId]:
-        """Return the arguments of `NodeTable.tasks_of` for a service or its name."""
+        """Return the service ids to pass to `NodeTable.tasks_of` for a service or its name."""
         if not isinstance(service, str | ServiceView):
             raise TypeError(f'got {service!r:.60}, wanted a service, such as task.service or "web"')
         return (service.id if isinstance(service, ServiceName | ServiceView) else api.ServiceId(service),)
 
     def count(self, at: int, service: str | ServiceView) -> int:
-        if service is not self._counted:  # A score reads one service on all nodes.
-            key = getattr(service, "id", service) or (service,)  # A kind of task has no id.
+        if service is not self._counted:  # Cache the last column: a score usually counts one service on every node.
+            key = getattr(service, "id", service) or (service,)  # A task kind has no id, so its name is the key.
             if key not in self._counts:
                 self._counts[key] = self.count_all(service).tolist()
             self._counted, self._column = service, self._counts[key]
         return self._column[at]
 
     def count_all(self, service: str | ServiceView) -> Counts:
-        """Return `count` for each node."""
+        """Return the number of active tasks of the service on each node."""
         return sum(map(self.table.tasks_of, self.find_ids(service)), np.zeros(len(self.table), np.int32))
 
     def count_total(self, at: int, kind: str) -> float:
@@ -330,7 +337,7 @@ class TableReader(ObjectReader):
         return self.read_units(kind, is_free=True).item(at)
 
     def read_units(self, kind: str, *, is_free: bool) -> Ints | Floats:
-        """Return `count_free` or `count_total` for each node."""
+        """Return each node's free or total amount of a generic resource, or its devices of a family."""
         if (key := (kind, is_free)) not in self._units:
             table = self.table
             if kind in table.device_families:
@@ -349,9 +356,9 @@ def _to_units(column: Ints, unit: int) -> list[float]:
 WINDOW = api.Duration(5 * api.MINUTE)
 #: Default percentile of measured usage: 0.95.
 PERCENTILE = 0.95
-#: A node is stale if its newest sample is older than this number of intervals.
+#: A node's usage is stale if its newest sample is older than this number of sampling intervals.
 INTERVALS = 3
-#: Utilization from which plans treat a node as overloaded: 0.95, because tasks never receive all of a node.
+#: Utilization at which plans treat a node as overloaded: 0.95, because tasks never receive a node's full capacity.
 OVERLOADED = 0.95
 #: Where samples come from: `swarmlab_usage`, a simulated workload, swarmlab's workers, or nowhere.
 UsageSource = Literal["plugin", "workload", "workers", ""]
@@ -384,7 +391,8 @@ class Samples(api.Value, frozen=True, kw_only=True):
 class Usage(api.Value, frozen=True, eq=False, kw_only=True):
     """Measured usage of each node, and the expected usage of one task of a group."""
 
-    #: CPU usage of each node. Without a recent sample, its reservations plus the average for each task that has none.
+    #: CPU usage of each node. Without a recent sample, it is the node's reservations, plus the average usage for each
+    #: task that reserves nothing.
     nano_cpus: Ints
     #: Memory usage of each node, computed like `nano_cpus`.
     memory_bytes: Ints

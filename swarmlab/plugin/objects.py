@@ -16,17 +16,17 @@ from swarmlab.plugin.decisions import Move
 from swarmlab.plugin.groups import Group, Reservation, to_limits
 from swarmlab.plugin.names import record_name
 
-#: Read for each task of the cluster: names of a module are found faster than members of an enum.
+#: Module-level copies, which are faster to read than enum members. They are read once for each task in the cluster.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
-#: Nano-CPUs of a core, and bytes of a GiB.
+#: Nano-CPUs per core, and bytes per GiB.
 CORE, GIB = 10**9, 2**30
 
-if TYPE_CHECKING:  # In the object API, these members are strings that also equal the members of the enum.
+if TYPE_CHECKING:  # In the object API, these attributes are strings that also equal the enum members.
     type _Role = Any
     type _NodeState = Any
     type _Availability = Any
     type _TaskState = api.TaskState | Any
-    #: There it is a `ServiceName` with all members of its service.
+    #: In the object API, `task.service` is a `ServiceName`, which also has all attributes of the service.
     type _Service = Any
 else:
     _Service = api.ServiceId
@@ -34,7 +34,11 @@ else:
 
 
 class ObjectReader:
-    """Reads the cluster for an object. This one is that of objects without a cluster. `at` is the index of a node."""
+    """Supplies the attributes of `NodeView`, `ServiceView` and `TaskView` that need the rest of the cluster.
+
+    This base class serves objects that are not attached to a cluster, so every method raises AttributeError. `at` is
+    the index of a node.
+    """
 
     @cached_property
     def cpus(self) -> list[float]:
@@ -53,19 +57,19 @@ class ObjectReader:
         _refuse()
 
     def count(self, at: int, service: str | ServiceView) -> int:
-        """Return the tasks of a service on a node."""
+        """Return the number of active tasks of a service on a node."""
         _refuse()
 
     def count_total(self, at: int, kind: str) -> float:
-        """Return the units of a resource that a node has."""
+        """Return a node's capacity of a generic resource or device family."""
         _refuse()
 
     def count_free(self, at: int, kind: str) -> float:
-        """Return those that are not reserved."""
+        """Return a node's unreserved amount of a generic resource or device family."""
         _refuse()
 
     def list_tasks(self, at: int | None = None) -> list[TaskView]:
-        """Return the tasks of a node, or of all."""
+        """Return the active tasks of the node `at`, or of all nodes if `at` is None."""
         _refuse()
 
     def list_replicas(self, service: api.ServiceId, *, only_movable: bool) -> list[TaskView]:
@@ -131,7 +135,7 @@ class NodeView(api.Value, frozen=True, kw_only=True, dict=True, gc=True):
     #: Whether the current leader lost contact with the node at least three times in the last ten minutes.
     suspect: bool = False
 
-    if TYPE_CHECKING:  # In the object API, it also equals its name.
+    if TYPE_CHECKING:  # In the object API, a node also compares equal to its name.
 
         def __eq__(self, other: object) -> bool: ...
 
@@ -285,13 +289,14 @@ class TaskView(api.Value, frozen=True, kw_only=True):
     labels: Mapping[str, str] = field(default_factory=dict)
     #: (kind, source, target) of each mount with node-local data, including volumes that the image declares.
     local_volumes: tuple[tuple[str, str, str], ...] = ()
-    #: Whether a newer task is replacing it, in a start-first update or a move. It runs until that task does.
+    #: Whether a newer task is replacing this one, in a start-first update or a move. This one stops once the newer task
+    #: runs.
     replaced: bool = False
     #: `Reservation` in nano-CPUs and bytes.
     reservation: Reservation = Reservation()
     #: Container image, without a digest.
     image: str = ""
-    #: Nanoseconds that it has run, including the time before any moves.
+    #: Nanoseconds that the task has run, including the time before any moves.
     run_time: api.Duration = api.Duration(0)
     #: For a task without a service, the name and the labels of its kind or job. Since plugin API 1.2.
     kind: api.Annotations | None = None

@@ -15,7 +15,7 @@ from swarmlab.plugin.views import ClusterView
 
 #: Columns with a number for each node. The lowest comes first, later columns break ties, and then the lower id wins.
 type SortKeys = tuple[Ints | Counts | Floats, ...]
-#: Counts of a placement of one task.
+#: `Placement.counts` of every placement of a single task, shared to save allocations.
 _ONE = read_only(np.ones(1, np.int64))
 _REMEDY = 'for other keys, use a SortingStrategy with sorts_once = ""'
 
@@ -31,14 +31,17 @@ def place_in_turn(
         placement = place_group(group, view)
         if placement is not None and len(placement.nodes):
             placements.append(placement)
-            # Branch after the last group too: validating the plan reuses these branches, and else creates all of
-            # them again.
+            # Create a branch even after the last group: plan validation reuses the cached branches, and would otherwise
+            # create all of them again.
             view = view.after(placement) if len(groups) > 1 else view
     return Plan(tuple(placements))
 
 
 def place_one_by_one(group: Group, view: ClusterView, sort: Callable[[Group, ClusterView], SortKeys]) -> Placement:
-    """Return a placement for which the nodes are sorted again after each task. Spread preferences choose its domain."""
+    """Place a group task by task, calling `sort` again after each task.
+
+    Spread preferences choose each task's topology domain, and the sort keys choose the node within it.
+    """
     nodes, capacity = view.nodes, view.capacity(group)
 
     def place_in_domain(inside: Ints, count: int) -> Ints:
@@ -57,7 +60,10 @@ def place_one_by_one(group: Group, view: ClusterView, sort: Callable[[Group, Clu
 
 
 def fill_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
-    """Return a placement that fills one node after the other, after spread preferences and recent failures."""
+    """Return a placement that fills the nodes one after the other, in the order of `keys`.
+
+    Spread preferences take precedence, and nodes on which the service keeps failing come last.
+    """
     nodes, capacity = view.nodes, view.capacity(group)
     if (failing := find_failing_nodes(group, nodes)) is not None:
         keys = (failing.astype(np.int64), *keys)
@@ -77,13 +83,14 @@ def fill_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | N
 
 
 def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | None:
-    """Return a placement that gives each task to the node that is then first. Spread preferences choose its domain.
+    """Return a placement that spreads the tasks: each goes to the node that currently has the lowest `keys`.
 
-    There are three keys or more. The second one is a count, which each task raises by one. The others stay as they are.
-    With `view.tie_domains`, the count of a node's domain follows its own.
+    Spread preferences take precedence. There must be three keys or more. The second key is a task count, which each
+    placed task raises by one, while the other keys stay fixed. With `view.tie_domains`, the total count of a node's
+    domain breaks ties between equal counts.
 
     Raises:
-        ValueError: There are fewer keys, or the second one is no count.
+        ValueError: There are fewer than three keys, or the second key is not a task count.
     """
     capacity, domains = view.capacity(group), view.tie_domains(group)
     preferences = view.spread_preferences(group) if domains is None else ()
@@ -106,7 +113,7 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
         return Placement.of(group.id, counts)
     has_tiers = np.count_nonzero(tiers)
     if not (has_tiers or preferences):
-        # A new service with fewer tasks than nodes is the most common case, and takes a third of the passes.
+        # Fast path, three times cheaper: a new service with fewer tasks than nodes puts one task on each best node.
         if not np.count_nonzero(heights) and (first := first_nodes(capacity, ties, group.count)) is not None:
             return Placement(group.id, read_only(first), read_only(np.ones(len(first), np.int64)))
         return Placement.of(group.id, level(heights, capacity, group.count, ties))
@@ -122,17 +129,21 @@ def level_nodes(group: Group, view: ClusterView, keys: SortKeys) -> Placement | 
 
 
 def _level_with_domains(heights: Ints, room: Ints, count: int, domains: Ints, ties: SortKeys) -> Ints:
-    """Return `level` in which, of equally low nodes, those of the lowest domain come first."""
+    """Return the tasks per node if each task goes to the lowest node, with ties going to the emptiest domain.
+
+    `heights` has the current task counts. The columns `ties` break the remaining ties.
+    """
     counts = level(heights, room, count, ties)
     if not counts.any():
         return counts
-    # Only the last layer leaves a choice of nodes.
+    # Tie-breaking matters only at the greatest height, which some nodes reach and others do not.
     last_layer = int((heights + counts)[counts > 0].max()) - 1
     counts = np.clip(last_layer - heights, 0, counts)
     candidates = np.flatnonzero((heights + counts == last_layer) & (counts < room))
     candidates = candidates[np.lexsort([key[candidates] for key in reversed(ties)])]
 
-    # A node's turn comes when the better nodes of its domain have raised that by one each.
+    # Sort the candidates by the task count that their domain will have when they are chosen: its current count, plus
+    # one for each better candidate in that domain.
     by_domain = np.argsort(domains[candidates], kind="stable")
     sorted_domains = domains[candidates[by_domain]]
     turns = np.bincount(domains, heights + counts)[domains[candidates]]
@@ -142,14 +153,14 @@ def _level_with_domains(heights: Ints, room: Ints, count: int, domains: Ints, ti
 
 
 def rank_nodes(keys: SortKeys) -> Ints:
-    """Return the order as one number for each node, from 0. Nodes with equal keys have equal numbers."""
+    """Return each node's dense rank by the keys, from 0. For example, the key `[7, 3, 7]` gives `[1, 0, 1]`."""
     order, ranks = np.lexsort(keys[::-1]), np.zeros(len(keys[0]), np.int64)
     ranks[order[1:]] = np.any([key[order[1:]] != key[order[:-1]] for key in keys], axis=0).cumsum()
     return ranks
 
 
 def recent_failures(group: Group, view: ClusterView) -> Ints | Counts:
-    """Return the failures of this kind of task on each node in the last five minutes; 0 for fewer than `FAILURES`."""
+    """Return the group's task failures on each node in the last five minutes; 0 if fewer than `FAILURES`."""
     failures = view.nodes.failures_of(group)
     if not group.service or not np.count_nonzero(failures):
         return failures
@@ -157,17 +168,17 @@ def recent_failures(group: Group, view: ClusterView) -> Ints | Counts:
 
 
 def place_on_first_node(group: Group, capacity: Ints, keys: SortKeys) -> Placement | None:
-    """Return the placement of one task on the node with room that has the lowest keys; None if there is none."""
+    """Place one task on the node with the lowest keys among those with free capacity; None if all are full."""
     node = first_node(capacity, keys)
     return None if node is None else place_on_node(group, node)
 
 
 def place_on_node(group: Group, node: int) -> Placement:
-    """Return the placement of one task."""
+    """Return a placement of one task of the group on the node with this index."""
     return Placement(group.id, _as_array(node), _ONE)
 
 
 @cache
 def _as_array(node: int) -> Ints:
-    """Return the nodes of a placement on one node. Placements share them: a new array takes ten times as long."""
+    """Return the read-only array `[node]`. It is cached, since creating an array takes ten times as long."""
     return read_only(np.array([node], np.int64))

@@ -15,7 +15,7 @@ from swarmlab.plugin.views import ClusterView
 
 
 class ClusterReader(Protocol):
-    """Reads one view for plain objects."""
+    """Reads one `ClusterView` as the node, service and task objects of the object API."""
 
     @property
     def view(self) -> ClusterView: ...
@@ -90,7 +90,7 @@ class PlainCluster:
     def service(self, name: str) -> ServiceView | None:
         """Return the service with this name or id, or `None`. Raises InvalidSpec if the name is ambiguous."""
         if isinstance(name, ServiceName) and not name.id:
-            return cast("ServiceView", name._find(name.id))  # It stands for a kind of task.
+            return cast("ServiceView", name._find(name.id))  # A name without an id is a task kind, not a service.
         found = self._reader.find_ids(name)
         return self._reader.find_service(to_only_service(name, found)) if found else None
 
@@ -115,15 +115,24 @@ class PlainCluster:
         return self._reader.view
 
     def _call_rebalancer(self, call: Callable[[], Any]) -> Any:
-        """Return the result of a rebalancer. The host follows its moves; the cluster of a unit test has no host."""
+        """Run a rebalance function through `call`, and return its result.
+
+        The fake cluster of unit tests overrides this method to apply each yielded move, as the plugin host does in a
+        real run.
+        """
         return call()
 
 
 def with_followed_moves[F: Callable[..., Any]](function: F) -> F:
-    """Return a rebalancer that lets its `cluster` make the call, for any caller. Anything else stays as it is."""
+    """Wrap a rebalance function so that each call goes through `_call_rebalancer` of its `cluster` argument.
+
+    A unit test that calls the function directly then sees each yielded move in its fake cluster. A function without a
+    `cluster` parameter is returned unchanged.
+    """
     if not inspect.isfunction(function) or "cluster" not in read_signature(function).parameters:
         return function
-    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):  # The loader refuses these.
+    # The plugin loader rejects async functions, and must still recognize them.
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         return function
 
     @wraps(function)

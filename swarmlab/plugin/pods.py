@@ -1,4 +1,4 @@
-"""What a pod of Kubernetes prefers, as columns with one entry for each node. Provisional."""
+"""Scheduling preferences of a Kubernetes pod, as columns with one entry for each node. Provisional."""
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Flags, Ints
@@ -12,48 +12,53 @@ class SoftSpread(api.Value, frozen=True, eq=False, kw_only=True):
 
     #: Domain of each node; None if the key is the hostname.
     domains: Ints | None
-    #: Nodes that have the label.
+    #: Mask of the nodes that have the constraint's topology label.
     labelled: Flags
     #: The constraint's `maxSkew`.
     max_skew: int
-    #: Selected pods on each node; 0 on the nodes that do not count.
+    #: Number of pods that match the constraint's selector on each node; 0 on nodes that the constraint excludes.
     pods: Ints
-    #: Whether it selects the pods of the group.
+    #: Whether the constraint's selector matches the group's own pods.
     counts_self: bool
 
 
 class PodPreferences(api.Value, frozen=True, eq=False, kw_only=True):
     """The counts that kube-scheduler scores for the next pod of a group."""
 
-    #: Taints with the effect PreferNoSchedule that the pod does not tolerate.
+    #: Number of `PreferNoSchedule` taints on each node that the pod does not tolerate.
     taints: Ints
-    #: Sum of the weights of the preferred node affinity terms that hold; None if it has none.
+    #: Sum of the weights of the preferred node affinity terms that each node matches; None if the pod has no such
+    #: terms.
     preferred: Ints | None
-    #: Sum of the weights of pod affinity terms, its own and those of running pods about it; None if there are none.
+    #: Each node's sum of inter-pod affinity weights, from the pod's own terms and from running pods' terms that match
+    #: it; None if there are no such terms.
     attraction: Ints | None
-    #: (domain of each node, weight): what each placed pod of the group adds to `attraction` in its domain. The nodes in
-    #: the domain 0 lack the label and get nothing.
+    #: (domain of each node, weight) pairs. Each placed pod of the group adds the weight to `attraction` in its domain,
+    #: except in domain 0, whose nodes lack the label.
     own_attraction: tuple[tuple[Ints, int], ...]
     #: Soft topology spread constraints of the pod.
     spread: tuple[SoftSpread, ...]
-    #: Pods of its controller, if the default spread constraints apply to it; else None.
+    #: Number of pods of the same controller on each node, if the default spread constraints apply to the pod; else
+    #: None.
     siblings: Ints | None
-    #: Nodes with the label `kubernetes.io/hostname`, which one of these constraints is about.
+    #: Mask of the nodes with the label `kubernetes.io/hostname`, the key of the first default spread constraint.
     named: Flags
-    #: Nodes with the label `topology.kubernetes.io/zone`, which the other one is about; None: each with a `zone`.
+    #: Mask of the nodes with the label `topology.kubernetes.io/zone`, the key of the second default spread constraint.
+    #: None means all nodes with a `zone` label.
     zoned: Flags | None = None
-    #: Nodes that its node selector and its required node affinity allow.
+    #: Mask of the nodes that match the pod's node selector and required node affinity.
     selected: Flags
-    #: (thousandths of a core, bytes) that NodeResourcesFit counts for the pod once it has a node; None: as before that.
+    #: (millicores, bytes) that NodeResourcesFit counts for the pod once it is placed; None if placement does not change
+    #: them.
     placed_requests: tuple[int, int] | None
 
 
 class AssumedRequests(api.Value, frozen=True, eq=False):
-    """What kube-scheduler's scores add to the reservations on each node, for containers without requests."""
+    """Default requests that kube-scheduler's scoring adds on each node for containers that declare none."""
 
     #: Thousandths of a core.
     milli_cpus: Ints
     #: Bytes of memory.
     memory_bytes: Ints
-    #: Whether all services stand for pods. The tasks of others are not counted.
+    #: Whether every service represents Kubernetes pods. Tasks of other services are not counted.
     is_complete: bool

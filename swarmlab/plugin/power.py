@@ -1,4 +1,4 @@
-"""Power of simulated machines: what the hook `swarmlab_power` reads and returns, and the periods that result."""
+"""Power management of simulated nodes: the input and result of `swarmlab_power`, and the resulting periods."""
 
 from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
@@ -6,7 +6,7 @@ from typing import Any, Literal, NamedTuple
 from swarmlab import api
 from swarmlab.plugin.decisions import Flags, Ints
 
-#: "down": the machine has failed, or has not joined yet.
+#: Power state of a node. "down" means that the node has failed, or has not joined yet.
 PowerState = Literal["on", "booting", "off", "down"]
 
 
@@ -46,7 +46,7 @@ class PowerPlan(api.Value, frozen=True, eq=False, kw_only=True):
 
 
 class NodePeriod(NamedTuple):
-    """Time in which a machine keeps its state and its load. Times count from the start of the run."""
+    """A period in which a node's power state and load are constant. Times count from the start of the run."""
 
     #: Node name.
     node: str

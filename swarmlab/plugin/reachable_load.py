@@ -1,8 +1,8 @@
-"""The load that moves can bring each node to. With dedicated nodes, that is not the cluster's mean.
+"""Computes the most even load that moves can reach on each node. With dedicated nodes, it differs from the mean.
 
-Immovable load stays where it is. The rest is poured over the nodes that accept it, the emptiest first (water-filling).
-Services that the same nodes accept form a *pool*. If pools are separate or nested, one pass from the smallest to the
-largest is exact. Pools that overlap are poured again until nothing changes.
+Immovable load stays where it is. Movable load is distributed over the nodes that accept it, the emptiest first
+(water-filling). Services with the same feasible nodes form a *pool*. If the pools' node sets are disjoint or nested,
+one pass from the smallest to the largest is exact. Overlapping pools are redistributed until nothing changes.
 """
 
 from collections.abc import Callable, Iterable
@@ -15,25 +15,27 @@ from swarmlab.plugin.decisions import Flags, Floats, Ints, Placement
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.views import ClusterView
 
-#: Shares are equal if they differ by less than this part.
+#: Relative tolerance: two utilizations count as equal if they differ by less than 1%.
 PRECISION = 0.01
-#: Most passes over the pools.
+#: Maximum number of water-filling passes over the pools.
 PASSES = 50
-#: A task cannot be levelled if it is so many times the median task, and so many times the mean load of a whole node.
+#: A task is too large to balance if it exceeds both `HUGE_TASKS` x the median task, and `HUGE_NODES` x the load of its
+#: pool's largest node at mean utilization.
 HUGE_TASKS, HUGE_NODES = 8, 2
 
 
 class NodeTargets(NamedTuple):
-    """Shares of the nodes' sizes, with a row for each resource. Provisional. Since plugin API 1.4."""
+    """Target utilizations, with a row per resource and a column per node. Provisional. Since plugin API 1.4."""
 
-    #: What each node holds once all movable load is level.
+    #: Utilization of each node once all movable load is evenly distributed.
     shares: Floats
-    #: The share up to which movable load fills each node. It is below `shares` if immovable load alone exceeds it.
+    #: Utilization up to which movable load fills each node. It is below `shares` if the immovable load alone exceeds
+    #: it.
     levels: Floats
 
     @classmethod
     def of_mean(cls, amounts: Floats, sizes: Floats) -> NodeTargets:
-        """Return the targets if any load can go to any node whose size is not 0."""
+        """Return the mean utilization as each node's target. Nodes whose capacity in `sizes` is 0 are ignored."""
         means = (amounts * (sizes > 0)).sum(axis=1) / np.maximum(sizes.sum(axis=1), 1.0)
         shares = means[:, None].repeat(sizes.shape[1], axis=1)
         return cls(shares, shares.copy())
@@ -44,7 +46,7 @@ class ReachableLoad:
 
     def __init__(self, view: ClusterView, usable: Flags, groups: Iterable[Group]) -> None:
         self._usable = usable
-        #: {service: the usable nodes that accept its tasks}. The services of a pool share one array.
+        #: {service: mask of the usable nodes that accept its tasks}. Services with equal masks share one array.
         self.accepting: dict[api.ServiceId, Flags] = {}
         self._pools: dict[bytes, list[Group]] = {}
         self._places: dict[api.ServiceId, Ints] = {}
@@ -59,7 +61,10 @@ class ReachableLoad:
 
     @staticmethod
     def find_unsuitable(view: ClusterView, group: Group) -> Flags:
-        """Return the nodes that take no task of the group even with room, its partners, and none of its tasks."""
+        """Return a mask of the nodes that reject the group for reasons that moving its tasks cannot change.
+
+        Lack of capacity, missing affinity partners and conflicts with the group's own tasks do not count.
+        """
         mask = np.zeros(len(view.nodes), np.bool_)
         if any(each.kind in ("", "apart") for each in view.refusals(group)) and not view._is_pod(group):
             view = view.after(Placement.of(group.id, -view.nodes.tasks_of(group.service)))
@@ -70,9 +75,10 @@ class ReachableLoad:
 
     @classmethod
     def find_accepting(cls, view: ClusterView, group: Group) -> Flags:
-        """Return the nodes between which the group's tasks may move for balance, if there is room."""
+        """Return a mask of the nodes among which the group's tasks may be balanced, ignoring free capacity."""
         here, suitable = view.nodes.tasks_of(group.service) > 0, ~cls.find_unsuitable(view, group)
-        if np.count_nonzero(ranks := view.ranks(group)):  # No task moves from one choice to another.
+        # Balancing never moves a task between the choices of a term `A else B`.
+        if np.count_nonzero(ranks := view.ranks(group)):
             suitable &= np.isin(ranks, ranks[here])
         found: Flags = here | (suitable & here.any())
         return found
@@ -80,13 +86,13 @@ class ReachableLoad:
     def find_targets(
         self, amounts: Floats, sizes: Floats, read_tasks: Callable[[Group, Ints], tuple[Ints, Floats] | None]
     ) -> NodeTargets:
-        """Return the targets. Where the mean of the usable nodes can be reached, it is the target of all.
+        """Return each node's target utilization. It is the mean of the usable nodes wherever moves can reach that.
 
         Args:
-            amounts: What all tasks of each node take, with a row for each resource.
-            sizes: What each node has of these resources.
-            read_tasks: Gets a group, and the node of each of its tasks. Returns the nodes of the movable tasks, and
-                what each takes, as columns; or `None` if all of them stay.
+            amounts: Total load of each node, with a row for each resource.
+            sizes: Capacity of each node, with the same rows.
+            read_tasks: Called with a group and the node index of each of its tasks. Returns the node indices of the
+                movable tasks and their loads, with a column per task; or `None` if no task is movable.
         """
         pools = []
         for groups in self._pools.values():
@@ -107,18 +113,22 @@ class ReachableLoad:
 
 
 class _WaterFilling:
-    """The targets for one resource. Nodes of the size 0 take no part."""
+    """Computes the target utilizations for one resource by water-filling. Nodes with capacity 0 are ignored."""
 
     def __init__(self, amounts: Floats, sizes: Floats, mean: float) -> None:
         self._amounts, self._counts, self._mean = amounts, sizes > 0, mean
         self._sizes = np.where(self._counts, sizes, np.inf)
-        #: What stays on each node, and what has been poured on it.
+        #: Load of each node: the immovable part, plus the movable load that has been assigned to the node so far.
         self._held = amounts.astype(np.float64)
-        #: The nodes and the movable load of each pool.
+        #: (indices of the accepting nodes, total movable load) of each pool.
         self._pools: list[tuple[Ints, float]] = []
 
     def add_pool(self, accepting: Flags, places: Ints, needs: Floats, median: float) -> None:
-        """Take the tasks at `places` off their nodes, except for one huge task of each node."""
+        """Add a pool whose movable tasks run on the nodes `places` and have the loads `needs`.
+
+        Their load is subtracted from their nodes, to be redistributed over the nodes `accepting`. On each node, the
+        largest task that is too large to balance counts as immovable.
+        """
         nodes = (accepting & self._counts).nonzero()[0]
         places, needs = places[self._counts[places]], needs[self._counts[places]]
         if not len(places):
@@ -132,7 +142,7 @@ class _WaterFilling:
         self._pools.append((nodes, float(taken.sum())))
 
     def level(self) -> tuple[Floats, Floats]:
-        """Return a row of each field of `NodeTargets`."""
+        """Distribute the movable load, and return this resource's row of `NodeTargets.shares` and of `levels`."""
         held, sizes, tolerance = self._held, self._sizes, PRECISION * self._mean
         poured = [np.zeros(len(nodes)) for nodes, _ in self._pools]
         shares = held / sizes
@@ -146,16 +156,20 @@ class _WaterFilling:
                 return np.full(len(held), self._mean), np.full(len(held), self._mean)
             if (np.abs(shares - before) <= tolerance / PASSES).all():
                 break
-        levels = np.full(len(held), np.nan)  # That stays for the nodes of no pool.
+        levels = np.full(len(held), np.nan)  # Nodes that belong to no pool keep NaN.
         for nodes, _ in self._pools:
             levels[nodes] = np.fmax(levels[nodes], shares[nodes].min())
         return shares, np.where(levels < (1 - PRECISION) * shares, levels, shares)
 
 
 def _pour(amount: float, held: Floats, sizes: Floats) -> Floats:
-    """Return what each node gets if the amount fills the emptiest ones to one level."""
+    """Return the load that each node receives if `amount` raises the emptiest nodes to one utilization.
+
+    `held` is the current load, and `sizes` the capacity. With equal sizes, 4 on the loads [1, 3, 9] gives [3, 1, 0].
+    """
     order = (held / sizes).argsort(kind="stable")
-    # A level over too few of the emptiest nodes is too high, and so is one that includes a node above it.
+    # Compute the common utilization of the k emptiest nodes for each k. A wrong k gives too high a value, so the
+    # minimum is the answer.
     level = ((amount + held[order].cumsum()) / sizes[order].cumsum()).min()
     added: Floats = np.maximum(level * sizes - held, 0.0)
     return added

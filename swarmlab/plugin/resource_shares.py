@@ -9,7 +9,7 @@ from swarmlab.plugin.decisions import Floats, Ints
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, split_device_request
 
-#: NumPy would convert plain numbers at each call.
+#: 0 and 1 as arrays, because NumPy would convert Python numbers again at each call.
 _NONE, _ALL = np.array(0.0), np.array(1.0)
 
 

@@ -1,4 +1,4 @@
-"""Run times of tasks: those that the cluster has counted, and those that services declare."""
+"""Run times of tasks: the history that the cluster has measured, and the values that service labels declare."""
 
 from collections.abc import Mapping
 from functools import lru_cache
@@ -19,11 +19,11 @@ _NONE = (0.0,) * len(AGE_CLASSES)
 class RunTimes(api.Value, frozen=True, kw_only=True):
     """Run times of the ended tasks of one service or of one size, with one entry for each of `AGE_CLASSES`.
 
-    `ended` / `seconds` is the rate at which tasks of an age end. Earlier tasks count less: all entries are halved
-    when they hold more than 1,000 tasks.
+    `ended` / `seconds` is the hazard rate: the rate at which tasks of that age end. To favor recent tasks, all entries
+    are halved whenever they cover more than 1,000 tasks.
     """
 
-    #: Name of the service; empty in the run times of a size.
+    #: Name of the service; empty if these run times belong to a task size.
     service: str = ""
     #: Task size; for a service, that of its latest task.
     reservation: Reservation = Reservation()
@@ -69,7 +69,7 @@ def parse_run_time(labels: Mapping[str, str]) -> api.Duration | None:
 
 @lru_cache(1024)
 def _to_run_time(text: str) -> api.Duration:
-    """Cached: thousands of jobs request a few times."""
+    """Parse the value of a run time label. It is cached, since thousands of jobs share a few distinct values."""
     try:
         duration = parse_duration(text)
     except api.InvalidSpec as error:

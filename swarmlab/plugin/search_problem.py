@@ -1,6 +1,7 @@
-"""Problems for `LocalSearch`: how many tasks of each group each node holds, under which rules, and at what cost.
+"""Problems for `LocalSearch`: how many tasks of each group each node gets, under which rules, and at what cost.
 
-Costs have *tiers*. A higher tier is minimised without regard to lower ones. Those above `OBJECTIVE` are whole numbers.
+Costs have *tiers*, which are minimized lexicographically: a higher tier always outweighs the lower ones. Costs in the
+tiers above `OBJECTIVE` are whole numbers.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -17,21 +18,25 @@ from swarmlab.plugin.views import ClusterView
 
 
 class DomainRule(NamedTuple):
-    """A rule or cost in each domain, from two counters: B of bound tasks, and C of counted ones. Provisional."""
+    """A hard rule or a cost in each topology domain, computed from two task counters B and C. Provisional.
 
-    #: "over": B x max(C, 0); "beside": B if C > 0; "few": B if C < 0; "square": C x C; "together": -C x C.
+    For "A avoids X", B counts the tasks of A (`bound`), C counts those of X (`counted`), and the form is "over".
+    """
+
+    #: Formula of the value in a domain. "over": B x max(C, 0); "beside": B if C > 0; "few": B if C < 0; "square": C x
+    #: C; "together": -C x C.
     form: Literal["over", "beside", "few", "square", "together"]
-    #: Domain of each node; None: each node is one.
+    #: Domain of each node; None if each node is its own domain.
     domains: Ints | Counts | None
     #: Indices of the groups whose tasks add to B.
     bound: Sequence[int]
     #: Indices of the groups whose tasks add to C.
     counted: Sequence[int]
-    #: B of each domain without the tasks of the problem.
+    #: Initial value of B in each domain, before the problem's tasks are added.
     bound_base: Ints | Counts | int
-    #: C of each domain without the tasks of the problem.
+    #: Initial value of C in each domain, before the problem's tasks are added.
     counted_base: Ints | Counts | int
-    #: None: a hard rule, whose value no step may raise.
+    #: Cost tier of the rule; None for a hard rule, whose value no step may raise.
     tier: int | None = None
     #: Factor of the cost within its tier.
     weight: float = 1.0
@@ -50,23 +55,24 @@ class SearchProblem:
     groups: Sequence[Group]
     #: What one task of each group needs, with a row for each resource.
     need: Floats
-    #: What each node has for all of these tasks, with a row for each resource.
+    #: Capacity of each node that is available to the problem's tasks, with a row for each resource.
     free: Floats
-    #: Most tasks of each group on each node.
+    #: Maximum number of tasks of each group on each node.
     limit: Counts
-    #: Groups whose tasks stay as they are.
+    #: Mask of the groups whose tasks the search must not add, move or remove.
     frozen: Flags
     #: Hard rules and costs per topology domain.
     rules: list[DomainRule] = field(default_factory=list)
     #: Amounts that one task of each group adds to its node, for `node_cost`.
     loads: Sequence[Floats] = ()
-    #: Returns the costs of candidates from their nodes, their sums of `loads`, and a function for their tasks.
+    #: `node_cost(nodes, loads, count_tasks)` returns the cost of each candidate node from its summed `loads`.
+    #: `count_tasks(slice)` returns the tasks per group of those candidates.
     node_cost: Callable[[Ints, Floats, Callable[[slice], Counts]], Floats] | None = None
     #: {tier: cost of one task of each group on each node}
     linear: dict[int, Floats] = field(default_factory=dict)
-    #: {tier: factor of each group's squared tasks on a node}
+    #: {tier: a factor for each group}. A node with n tasks of the group costs factor x n x n.
     squares: dict[int, Floats] = field(default_factory=dict)
-    #: Where the tasks run now.
+    #: Current tasks of each group on each node, if they are already running.
     home: Counts | None = None
     #: Cost of each task that ends up away from `home`.
     price: float = 0.0
@@ -74,15 +80,19 @@ class SearchProblem:
     price_factors: Floats | float = field(default=1.0, kw_only=True)
     #: Whether a task may only go to a node with fewer tasks of its group.
     keeps_level: bool = False
-    #: Scores of each group's task that stays on a node, and of one that arrives. No task goes to a lower one, unless
-    #: that levels its group under `keeps_level`.
+    #: Two matrices by node and group: the score of a task that stays, and of a task that arrives. No task moves to a
+    #: lower score, unless `keeps_level` is set and the move evens out its group.
     scores: tuple[Floats, Floats] | None = None
 
     @classmethod
     def of_resources(
         cls, groups: Sequence[Group], nodes: NodeTable, limits: Sequence[Ints], held: Counts | None = None
     ) -> SearchProblem:
-        """Return a problem with the resources as its only rule. `held`: those of its tasks that `nodes` includes."""
+        """Return a problem whose only constraints are the nodes' resources and the per-node `limits` of each group.
+
+        `held` counts the problem's tasks that `nodes` already includes. Their reservations are added to the free
+        capacity.
+        """
         wanted = [group.reservation for group in groups]
         rows = [
             ([each.nano_cpus for each in wanted], nodes.cpu_free),
@@ -90,7 +100,7 @@ class SearchProblem:
         ]
         kinds = sorted({kind for each in wanted for kind in each.generic})
         rows += (([each.generic.get(kind, 0) for each in wanted], nodes.generic_free(kind)) for kind in kinds)
-        # The devices of a family count as one amount, so a plan may still fail on a single device.
+        # The devices of a family are summed, so a solution may still not fit on the individual devices.
         for family in sorted({family for each in wanted for family in each.devices}):
             requests = (split_device_request(each.devices.get(family, 0)) for each in wanted)
             rows.append(([width * depth for width, depth in requests], nodes.family_free(family)))
@@ -103,8 +113,8 @@ class SearchProblem:
     def of(cls, groups: Sequence[Group], view: ClusterView, *, in_order: bool = False) -> SearchProblem:
         """Return the problem of adding the groups to the view, with ports, limits and hard terms, but without costs.
 
-        Groups with other hard terms are frozen: ranked choices, and affinity to their own service. `in_order`: tasks
-        count for the affinity of later groups only, as in a plan of placements.
+        A group is frozen if it has a hard term that the problem cannot model: a term with `else`, or affinity to its
+        own service. With `in_order`, a task satisfies the affinity of later groups only, as in a `Plan`.
         """
         problem = cls.of_resources(groups, view.nodes, [cls.find_limit(group, view) for group in groups])
         problem.add_hard_rules(view, in_order=in_order)
@@ -112,17 +122,21 @@ class SearchProblem:
 
     @staticmethod
     def find_limit(group: Group, view: ClusterView) -> Ints:
-        """Return `view.node_capacity(group)`, from the cache of `view.capacity` if both are the same."""
+        """Return `view.node_capacity(group)`, using the cached `view.capacity` when the two are equal."""
         return view.capacity(group) if view.are_independent([group]) else view.node_capacity(group)
 
     def add_hard_rules(self, view: ClusterView, *, in_order: bool = False, is_running: bool = False) -> None:
-        """Add the limits and hard terms on a view without the tasks. `is_running`: other tasks may depend on them."""
+        """Add a `DomainRule` for each limit and hard term. `view` must not contain the problem's tasks.
+
+        With `is_running`, the tasks are being moved, so the affinity of other services to them must also hold.
+        """
         self.rules += (*_limit_rules(self.groups, view), *self._term_rules(view, in_order, is_running))
 
     def list_weighted_rules(self, view: ClusterView) -> Iterator[tuple[int, Term, DomainRule]]:
-        """Yield (group, term, cost) for each term about tasks that scores, on a view without the tasks of the problem.
+        """Yield (group index, term, cost rule) for each inter-task affinity term that scores nodes.
 
-        These are the weighted terms, and hard ones of other services to be with the group.
+        These are the soft terms, and other services' hard terms that require the group. `view` must not contain the
+        problem's tasks.
         """
         members, count = self.groups_by_service(), self.count_by_domain
         for at, group in enumerate(self.groups):
@@ -154,7 +168,7 @@ class SearchProblem:
 
     @staticmethod
     def count_by_domain(nodes: NodeTable, key: str, services: Sequence[api.ServiceId]) -> tuple[Counts | None, Counts]:
-        """Return `DomainRule.domains` for a term's domain, and the tasks of the services in each one."""
+        """Return each node's domain for the topology key (None for `node.id`), and the services' tasks per domain."""
         tasks = sum(map(nodes.tasks_of, services), np.zeros(len(nodes), np.int32))
         if key == "node.id":
             return None, tasks
@@ -167,7 +181,7 @@ class SearchProblem:
         def groups_of(services: Sequence[api.ServiceId]) -> list[int]:
             return [at for service in services for at in members.get(service, ())]
 
-        # All terms of a service that allow no task in a domain are one rule.
+        # Merge the anti-affinity terms of one service and topology key into one rule, if they allow no matching task.
         avoided: dict[tuple[api.ServiceId, str, int, tuple[api.ServiceId, ...]], set[api.ServiceId]] = {}
         outside = {owner for service in members for owner in view.dependents.get(service, ()) if is_running} - {
             *members
@@ -194,7 +208,10 @@ class SearchProblem:
             yield DomainRule("over", domains, groups_of([owner]), groups_of(sorted(aims)), owners, there - allowed)
 
     def _to_tie(self, nodes: NodeTable, term: ResolvedTerm, members: Mapping[api.ServiceId, list[int]]) -> DomainRule:
-        """Return the rule that keeps running tasks with their partners; or together, if they are their only ones."""
+        """Return the hard rule that keeps running tasks in a domain with their affinity partners.
+
+        If the term matches only the service's own tasks, the rule keeps those tasks together instead.
+        """
         aims, own = [aim for aim in term.aims if aim != term.owner], members.get(term.owner, [])
         (domains, there), (_, owners) = (
             self.count_by_domain(nodes, term.term.domain, each) for each in (aims, [term.owner])
@@ -206,7 +223,7 @@ class SearchProblem:
 
 
 def _limit_rules(groups: Sequence[Group], view: ClusterView) -> Iterator[DomainRule]:
-    """Yield the limits of plugins, and those that several groups share: host ports, and replicas on a node."""
+    """Yield hard rules for plugin limits, and for host ports and replica limits that several groups share."""
     ports: dict[tuple[str, int], list[int]] = {}
     replicas: dict[tuple[api.ServiceId, str], list[int]] = {}
     for at, group in enumerate(groups):

@@ -1,7 +1,10 @@
-"""State of a `LocalSearch`: where the tasks are, what that costs, and what many candidate changes would cost.
+"""State of a `LocalSearch`: the placement, its cost, and the prices (cost changes) of candidate changes.
 
-A *cell* is a node and a group as one number. The last group stands for "no task", and each node holds one of it. So a
-move is a swap with no task, and one formula serves both.
+A *cell* encodes a node and a group as one number: node x `width` + group. The last group is the placeholder "no task",
+of which each node holds one. A move is then a swap with "no task", and one formula serves both.
+
+A price consists of *two sums*: the cost change in the tiers above the objective, and the change in the objective and
+its tie-breaker.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -13,7 +16,7 @@ from numpy.typing import NDArray
 from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
 from swarmlab.plugin.search_problem import DomainRule, SearchProblem
 
-#: Digits of a cost that count. The others depend on the order of the calculation.
+#: Decimal places to which costs are rounded. Further digits depend on the order of the floating-point operations.
 DIGITS = 10
 _OBJECTIVE = SearchProblem.OBJECTIVE
 #: {`DomainRule.form`: its value in each domain, from the counters B and C}
@@ -27,7 +30,7 @@ _FORMULAS: Mapping[str, Callable[[Ints, Ints], Ints]] = {
 
 
 class TaskSwaps(NamedTuple):
-    """Candidates: a task of the group `sent` goes from `source` to `target`, and one of `returned` the other way."""
+    """Candidate swaps: a task of group `sent` moves from `source` to `target`, and one of `returned` moves back."""
 
     source: Ints
     sent: Ints
@@ -39,57 +42,67 @@ class TaskSwaps(NamedTuple):
         return TaskSwaps(self.source[which], self.sent[which], self.target[which], self.returned[which])
 
     def reverse(self, which: Flags) -> TaskSwaps:
-        """Return the same swaps, with source and target exchanged in these."""
+        """Return equivalent swaps, with the source and target sides exchanged where the mask `which` is true."""
         return TaskSwaps(*np.where(which, (self.target, self.returned, self.source, self.sent), self))
 
 
 class TaskSets(NamedTuple):
-    """Candidates: all tasks of a set go to one node. The arrays have an entry for each task."""
+    """Candidate moves of task sets, each set to a single node. The arrays have one entry for each task."""
 
-    #: The index of the task's set, ascending. No set is empty.
+    #: Index of the set that each task belongs to, ascending. No set is empty.
     owners: Ints
     nodes: Ints
     groups: Ints
 
 
 def _combine(operation: np.ufunc, values: NDArray[Any], owners: Ints) -> NDArray[Any]:
-    """Return a column for each set: the result of `operation` on its columns. `owners`: the set of each, ascending."""
+    """Reduce the columns of `values` with `operation`, giving one column for each set.
+
+    `owners` has the set of each column, ascending. For example, `np.add` on [1, 2, 4] with the owners [0, 0, 1] gives
+    [3, 4].
+    """
     return operation.reduceat(values, np.flatnonzero(np.diff(owners, prepend=-1)), axis=-1)
 
 
 def _list_pairs(first: Ints, second: Ints, bound: int) -> tuple[Ints, Ints, Ints]:
-    """Return both halves of the distinct pairs, ascending, and the index of each given pair there. second < bound."""
+    """Deduplicate and sort the pairs (first[i], second[i]). All values of `second` must be below `bound`.
+
+    The result is the first elements, the second elements, and each input pair's index among the distinct pairs.
+    """
     codes, indices = np.unique(first * bound + second, return_inverse=True)
     return codes // bound, codes % bound, indices
 
 
 def expand_ranges(first: Ints, sizes: Ints) -> tuple[Ints, Ints]:
-    """Return the index of its range, and the number, for all numbers of some ranges."""
+    """Concatenate integer ranges, and return each element's range index and its value.
+
+    For example, first=[5, 20] and sizes=[2, 1] give [0, 0, 1] and [5, 6, 20].
+    """
     which = np.arange(len(sizes)).repeat(sizes)
     return which, np.arange(len(which)) + (first - sizes.cumsum() + sizes)[which]
 
 
 def _to_factors(tier: int | None) -> tuple[float, float]:
-    """Return the weight of a tier in the two sums that steer steps: above the objective, and up to it."""
+    """Return a cost tier's weights in the two sums of a price: (tiers above the objective, remaining tiers)."""
     if tier is None:
         return 0.0, 0.0
     return (1000.0 ** (tier - _OBJECTIVE - 1), 0.0) if tier > _OBJECTIVE else (0.0, 1.0 if tier else 1e-9)
 
 
 def _with_column(values: NDArray[Any], last: int = 0) -> NDArray[Any]:
-    """Return the array with an entry for "no task"."""
+    """Return a copy of the array with an extra last column, filled with `last`, for the placeholder group "no task"."""
     wider = np.empty((*values.shape[:-1], values.shape[-1] + 1), values.dtype)
     wider[..., :-1], wider[..., -1] = values, last
     return wider
 
 
 def _join_tiers(costs: Mapping[int, Floats]) -> list[tuple[int, Floats]]:
-    """Return (index of the sum, weighted costs) for each tier; see `_to_factors`."""
+    """Return (row, weighted costs) for each tier. The row is 0 for tiers above the objective, and 1 otherwise."""
     return [(int(tier <= _OBJECTIVE), _with_column(each * max(_to_factors(tier)))) for tier, each in costs.items()]
 
 
 class _RulesByGroup:
-    """The rules of each group, from a matrix with a row for each group and a column for each rule."""
+    """Index from groups to the rules that apply to them, built from a boolean matrix of groups x rules."""
 
     def __init__(self, applies: Flags) -> None:
         groups, self._rules = applies.nonzero()
@@ -98,7 +111,7 @@ class _RulesByGroup:
         self._first = self.degree.cumsum() - self.degree
 
     def find(self, groups: Ints) -> tuple[Ints, Ints]:
-        """Return the index in `groups`, and the rule, for each rule of each of these groups."""
+        """Return two arrays with an entry per rule of each group: the position in `groups`, and the rule's index."""
         which, entries = expand_ranges(self._first[groups], self.degree[groups])
         return which, self._rules[entries]
 
@@ -120,7 +133,8 @@ class RuleCounters:
         sizes = self._sizes = self._domains.max(axis=1)[self._table] + 1
         self._spans = [slice(end - size, end) for end, size in zip(sizes.cumsum(), sizes, strict=True)]
         self._offsets = sizes.cumsum() - sizes
-        #: B and C of each rule and domain; and what a task of each group adds to those of each rule.
+        #: `counters` has the rows B and C, and a column for each domain of each rule. `adds[row, group, rule]` is 1 if
+        #: a task of the group increments that counter.
         self.counters = np.zeros((2, sizes.sum()), np.int32)
         adds = np.zeros((2, width, len(rules)), np.int8)
         for at, (rule, span) in enumerate(zip(rules, self._spans, strict=True)):
@@ -137,31 +151,37 @@ class RuleCounters:
             if rule.form not in _FORMULAS:
                 raise ValueError(f"a rule has the form {rule.form!r}, wanted one of {', '.join(_FORMULAS)}")
         forms = np.array([rule.form for rule in rules])
-        #: {form that some rule has: which rules have it}
+        #: {form in use: mask of the rules with that form}
         self._forms = {form: forms == form for form in _FORMULAS if form in forms}
         self._factors = np.array([_to_factors(rule.tier) for rule in rules]).T * [rule.weight for rule in rules]
-        #: Whether a rule joins several nodes.
+        #: Whether any rule has domains other than single nodes, such as zones.
         self.is_wide = len(tables) > 1
 
     def find(self, nodes: Ints, groups: Ints) -> tuple[Ints, Ints, Ints]:
-        """Return the index of the task, the rule and the counter, for each rule of each of these tasks."""
+        """Return three arrays with an entry per rule of each task: task position, rule index, and counter index."""
         which, rules = self._all_rules.find(groups)
         return which, rules, self._to_counters(rules, nodes[which])
 
     def add(self, nodes: Ints, groups: Ints, sign: int) -> None:
-        """Count tasks in or out."""
+        """Update the counters for tasks that are added (`sign` 1) or removed (`sign` -1)."""
         which, rules, at = self.find(nodes, groups)
         for row, amounts in zip(self.counters, self._to_amounts(groups[which], rules), strict=True):
             np.add.at(row, at, sign * amounts.astype(np.int32))
 
     def price_arrivals(self, nodes: Ints, groups: Ints) -> Floats:
-        """Return the change of both sums for each new task; the first is infinite if it breaks a hard rule."""
+        """Return the change in rule costs for each new task, in two rows: tiers above the objective, and the rest.
+
+        The first row is infinite where the task breaks a hard rule.
+        """
         which, rules, at = self.find(nodes, groups)
         changes = self._change(rules, self._read(at), self._to_amounts(groups[which], rules))
         return self._to_sums(which, rules, changes, len(nodes))
 
     def price_swaps(self, swaps: TaskSwaps, *, checks_hard_rules: bool = True) -> Floats:
-        """Return the same for swaps. Without `checks_hard_rules`, no sum is infinite."""
+        """Return the change in rule costs for each swap, in two rows: tiers above the objective, and the rest.
+
+        With `checks_hard_rules`, the first row is infinite where the swap breaks a hard rule.
+        """
         count = len(swaps.source)
         by_group = self._all_rules if checks_hard_rules else self._soft_rules
         which, rules = by_group.find(np.concatenate((swaps.sent, swaps.returned)))
@@ -170,17 +190,21 @@ class RuleCounters:
         is_second, which = which >= count, which % count
         here, there = self._to_counters(rules, swaps.source[which]), self._to_counters(rules, swaps.target[which])
         sent = self._to_amounts(swaps.sent[which], rules)
-        # A rule of both groups counts once.
+        # A rule that applies to both swapped groups is listed twice, so ignore its second entry.
         applies = (here != there) & ~(is_second & sent.any(axis=0))
         amounts = (sent - self._to_amounts(swaps.returned[which], rules)) * applies
         changes = self._change(rules, self._read(here), -amounts) + self._change(rules, self._read(there), amounts)
         return self._to_sums(which, rules, changes, count)
 
     def price_sets(self, sets: TaskSets) -> Floats:
-        """Return the same for each node and set, if the set goes there. Each set has a task with a rule."""
+        """Return the change in rule costs if a set of tasks moves to a node, indexed by [sum, node, set].
+
+        Sum 0 covers the tiers above the objective, and is infinite if a hard rule breaks. Sum 1 covers the other tiers.
+        Each set must have a task to which a rule applies.
+        """
         which, task_rules, task_counters = self.find(sets.nodes, sets.groups)
         owners, rules, task_pairs = _list_pairs(sets.owners[which], task_rules, len(self.rules))
-        # Each pair of a set and a rule gets a copy of the rule's counters, which begins at `first`.
+        # Each (set, rule) pair gets its own copy of the rule's counters. `first` is the offset of each copy.
         sizes, offsets = self._sizes[rules], self._offsets[rules]
         first = sizes.cumsum() - sizes
         pairs, counters = expand_ranges(offsets, sizes)
@@ -197,11 +221,14 @@ class RuleCounters:
         return _combine(np.add, sums, owners)
 
     def count_at(self, rule: int, node: int) -> int:
-        """Return C of a rule in the domain of a node."""
+        """Return a rule's counter C (see `DomainRule`) in the domain that contains the node."""
         return int(self.counters[1, self._offsets[rule] + self._domains[self._table[rule], node]])
 
     def measure(self, at: int, added: Counts | None) -> Ints:
-        """Return the value of a rule in each domain: now, or after each of some changes of all tasks."""
+        """Return the value of the rule with the index `at` in each domain, with one row per placement.
+
+        `added` has a matrix of task count changes for each alternative placement. None means the current placement.
+        """
         rule, counters = self.rules[at], self.counters[:, None, self._spans[at]].astype(np.int64)
         if added is not None:
             inside = self._domains[self._table[at], :, None] == np.arange(counters.shape[2])
@@ -240,19 +267,22 @@ class LocalSearchState:
         self.width = self.none + 1
         self.wanted = np.array([group.count for group in problem.groups])
         self.priorities = np.array([group.priority for group in problem.groups])
-        #: The different priorities, the highest first.
+        #: The distinct priorities, the highest first.
         self.levels = sorted({group.priority for group in problem.groups}, reverse=True)
         self.need, self.free = _with_column(problem.need), problem.free
         self._loads = _with_column(np.array(problem.loads, np.float64).reshape(-1, self.none))
-        #: Sums of `need` and of `loads` on each node.
+        #: `used` sums the tasks' `need` on each node, and `load` sums their `loads`.
         self.used, self.load = np.zeros_like(self.free), np.zeros((len(self._loads), len(start)))
-        #: Tasks of each group on each node: now, at least, and at most.
+        #: Tasks of each group on each node: the current number (`counts`), the minimum (`floor`) and the maximum
+        #: (`limit`).
         self.counts: Counts = np.zeros((len(start), self.width), np.int32)
         self.floor: Counts = _with_column(start * problem.frozen)
         self.limit: Counts = _with_column(np.where(problem.frozen, start, problem.limit), 2)
-        #: The cell of each task, ascending. The array is never changed, so a reference to it saves the state.
+        #: The cell (node x `width` + group) of each task, ascending. The array is replaced, never modified, so a
+        #: reference to it is a snapshot for `restore`.
         self.cells: Ints = np.zeros(0, np.int64)
-        #: Tasks on each node, with "no task"; and of each group.
+        #: `sizes`: number of tasks on each node, plus 1 for the placeholder "no task". `placed`: number of tasks of
+        #: each group.
         self.sizes, self.placed = np.zeros(len(start), np.int64), np.zeros(self.width, np.int64)
         self.rules = RuleCounters(problem.rules, len(start), self.width) if problem.rules else None
         self._home = None if problem.home is None else _with_column(problem.home)
@@ -267,19 +297,19 @@ class LocalSearchState:
         self.restore(self.to_cells(start))
 
     def to_cells(self, counts: Counts) -> Ints:
-        """Return a matrix of tasks in the form of `cells`."""
+        """Convert a nodes x groups matrix of task counts to a sorted array with the cell of each task."""
         flat = _with_column(counts, 1).ravel()
         cells = (flat > 0).nonzero()[0]
         return cells.repeat(flat[cells])
 
     def to_counts(self, cells: Ints) -> Counts:
-        """Return `cells` as a matrix of tasks."""
+        """Convert an array with the cell of each task to a nodes x groups matrix of task counts."""
         counts = np.zeros_like(self.counts)
         np.add.at(counts.ravel(), cells, np.int32(1))
         return counts[:, :-1]
 
     def restore(self, cells: Ints) -> None:
-        """Return to an earlier value of `cells`."""
+        """Restore the placement from an earlier value of the attribute `cells`."""
         if cells is not self.cells:
             self._count(self.cells, -1)
             self._count(cells, 1)
@@ -291,14 +321,14 @@ class LocalSearchState:
         self.cells = np.sort(np.concatenate((self.cells, cells)), kind="stable")
 
     def remove(self, cells: Ints) -> None:
-        """Remove a task from each of these cells, which ascend."""
+        """Remove one task for each entry of `cells`, which must be sorted."""
         self._count(cells, -1)
         self.cells = np.delete(
             self.cells, self.cells.searchsorted(cells) + np.arange(len(cells)) - cells.searchsorted(cells)
         )
 
     def swap(self, swaps: TaskSwaps) -> None:
-        """Make swaps whose nodes are all different."""
+        """Apply the swaps. No two of them may share a node."""
         groups = np.concatenate((swaps.sent, swaps.returned))
         is_task = groups != self.none
         old = (np.concatenate((swaps.source, swaps.target)) * self.width + groups)[is_task]
@@ -310,7 +340,7 @@ class LocalSearchState:
         self.cells.sort(kind="stable")
 
     def move(self, group: int, source: int, target: int) -> float:
-        """Move one task, and return what that adds to the objective."""
+        """Move one task of the group, and return the change in the objective."""
         swaps = TaskSwaps(*np.array([[source], [group], [target], [self.none]]))
         change = self.price_swaps(swaps)[1, 0] - self.node_costs()[[source, target]].sum()
         self.swap(swaps)
@@ -332,14 +362,14 @@ class LocalSearchState:
             self.rules.add(nodes, groups, sign)
 
     def _to_moves(self, swaps: TaskSwaps) -> Iterator[tuple[Ints, Ints, Ints]]:
-        """Yield the groups, old cells and new cells of the tasks that are sent, and of those that return, if any."""
+        """Yield (groups, old cells, new cells) for the sent tasks, and again for the returned tasks, if any."""
         source, target = swaps.source * self.width, swaps.target * self.width
         yield swaps.sent, source + swaps.sent, target + swaps.sent
         if np.count_nonzero(swaps.returned != self.none):
             yield swaps.returned, target + swaps.returned, source + swaps.returned
 
     def allows(self, swaps: TaskSwaps) -> Flags:
-        """Return which swaps change something, and keep the floors and limits of their cells."""
+        """Return a mask of the swaps that change the placement and respect `floor`, `limit`, leveling and scores."""
         allowed: Flags = (swaps.source != swaps.target) & (swaps.sent != swaps.returned)
         for group, old, new in self._to_moves(swaps):
             here, there = self.counts.take(old), self.counts.take(new)
@@ -352,9 +382,9 @@ class LocalSearchState:
         return allowed
 
     def price_swaps(self, swaps: TaskSwaps, *, checks_hard_rules: bool = True) -> Floats:
-        """Return what each swap adds above the objective, and up to it, without the costs of the nodes.
+        """Return each swap's cost change, without `node_cost`, in two rows: tiers above the objective, and the rest.
 
-        With `checks_hard_rules`, the first is infinite if the swap breaks a hard rule.
+        With `checks_hard_rules`, the first row is infinite if the swap breaks a hard rule.
         """
         sums = np.zeros((2, len(swaps.source)))
         if self.rules:
@@ -371,13 +401,14 @@ class LocalSearchState:
         return sums
 
     def price_set(self, cells: Ints) -> Floats:
-        """Return `price_sets` for one set: both sums for each node."""
+        """Return the cost change of moving one set of tasks to each node, in the two rows of `price_sets`."""
         return self.price_sets([cells.tolist()])[:, :, 0]
 
     def price_sets(self, cells: Sequence[Sequence[int]]) -> Floats:
-        """Return both sums for each node and each set of cells, if its tasks go there, with the costs of the nodes.
+        """Return the cost change, including `node_cost`, of moving each set of tasks to each node.
 
-        The first is infinite where they may not go.
+        The result is indexed by [sum, node, set]. Sum 0 covers the tiers above the objective, and is infinite where the
+        move is infeasible. Sum 1 covers the other tiers.
         """
         assert self.rules is not None, "only rules tie tasks"
         owners = np.arange(len(cells)).repeat([len(each) for each in cells])
@@ -392,7 +423,7 @@ class LocalSearchState:
         return sums
 
     def _price_groups_of_sets(self, sets: TaskSets) -> Floats:
-        """Return the part of `price_sets` that is a sum over the groups of a set."""
+        """Return the linear, quadratic and move costs of moving each set to each node, indexed by [sum, node, set]."""
         problem = self.problem
         # The matrices have a row for each node, and a column for each group of each set.
         owners, groups, columns = _list_pairs(sets.owners, sets.groups, self.width)
@@ -427,7 +458,7 @@ class LocalSearchState:
         """Return the change of the nodes' costs if each set of `moving` goes to its node in `targets`."""
         assert self.problem.node_cost is not None
         owners, sources, rows = _list_pairs(sets.owners, sets.nodes, len(self.nodes))
-        # Changes of a node's tasks: first a row for each source of each set, then one for the target of each set.
+        # Changes in task counts: first a row for each source node of each set, then a row for each set's target node.
         changes = np.zeros((len(sources) + sets.owners[-1] + 1, self.width), np.int32)
         np.subtract.at(changes, (rows, sets.groups), 1)
         np.add.at(changes, (len(sources) + sets.owners, sets.groups), 1)
@@ -443,14 +474,17 @@ class LocalSearchState:
         return prices
 
     def price_arrivals(self, nodes: Ints, group: int) -> Floats:
-        """Return what a new task adds above the objective on each node, without squares: they must not keep it out."""
+        """Return the cost that a new task of the group adds on each node, in the tiers above the objective.
+
+        Quadratic costs are left out, since they must not prevent a task from being placed.
+        """
         sums: Floats = np.zeros(len(nodes))
         if self.rules and self.rules.degree[group]:
             sums = self.rules.price_arrivals(nodes, np.full(len(nodes), group))[0]
         return sum((costs[nodes, group] for row, costs in self._linear if not row), sums)
 
     def costs_after(self, nodes: Ints, leaving: Ints, arriving: Ints) -> Floats:
-        """Return the cost of each node after a task has left it and one has arrived."""
+        """Return each node's cost if it loses a task of its group in `leaving`, and gains one of `arriving`."""
         if self.problem.node_cost is None or not len(nodes):
             return np.zeros(len(nodes))
 
@@ -471,10 +505,10 @@ class LocalSearchState:
         return self.costs
 
     def measure(self, others: Counts | None = None) -> Floats:
-        """Return the unplaced tasks of each priority, and then the cost of each tier, the highest first.
+        """Return a placement's quality: its unplaced tasks per priority, then its cost per tier, highest first.
 
-        The result has one row for the present tasks, or one for each matrix in `others`. That of a matrix which breaks
-        a hard rule is infinite.
+        The result has one row for the current placement, or one for each matrix of task counts in `others`. The row of
+        a matrix that breaks a hard rule is infinite.
         """
         problem, now = self.problem, self.counts[None, :, :-1]
         counts = now if others is None else others

@@ -1,13 +1,13 @@
-"""Work as the hooks of simulations see it: the start of a task, a placed job, and the results of jobs."""
+"""Arguments of the simulation-only hooks: the start of a task, a placed job, and the results of jobs."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from swarmlab import api
 
-#: Limits of a speed, so that the end of a job stays a plausible time.
+#: Minimum and maximum speed of a job, which keep its end time plausible.
 SLOWEST, FASTEST = 1e-6, 1e6
-#: Longest delay of a start, in seconds: a day.
+#: Maximum start delay of a task, in seconds: one day.
 LONGEST_DELAY = 86_400
 
 
@@ -44,7 +44,7 @@ class PlacedJob(api.Value, frozen=True, kw_only=True):
 
 
 class TaskStart(api.Value, frozen=True, kw_only=True):
-    """A task that has got its node: the `start` argument of `swarmlab_start_delay`. Since plugin API 1.6."""
+    """A task that was assigned to a node: the `start` argument of `swarmlab_start_delay`. Since plugin API 1.6."""
 
     #: Name of its service, or of its kind in the workload.
     service: str
@@ -89,7 +89,8 @@ class JobResult(NamedTuple):
     preemptions: int
     #: Run time added by restarts and preemptions: their cost, and the work since the last checkpoint.
     lost_seconds: float = 0.0
-    #: Run time without stops, at the speeds that it got; at its best speed if elastic or unstarted. None if endless.
+    #: Run time without interruptions, at the job's actual speeds, or at its best speed if it is elastic or never
+    #: started. None if it never ends.
     run_seconds: float | None = None
     #: Time from its arrival to its first start; None if it has not started.
     wait_seconds: float | None = None
@@ -112,7 +113,7 @@ class JobResult(NamedTuple):
 
 
 class JobPeriod(NamedTuple):
-    """Time from a start of a job until it ends, stops or is resized, or the run ends: a row of `periods.csv`."""
+    """A period in which a job runs at one size without interruption: a row of `periods.csv`."""
 
     #: Job name.
     job: str

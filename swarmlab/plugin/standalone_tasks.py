@@ -18,12 +18,12 @@ from swarmlab.plugin.decisions import Counts, Ints, Texts
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.objects import TaskView
 
-#: Most templates that are cached in decoded form.
+#: Maximum number of decoded templates in the cache.
 MAX_TEMPLATES = 20_000
 
 
 def to_template(task: TaskView) -> str:
-    """Return the part of a task that a cost function may read."""
+    """Return the task as JSON, without the id, node and times, which a cost function must not read."""
     template = TaskView(
         id=api.TaskId(""),
         service=task.service,
@@ -41,18 +41,18 @@ def to_template(task: TaskView) -> str:
 
 @lru_cache(MAX_TEMPLATES)
 def decode_template(template: str) -> TaskView:
-    """Return the task of a template."""
+    """Decode a template, the JSON from `to_template`, into a `TaskView`."""
     return msgspec.json.decode(template, type=TaskView)
 
 
 class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
     """The tasks without a service in `NodeContents`, for a strategy that builds candidates. Provisional."""
 
-    #: For each template: its JSON.
+    #: The templates: each distinct task as JSON, without its id, node and times.
     templates: Texts
-    #: For each template: the name of its kind.
+    #: For each template: the name of its task kind.
     names: Texts
-    #: For each template: the tasks of its kind in the whole cluster.
+    #: For each template: the number of tasks of its kind in the whole cluster.
     totals: Ints
     #: For each placed task: the index of its node, ascending. All candidates on that node have the task.
     nodes: Ints
@@ -65,7 +65,7 @@ class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
 
     @classmethod
     def of(cls, tasks: Iterable[tuple[int, str, str]]) -> StandaloneTasks:
-        """Return the tasks of a cluster. Each is (index of its node, kind, template), sorted by node."""
+        """Build the table from (node index, kind name, template) of each task, sorted by node."""
         nodes, entries, names, totals = list[int](), list[int](), list[str](), Counter[str]()
         indexes: dict[str, int] = {}
         for node, name, template in tasks:
@@ -86,7 +86,7 @@ class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
         )
 
     def with_groups(self, groups: Sequence[Group]) -> StandaloneTasks:
-        """Return a copy whose last templates are those of these pending groups, whose tasks count in `totals`."""
+        """Return a copy with a template appended for each pending group, and the groups' tasks added to `totals`."""
         totals = Counter(dict(zip(self.names.tolist(), self.totals.tolist(), strict=True)))
         for group in groups:
             totals[group.service_name] += group.count
@@ -100,9 +100,9 @@ class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
         )
 
     def select(self, nodes: Ints, added: Counts) -> StandaloneTasks:
-        """Return the tasks of candidates on these nodes, which may repeat, with only the templates that they use.
+        """Return the table for one candidate per entry of `nodes`, without unused templates. Nodes may repeat.
 
-        `added` has further tasks: a row for each candidate, and a column for each group of `with_groups`.
+        `added` counts each candidate's extra tasks: a row per candidate, and a column per group of `with_groups`.
         """
         is_held = np.isin(self.nodes, nodes)
         held = self.entries[is_held]
@@ -123,21 +123,27 @@ class StandaloneTasks(api.Value, frozen=True, eq=False, kw_only=True):
         )
 
     def count_kind(self, kind: str, nodes: Ints) -> tuple[Ints, int]:
-        """Return the tasks of a kind in each candidate on `nodes`, and in the cluster unless no candidate has any."""
+        """Return the number of tasks of a kind on each candidate, and in the whole cluster.
+
+        `nodes` has the node of each candidate. The cluster total may be 0 if no candidate has a task of the kind.
+        """
         matches = self.names == kind
         held = np.bincount(self.nodes[matches[self.entries]], minlength=nodes.max(initial=0) + 1)
         added = np.bincount(self.added_candidates[matches[self.added_entries]], minlength=len(nodes))
         return held[nodes] + added, int(self.totals[matches].max(initial=0))
 
     def list_templates(self, nodes: Ints) -> list[tuple[str, ...]]:
-        """Return the templates of the tasks of each candidate on `nodes`. Equal candidates have the same order."""
+        """Return the templates of each candidate's tasks, sorted so that equal candidates give equal tuples."""
         held = _split(self.templates[self.entries], self.nodes, nodes)
         added = _split(self.templates[self.added_entries], self.added_candidates, np.arange(len(nodes)))
         return [tuple(sorted(old + new)) for old, new in zip(held, added, strict=True)]
 
 
 def _split(templates: Texts, owners: Ints | Counts, wanted: Ints) -> list[list[str]]:
-    """Return the templates of each wanted owner. `owners` has the owner of each template, ascending."""
+    """Return a list of templates for each node or candidate in `wanted`.
+
+    `owners` has the node or candidate of each template, ascending.
+    """
     texts = templates.tolist()
     firsts, ends = owners.searchsorted(wanted).tolist(), owners.searchsorted(wanted, "right").tolist()
     return [texts[first:end] for first, end in zip(firsts, ends, strict=True)]
@@ -147,18 +153,18 @@ class TemplateCache:
     """The templates of each node's tasks. They are computed again only for nodes whose tasks have changed."""
 
     def __init__(self) -> None:
-        #: As in `ClusterView._list_node_tasks`.
+        #: Version of the cached tasks, to pass as `since` to `ClusterView._list_node_tasks`.
         self.stamp = 0
         #: {index of a node: (service, kind, template) of each task}
         self._tasks: dict[int, list[tuple[api.ServiceId, str, str]]] = {}
 
     def update(self, stamp: int, changed: Mapping[int, Sequence[TaskView]]) -> None:
-        """Apply a result of `ClusterView._list_node_tasks(self.stamp)`."""
+        """Store the new version and the tasks of the changed nodes, as `ClusterView._list_node_tasks` returns them."""
         self.stamp = stamp
         for at, tasks in changed.items():
             self._tasks[at] = [(task.service, task.kind.name if task.kind else "", to_template(task)) for task in tasks]
 
     def read(self, services: Container[api.ServiceId]) -> StandaloneTasks:
-        """Return the tasks that belong to none of these services. A task can outlast its service."""
+        """Return the tasks whose service is not in `services`: those without a service, or with a removed one."""
         tasks = ((at, task) for at in sorted(self._tasks) for task in self._tasks[at])
         return StandaloneTasks.of((at, kind, text) for at, (service, kind, text) in tasks if service not in services)

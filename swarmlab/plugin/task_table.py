@@ -19,7 +19,7 @@ class TaskTable(ABC):
     Tasks are sorted by id, and those that a branch has placed come last. A column is computed when it is first read.
     """
 
-    #: Begins the error for a misspelled member; see `summarize_exception`.
+    #: Start of the error message for a misspelled attribute; see `summarize_exception`.
     __missing_member__ = "the task table has no attribute"
 
     def __len__(self) -> int:
@@ -72,19 +72,19 @@ class TaskTable(ABC):
     @property
     @abstractmethod
     def run_time(self) -> Ints:
-        """Nanoseconds that it has run, including the time before any moves."""
+        """Nanoseconds that the task has run, including the time before any moves."""
 
     @property
     @abstractmethod
     def expected_end(self) -> Ints:
-        """Unix time in nanoseconds at which it has run for its label `swarmlab.runtime`, or else for 100 years."""
+        """Expected end as Unix time in nanoseconds, from the label `swarmlab.runtime`, or else after 100 years."""
 
     @property
     @abstractmethod
     def by_service(self) -> tuple[Ints, tuple[api.ServiceId, ...]]:
-        """A pair: an index for each task, and the distinct service ids."""
+        """A pair: each task's index into the distinct service ids, and those ids."""
 
     @property
     @abstractmethod
     def by_reservation(self) -> tuple[Ints, tuple[Reservation, ...]]:
-        """A pair: an index for each task, and the distinct `Reservation` objects, which include devices."""
+        """A pair: each task's index into the distinct `Reservation` objects, and those objects, including devices."""

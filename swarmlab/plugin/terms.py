@@ -22,7 +22,7 @@ from swarmlab.plugin.objects import ServiceView
 
 #: Prefix of service labels whose values are terms, each with its own name: "swarmlab.affinity.NAME".
 AFFINITY_LABEL = "swarmlab.affinity."
-#: Keys of single node attributes. They are matched in any case, unlike label names.
+#: Constraint keys of built-in node attributes. They are case-insensitive, unlike label names.
 NODE_KEYS = ("node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch")
 
 _SERVICE_LABELS = "service.labels."
@@ -58,7 +58,7 @@ def together(service: str | ServiceView, other: str | ServiceView, *, by: str = 
 
 
 def to_service_text(service: object) -> str:
-    """Return the full name of a service, or the text that an author has typed. Raises InvalidSpec."""
+    """Return the full name of a service object, or a plain string unchanged. Raises InvalidSpec for other values."""
     name = service.name if isinstance(service, ServiceView) else service
     if not isinstance(name, str):
         raise api.InvalidSpec(f'a term is about {service!r:.60}, wanted one service, such as "web"')
@@ -66,7 +66,7 @@ def to_service_text(service: object) -> str:
 
 
 def to_node_key(text: str) -> str:
-    """Return a key of constraints, or an expression, for one that may begin with the short key of a label."""
+    """Expand a short topology key or constraint: "zone" becomes "node.labels.zone", and "node" becomes "node.id"."""
     return "node.id" if text.lower() == "node" else f"node.labels.{text}" if text and _is_bare(text.lstrip()) else text
 
 
@@ -100,9 +100,9 @@ def affinity_terms(labels: Mapping[str, str]) -> dict[str, Term]:
 
 
 def parse_label(text: str) -> Term:
-    """Parse a term whose choices about nodes must be valid constraints.
+    """Parse a term, and also validate its node expressions as constraints. Raises InvalidSpec.
 
-    `parse_term` must not check them: if it raised inside a hook, the host would not see the hook's hard terms.
+    `parse_term` must not validate them: if it raised inside a hook, the host would lose all hard terms of that hook.
     """
     term = parse_term(text)
     for choice in (term, *term.otherwise):
@@ -112,7 +112,7 @@ def parse_label(text: str) -> Term:
 
 
 def affinity_labels(terms: Sequence[str], present: Mapping[str, str]) -> dict[str, str]:
-    """Return labels for `terms` to add to the labels `present`, each with the lowest free number.
+    """Return the new service labels for `terms`, as `swarmlab.affinity.N` with the lowest N not in `present`.
 
     A term that exists already, in any notation, is not added again. Raises InvalidSpec.
     """
@@ -135,7 +135,7 @@ class _Reader:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        #: (kind, token, position); the last one is the end of the text.
+        #: (kind, text, character offset) of each token. The last token has the kind "end".
         self._tokens = [
             (kind, found[kind], found.start(kind)) for found in _TOKEN.finditer(text) if (kind := str(found.lastgroup))
         ]
@@ -181,7 +181,7 @@ class _Reader:
         return self._options(Term(node=f"{about} {sign} {value}", avoid=avoid))
 
     def _options(self, choice: Term) -> Term:
-        """Return the choice with the options that follow it."""
+        """Parse the options after a choice, such as `domain=rack`, and return the choice with them applied."""
         seen: set[str] = set()
         while self._tokens[self._at][0] == "word" and self._tokens[self._at + 1][1] == "=":
             _, name, at = self._next()
@@ -247,7 +247,10 @@ class _Reader:
 
 
 def _known_key(text: str, keys: Sequence[str], prefixes: Sequence[str]) -> str:
-    """Return the key with its known part in lower case; empty if it is none of `keys`, nor a label with a prefix."""
+    """Normalize the case of a key: "Node.Labels.Zone" becomes "node.labels.Zone".
+
+    The result is empty unless the text is one of `keys`, or one of `prefixes` followed by a label name.
+    """
     low = text.lower()
     found = (prefix + text[len(prefix) :] for prefix in prefixes if low.startswith(prefix) and low != prefix)
     return low if low in keys else next(found, "")
@@ -277,7 +280,7 @@ def _choice_words(choice: Term) -> list[str]:
 
 
 def _is_bare(name: str) -> bool:
-    """Return whether a node label needs no "node.labels." before it when it is a domain."""
+    """Return whether the name is a short label name, such as "rack", rather than "node" or a full key."""
     return name.lower() != "node" and not name.lower().startswith(("node.", "engine."))
 
 

@@ -1,4 +1,4 @@
-"""Sets of tasks that a search moves as one, since a rule keeps them together and none of them may leave alone."""
+"""Sets of tasks that a local search must move together, because an affinity rule forbids moving one alone."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
@@ -13,7 +13,10 @@ _Tasks = dict[int, int]
 
 
 class TiedTasks:
-    """Finds the sets of tasks that affinity ties together in a search, each as ascending cells. Provisional."""
+    """Finds the sets of tasks that affinity ties together in a search. Provisional.
+
+    A set is a sorted tuple with the cell (node x `state.width` + group) of each task.
+    """
 
     def __init__(self, state: LocalSearchState) -> None:
         self._state, rules = state, state.problem.rules
@@ -22,25 +25,28 @@ class TiedTasks:
             for at, rule in enumerate(rules)
             if rule.counted and (rule.form == "together" or (rule.form == "few" and rule.bound))
         ]
-        # A move within a zone takes only the neighbours on its node along, and it may pay to break a weighted term.
+        # Also build sets from fewer rules: a move within a zone can ignore zone-wide rules, and breaking a soft term
+        # may be worth its cost.
         choices = dict.fromkeys(
             tuple(at for at in ties if (wide or rules[at].domains is None) and (weighted or rules[at].tier is None))
             for wide, weighted in product((True, False), repeat=2)
         )
         choices = dict.fromkeys(sorted(choices, key=len, reverse=True))
-        #: For each choice of rules, from all of them to the hard ones on nodes: {group: its rules}.
+        #: {group: indices of its affinity rules}, for each subset of the rules, from all rules down to the hard
+        #: per-node rules.
         self._choices = [dict[int, list[int]]() for _ in choices]
         for by_group, choice in zip(self._choices, choices, strict=True):
             for at in choice:
                 for group in (*rules[at].bound, *rules[at].counted):
                     by_group.setdefault(group, []).append(at)
-        #: Cache of `_find_near` by rule and domain, for the placement that `list_sets` began with.
+        #: Cache of `_find_near` by (rule, domain), valid for the placement at the start of `list_sets`.
         self._near: dict[tuple[int, int], tuple[_Tasks, _Tasks]] = {}
 
     def list_sets(self, heights: Floats) -> Iterator[tuple[int, ...]]:
-        """Yield each set once. High nodes come first and most often, each with its fullest cells first.
+        """Yield each set of tied tasks once. The placement must not change during the iteration.
 
-        No task may move before the last set is read.
+        Sets from nodes with greater `heights` come first and most often. Within a node, the groups with the most tasks
+        come first.
         """
         self._near.clear()
         state, seen, tied = self._state, set[tuple[int, ...]](), sorted(self._choices[0])
@@ -58,7 +64,11 @@ class TiedTasks:
                     yield found
 
     def _list_with_idle_partners(self, node: int, group: int) -> Iterator[tuple[int, ...]]:
-        """Yield the task with partners from nodes where none needs them; and without each, whose node it may go to."""
+        """Yield sets of one task of the group and spare affinity partners, which no task on their own node needs.
+
+        The first set has all such partners. Each further set omits one partner, so that the set can move to that
+        partner's node.
+        """
         state, partners = self._state, set[int]()
         for rule in (state.problem.rules[at] for at in self._choices[-1].get(group, ())):
             if group in rule.bound and state.counts.item(node, group) > 1:
@@ -69,7 +79,10 @@ class TiedTasks:
             yield tuple(sorted({node * state.width + group, *partners} - {staying}))
 
     def _complete(self, first: int, ties: Mapping[int, Sequence[int]], has_partners: bool) -> tuple[int, ...]:
-        """Return a task with all that would lose their last partner. `has_partners`: each also takes one along."""
+        """Return the task in the cell `first`, and all tasks that would lose their last affinity partner if it moved.
+
+        With `has_partners`, each task in the set also takes one of its own partners along.
+        """
         taken, unchecked = {first: 1}, [first]
         while unchecked:
             node, group = divmod(unchecked.pop(), self._state.width)
@@ -81,7 +94,10 @@ class TiedTasks:
         return tuple(cell for cell in sorted(taken) for _ in range(taken[cell]))
 
     def _find_companions(self, at: int, node: int, group: int, taken: _Tasks, has_partners: bool) -> _Tasks:
-        """Return the tasks that a rule sends along with a task of the set `taken`."""
+        """Return {cell: count} of the tasks that the rule `at` forces to move with a task of `group` on `node`.
+
+        `taken` has the tasks that are in the moving set so far.
+        """
         state, rule = self._state, self._state.problem.rules[at]
         assert state.rules is not None
         bound, counted = self._find_near(at, node)
@@ -95,7 +111,7 @@ class TiedTasks:
         return {min(movable, key=lambda cell: cell // state.width != node): 1} if movable else {}
 
     def _find_near(self, at: int, node: int) -> tuple[_Tasks, _Tasks]:
-        """Return the bound and the counted tasks of a rule in the node's domain."""
+        """Return {cell: count} for the `bound` and for the `counted` groups of the rule `at`, in the node's domain."""
         rule = self._state.problem.rules[at]
         domain = node if rule.domains is None else rule.domains.item(node)
         if (at, domain) not in self._near:
@@ -104,7 +120,7 @@ class TiedTasks:
         return self._near[at, domain]
 
     def _count_tasks(self, nodes: Ints, groups: Sequence[int]) -> _Tasks:
-        """Return the tasks of these groups on these nodes, node by node."""
+        """Return {cell: number of tasks} for these groups on these nodes, without empty cells."""
         cells = np.add.outer(nodes * self._state.width, np.array(groups, np.int64)).ravel()
         counts = self._state.counts.take(cells)
         held = counts.nonzero()

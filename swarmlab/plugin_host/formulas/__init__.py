@@ -1,11 +1,16 @@
-"""Answers the calls of a pure filter or score without its process. `FormulaCache.evaluate` is the entry point.
+"""Evaluates a pure filter or score without calling the plugin process. `FormulaCache.evaluate` is the entry point.
 
-**The problem.** Distinct tasks share no result, so each needs a round trip, and a call for each node.
+**The problem.** Distinct tasks cannot share a cached result, so each needs a round trip to the plugin process, and a
+call for each node.
 
-**The idea.** The plugin process runs the function with symbols for amounts and counts (`tracing`). What it does with
-them is its `formula`, which the manager evaluates for all nodes at once (`evaluation`), for task after task (`cache`).
+**The idea.** The plugin process runs the function with symbolic values for amounts and counts (`tracing`). The
+recorded operations are the function's `formula`. The manager caches the formula (`cache`), and evaluates it for all
+nodes at once (`evaluation`).
 
-Duty: gives exactly the result and the notes of a call, or nothing. Any doubt, and any error, needs an ordinary call.
+A *fact* is a concrete value that the function read, such as a label; the formula is valid only while its facts are
+unchanged. A *doubt* is a reason why a formula cannot replace a call.
+
+Duty: gives exactly the result and the notes of a call, or nothing. After any doubt or error, the function is called.
 Never: sends code to the manager, or trusts a formula that it has not validated.
 """
 

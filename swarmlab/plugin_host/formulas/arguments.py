@@ -1,4 +1,7 @@
-"""The task and the node of a traced run. Amounts and counts are symbols; names and labels are real facts."""
+"""Stand-ins for the `task` and `node` arguments during tracing.
+
+Amounts and counts are symbolic. Names and labels are concrete values, and each read is recorded as a `Fact`.
+"""
 
 from typing import Any, NoReturn
 
@@ -7,7 +10,7 @@ from swarmlab.plugin_host.formulas.formula import MAX_FACTS, Fact, Input, InputN
 from swarmlab.plugin_host.formulas.symbols import EXACT, Opaque, Symbol, TraceRun
 from swarmlab.plugin_host.plain.node_probe import LASTING_MEMBERS
 
-#: Tasks are counted in 32 bits.
+#: Upper bound on a task count, since counts are 32-bit integers.
 _MAX_TASKS = 2**31
 
 
@@ -18,7 +21,7 @@ def _read_resource(run: TraceRun, name: InputName, resource: object) -> Symbol:
 
 
 class TracedNode(Opaque):
-    """A node with the names and labels of a probe of `NodeCases`."""
+    """Stand-in for a node during tracing: amounts are symbols, and names and labels come from a `NodeCases` probe."""
 
     def __init__(self, run: TraceRun, probe: object, facts: set[Fact]) -> None:
         super().__init__(run, "the node")
@@ -47,10 +50,10 @@ class TracedNode(Opaque):
 
 
 class TracedTasks(Opaque):
-    """The tasks of a node, of which only the number is known."""
+    """Stand-in for `node.tasks` during tracing. It supports only `len` and truth tests."""
 
     def read_length(self) -> Symbol:
-        """Return that number."""
+        """Return the symbol for the number of tasks on the node."""
         return self._run.add(Input("tasks"), _MAX_TASKS, is_int=True)
 
     def __bool__(self) -> bool:
@@ -58,12 +61,17 @@ class TracedTasks(Opaque):
 
 
 class TracedTask(Opaque):
-    """A task. Its service and its labels are opaque unless they are among the facts, so a formula serves many tasks."""
+    """Stand-in for a task during tracing.
+
+    Its service and labels stay hidden unless the function needs their whole values, so that one formula serves many
+    tasks.
+    """
 
     def __init__(self, run: TraceRun, task: Any, facts: set[Fact]) -> None:
         super().__init__(run, "the task")
         self._task, self._facts = task, facts
-        #: The facts for which the run has got opaque objects. They may be the cause of its doubt.
+        #: The values (service, labels) for which this run received stand-ins. If the run fails, the next attempt uses
+        #: the real values.
         self.withheld: set[Fact] = set()
 
     @property
@@ -100,7 +108,10 @@ class TracedTask(Opaque):
 
 
 class _WithheldValue(Opaque):
-    """Answers single questions about a value. Any other use makes the whole value a fact, for the next attempt."""
+    """Stand-in for a task's service or labels that supports only narrow reads, such as a lookup of one label.
+
+    Any other use ends the run, and records that the next attempt needs the real value.
+    """
 
     def __init__(self, run: TraceRun, whole: Fact, value: Any, facts: set[Fact]) -> None:
         super().__init__(run, f"task.{whole.kind}")

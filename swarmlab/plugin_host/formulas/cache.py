@@ -1,4 +1,4 @@
-"""Keeps the formulas of one function in the manager, for as long as they hold and save time."""
+"""Caches the formulas of one function in the manager, for as long as they are valid and save time."""
 
 from collections.abc import Hashable, Mapping
 from typing import Any, Protocol
@@ -18,13 +18,15 @@ from swarmlab.plugin_host.formulas.formula import (
 from swarmlab.plugin_host.formulas.inputs import InputReader, read_fact
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
-#: Most formulas that are kept for one function, and their most bytes.
+#: Maximum number, and maximum total size in bytes, of the cached formulas of one function.
 MAX_FORMULAS, MAX_KEPT_BYTES = 1000, 4 * MAX_BYTES
-#: The *credit* is the time that formulas may still waste, in ordinary calls. Each ordinary call adds a little.
+#: The *credit* limits the time that formulas may waste, measured in ordinary calls of the function. It is capped at
+#: `MAX_CREDIT`. While it is exhausted, each ordinary call restores `CALL_CREDIT`.
 MAX_CREDIT, CALL_CREDIT = 50, 0.02
-#: What each trace costs of it, and one that was given up for its time.
+#: Credit that each trace costs, and the extra cost of a trace that timed out.
 TRACE_COST, LATE_COST = 2, 30
-#: The time of a round trip, of one run of a trace, and of one value of a version, in calls for a single node.
+#: Estimated time of a round trip to the plugin process, of one run during a trace, and of checking one outside value
+#: for changes. The unit is one call of the function for a single node.
 ROUND_TRIP_TIME, RUN_TIME, VALUE_TIME = 200, 40, 0.25
 
 
@@ -37,33 +39,33 @@ class Tracer(Protocol):
 
 
 class FormulaCache:
-    """The formulas of one filter or score, by the values of the facts that any of them has."""
+    """Cache of the formulas of one filter or score, keyed by the concrete values (facts) that they depend on."""
 
     def __init__(self, tracer: Tracer, *, is_filter: bool) -> None:
         self._tracer, self._is_filter = tracer, is_filter
-        #: Why the last trace gave no formula.
+        #: Why the last trace produced no formula; empty if it produced one.
         self.doubt = ""
         #: Whether the last evaluation has replaced a call.
         self.is_in_use = False
         self._inputs = InputReader()
         self._credit: float = MAX_CREDIT
-        #: Whether the last evaluation has saved time, apart from its trace.
+        #: Whether the last evaluation saved time, not counting the time for tracing.
         self._has_gained = False
-        #: Whether a trace has failed, or has ended the process.
+        #: Whether a trace has raised an error or killed the plugin process. Formulas are then disabled.
         self._is_faulty = False
         self._formulas: dict[Hashable, Formula] = {}
         self._bytes = 0
         self._facts: tuple[Fact, ...] = ()
-        #: What all of the formulas were traced with.
+        #: The version of the function's outside values, and the options, with which all cached formulas were traced.
         self._version: object = None
         self._options: Mapping[str, Any] = {}
-        #: The `activity` at which that version was read.
+        #: The argument `activity` at the time when `_version` was last read.
         self._activity = object()
 
     def evaluate(self, group: Group, view: StepwiseView, activity: object) -> Refusals | Scores | None:
-        """Return the result of the function; None if it has to be called.
+        """Return the function's result from a formula; None if the function has to be called instead.
 
-        `activity` has another value whenever other code may have run in the function's process.
+        `activity` is a token that changes whenever other code may have run in the function's process.
 
         Raises:
             InvalidResult: The formula is malformed. From then on, the function has to be called.
@@ -71,7 +73,7 @@ class FormulaCache:
         self.is_in_use = False
         if self._is_faulty or not len(view.nodes):
             return None
-        # A known formula needs no credit, so that an expensive trace can pay off.
+        # A cached formula is used even without credit, so that an expensive trace can pay off.
         if self._credit <= 0 and not (self._has_gained and self._to_key(group, view) in self._formulas):
             self._credit += CALL_CREDIT
             return None
@@ -89,7 +91,7 @@ class FormulaCache:
         return result
 
     def describe(self, group: Group, view: StepwiseView) -> str:
-        """Return whether the function has a formula for this group, as the rest of a sentence."""
+        """Trace the function for this group, and return a phrase such as "has no formula: REASON"."""
         formula = self._trace(group, view)
         if formula.doubt:
             return f"has no formula: {formula.doubt}"
@@ -101,7 +103,10 @@ class FormulaCache:
         )
 
     def _drop_outdated(self, view: StepwiseView, activity: object) -> float:
-        """Drop the formulas if an option or a value has changed. Return the cost of this check."""
+        """Clear the cache if an option, or an outside value that the function reads, has changed.
+
+        Return the time of this check, measured in ordinary calls.
+        """
         version, values = (self._version, 0) if activity == self._activity else self._tracer.read_version()
         self._activity = activity
         if version != self._version or view.options != self._options:
@@ -137,4 +142,5 @@ class FormulaCache:
 
 
 def _to_calls(time: float, view: StepwiseView) -> float:
+    """Convert a time in single-node calls to ordinary calls, each of which is a round trip plus all nodes."""
     return time / (ROUND_TRIP_TIME + len(view.nodes))

@@ -25,16 +25,17 @@ from swarmlab.plugin_host.formulas.inputs import InputReader
 from swarmlab.plugin_host.formulas.operations import COMPARISONS, OPERATORS, map_over_nodes
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
-#: A block, the nodes that reach it, and the values of the steps before it. None stands for all nodes, and saves passes.
+#: (block to evaluate, mask of the nodes that reach it, values of the earlier steps). The mask None means all nodes,
+#: which saves array operations.
 _Visit = tuple[Block, Flags | None, list[Any]]
-#: The same for an end of the function.
+#: (how the function ends, mask of the nodes that end that way or None for all, values of the steps).
 _Leaf = tuple[Result | Failure, Flags | None, list[Any]]
 
 
 def evaluate_formula(
     formula: Formula, group: Group, view: StepwiseView, inputs: InputReader, *, is_filter: bool
 ) -> Refusals | Scores | None:
-    """Return what a call would return; None if only a call can tell."""
+    """Return the result that calling the function would give; None if the formula cannot determine it."""
     size = len(view.nodes)
     leaves = _find_leaves(formula, size, group, view, inputs)
     if not leaves:
@@ -49,7 +50,10 @@ def evaluate_formula(
 
 @np.errstate(all="ignore")  # A step is also computed for the nodes that do not reach it.
 def _find_leaves(formula: Formula, size: int, group: Group, view: StepwiseView, inputs: InputReader) -> list[_Leaf]:
-    """Return the leaves of the nodes that may get a task; none if one of them needs a call."""
+    """Evaluate the formula for all schedulable or sleeping nodes, and return the leaves that they reach.
+
+    The list is empty if any node needs a real call.
+    """
     usable = inputs.read_usable(view)
     leaves: list[_Leaf] = []
     for variant in formula.variants:
@@ -87,7 +91,7 @@ def _apply(step: Operation, values: Sequence[Any], nodes: Flags | None, size: in
 
 
 def _follow(fork: Fork, nodes: Flags | None, values: list[Any]) -> list[_Visit]:
-    """Return the sides of a fork that any of the nodes takes."""
+    """Split the nodes by a fork's comparison, and return a visit for each branch that some node takes."""
     left, right = fork.operands
     holds = COMPARISONS[fork.comparison](values[left], values[right])
     if not _has_any(holding := _intersect(nodes, holds)):
@@ -106,7 +110,7 @@ def _to_mask(nodes: Flags | None, size: int) -> Flags:
 
 
 def _has_any(flags: Flags) -> bool:
-    return 1 in flags.tobytes()  # `any` takes ten times as long.
+    return 1 in flags.tobytes()  # `flags.any()` takes ten times as long.
 
 
 def _to_refusals(leaves: Sequence[_Leaf], size: int, reason: str) -> Refusals | None:
@@ -121,7 +125,7 @@ def _to_refusals(leaves: Sequence[_Leaf], size: int, reason: str) -> Refusals | 
 
 def _to_scores(leaves: Sequence[_Leaf], size: int, group: Group, view: StepwiseView) -> Scores | None:
     end, nodes, values = leaves[0]
-    scores = np.zeros(size)  # Results are added, since a call gives 0 for -0.0.
+    scores = np.zeros(size)  # Results are added to zeros, which turns -0.0 into 0.0, as an ordinary call does.
     if nodes is None and isinstance(end, Result) and not end.is_tuple:
         scores += values[end.operands[0]]
         return None if _has_nan(scores) else Scores(scores, decides=True)
@@ -151,7 +155,7 @@ def _has_nan(column: Floats) -> bool:
 
 
 def _flatten_tuples(entries: Floats) -> Floats:
-    """Return one number for each tuple, as `PlainCalls` does. `entries` has the tuples as its columns."""
+    """Convert tuple scores to floats with the same order, as `PlainCalls` does. Each tuple is a column."""
     order = np.lexsort(entries[::-1])
     ordered = entries.take(order, axis=1)
     is_new = np.ones(len(order), np.bool_)

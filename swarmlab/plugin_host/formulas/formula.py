@@ -1,7 +1,7 @@
 """A filter or a score as data: a tree of blocks, which forks at each comparison.
 
 Each step of a block computes one float for each node. The steps from the root to a leaf are numbered from 0, and an
-operand is the number of an earlier one. `node.free_cpus / node.cpus` becomes:
+operand is the number of an earlier step. `node.free_cpus / node.cpus` becomes:
 
     0: input free_cpus   1: input cpus   2: constant 0
     fork 1 eq 2 -+- failure
@@ -19,7 +19,8 @@ from swarmlab.plugin.names import NameKind
 from swarmlab.plugin_host.calls.circuit_breaker import InvalidResult
 from swarmlab.plugin_host.formulas.operations import COMPARISONS, OPERATORS
 
-#: Limits of a formula. The cost is that of `Operator`. Its product with the nodes bounds the manager's time and memory.
+#: Limits of a formula: its encoded size, its number of facts, its cost (in the unit of `Operator.cost`), and its cost x
+#: the number of nodes, which bounds the manager's time and memory.
 MAX_BYTES, MAX_FACTS, MAX_COST, MAX_NODE_COST = 1 << 21, 100, 20_000, 40_000_000
 InputName = Literal[
     "cpus",
@@ -35,39 +36,42 @@ InputName = Literal[
     "task memory_gib",
     "needs",
 ]
-#: What the function has passed to `record_name` on its way to a leaf.
+#: The (kind, name) pairs that the function passed to `record_name` on its path to a leaf.
 UsedNames = tuple[tuple[NameKind, str], ...]
 
 
 class Fact(NamedTuple):
-    """Something that the function has read as a real value: of the task, or the names and labels of the "nodes"."""
+    """A concrete value that the traced function has read, and on which its formula therefore depends.
+
+    The kind "nodes" stands for the names and labels of all nodes. The other kinds are properties of the task.
+    """
 
     kind: Literal["nodes", "service", "service is", "image", "labels", "label"]
     argument: str = ""
 
 
 class Input(api.Value, frozen=True, tag=True):
-    """An amount or a count. The argument is a resource or a service."""
+    """A step that reads an amount or a count, such as `free_cpus`. `argument` names a resource or a service."""
 
     name: InputName
     argument: str = ""
 
 
 class Constant(api.Value, frozen=True, tag=True):
-    """An entry of `Variant.constants`."""
+    """A step that reads the entry `index` of `Variant.constants`."""
 
     index: int
 
 
 class Operation(api.Value, frozen=True, tag=True):
-    """One of `OPERATORS`."""
+    """A step that applies `OPERATORS[name]` to the results of earlier steps."""
 
     name: str
     operands: tuple[int, ...]
 
 
 class Guard(api.Value, frozen=True, tag=True):
-    """The value of its operand. A node for which that is NaN, or reaches the limit with either sign, needs a call."""
+    """A step that checks an earlier result: if it is NaN or abs(result) >= `limit`, a real call is needed."""
 
     operand: int
     limit: float
@@ -77,7 +81,7 @@ Step = Input | Constant | Operation | Guard
 
 
 class Result(api.Value, frozen=True, tag=True):
-    """The function returns one number, or a tuple."""
+    """A leaf at which the function returns one number, or a tuple. `operands` are the steps with the values."""
 
     operands: tuple[int, ...]
     is_tuple: bool = False
@@ -85,19 +89,19 @@ class Result(api.Value, frozen=True, tag=True):
 
 
 class Failure(api.Value, frozen=True, tag=True):
-    """The function raises an error that a score may raise for a refused node."""
+    """A leaf at which the function raises an error. A score may do that for nodes that are filtered out anyway."""
 
     names: UsedNames = ()
 
 
 class Doubt(api.Value, frozen=True, tag=True):
-    """Only a call has the result."""
+    """A leaf at which the formula cannot determine the result, so the function must be called. `text` says why."""
 
     text: str
 
 
 class Fork(api.Value, frozen=True, tag=True):
-    """One of `COMPARISONS`, and what follows from it."""
+    """A branch on `COMPARISONS[comparison]` of the results of two steps, with the block for each outcome."""
 
     comparison: str
     operands: tuple[int, int]
@@ -113,39 +117,39 @@ class Block(api.Value, frozen=True):
 
 
 class Variant(api.Value, frozen=True):
-    """The tree for the nodes whose names and labels lead to the same steps."""
+    """The formula's tree for one subset of nodes: those whose names and labels lead to the same steps."""
 
     root: Block
-    #: Each is a number, or the bytes of a float for each node.
+    #: Each constant is one number for all nodes, or the bytes of a float64 array with a value per node.
     constants: tuple[float | bytes, ...] = ()
-    #: A byte for each node, 1 if it has this variant. None: all have.
+    #: Mask of the nodes that use this variant, with one byte per node; None for all nodes.
     nodes: bytes | None = None
 
 
 class Formula(api.Value, frozen=True, kw_only=True):
-    """Holds for all tasks and clusters that are equal in the `facts`."""
+    """A traced filter or score. It is valid for all tasks and clusters with the same values for its `facts`."""
 
     facts: tuple[Fact, ...] = ()
     variants: tuple[Variant, ...] = ()
-    #: Why there are no variants.
+    #: Why tracing produced no variants; empty if it succeeded.
     doubt: str = ""
-    #: As in `Refusals`.
+    #: For a filter, the reason that users see for a rejected node.
     reason: str = ""
-    #: How often the trace has run the function.
+    #: Number of times that the function was run during tracing.
     runs: Annotated[int, msgspec.Meta(ge=0)] = 0
-    #: The trace was given up for its time, so another one may succeed.
+    #: Whether tracing timed out, in which case another attempt may succeed.
     is_late: bool = False
 
 
 def list_ends(variants: Iterable[Variant]) -> Iterator[Fork | Result | Failure | Doubt]:
-    """Yield the end of each block."""
+    """Yield the fork or leaf that ends each block of the variants' trees."""
     for variant in variants:
         for block, _ in _walk_blocks(variant.root):
             yield block.end
 
 
 def find_first_doubt(variants: Iterable[Variant]) -> str:
-    """Return the first text of a `Doubt`; empty if there is none."""
+    """Return the text of the first `Doubt` leaf in the variants; empty if there is none."""
     return next((end.text for end in list_ends(variants) if isinstance(end, Doubt)), "")
 
 
@@ -161,7 +165,7 @@ def _walk_blocks(root: Block) -> Iterator[tuple[Block, int]]:
 
 
 def decode_formula(data: object, nodes: int) -> Formula:
-    """Return the formula for so many nodes. Raises InvalidResult unless it is safe to evaluate."""
+    """Decode a formula for a cluster of `nodes` nodes. Raises InvalidResult unless it is safe to evaluate."""
     if not isinstance(data, bytes):
         raise _to_error(f"the type {type(data).__name__}", "bytes")
     _check_limit("a length", len(data), MAX_BYTES)
@@ -181,7 +185,7 @@ def decode_formula(data: object, nodes: int) -> Formula:
 
 
 def _check_variant(variant: Variant, nodes: int) -> int:
-    """Return its cost."""
+    """Validate a variant's sizes, steps and indices, and return its evaluation cost. Raises InvalidResult."""
     if variant.nodes is not None and len(variant.nodes) != nodes:
         raise _to_error(f"a mask of {len(variant.nodes)} nodes", str(nodes))
     for constant in variant.constants:

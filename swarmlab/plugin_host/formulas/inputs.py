@@ -1,4 +1,4 @@
-"""Reads the inputs and the facts of formulas in the manager, as the objects of an ordinary call would."""
+"""Reads the inputs and facts of formulas in the manager, with the values that an ordinary call would see."""
 
 from collections.abc import Hashable
 from typing import Any
@@ -16,14 +16,14 @@ from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 
 def read_fact(fact: Fact, group: Group, view: StepwiseView) -> Hashable:
-    """Return a value that changes whenever the function would read another one."""
+    """Return a cache key for a fact, which changes whenever the function would read a different value."""
     match fact.kind:
         case "nodes":
             return view._serials[1]
         case "service":
             return list_service_names(group)
         case "service is":
-            # A name that differs is noted as that of a service, or of a kind of task.
+            # A comparison that fails records the name as a service or as a task kind, so the key includes which.
             return fact.argument in list_service_names(group), bool(group.service)
         case "image":
             return group.image
@@ -32,17 +32,17 @@ def read_fact(fact: Fact, group: Group, view: StepwiseView) -> Hashable:
 
 
 class InputReader:
-    """Reads the inputs of one function."""
+    """Reads the amounts and counts that the formulas of one function need, and caches the lookups."""
 
     def __init__(self) -> None:
-        #: {(name, stack): ids}, for the services with this serial.
+        #: Cache of {(name, stack): service ids}, valid while the services have the version `_serial`.
         self._ids: dict[tuple[str, str], list[api.ServiceId]] = {}
         self._serial = 0
-        #: The serial of the nodes, and `read_usable` for them.
+        #: (version of the nodes, cached result of `read_usable`)
         self._usable: tuple[int, Flags | None] = 0, None
 
     def read_usable(self, view: StepwiseView) -> Flags | None:
-        """Return the nodes that may get a task; None if all may."""
+        """Return a mask of the nodes that are ready or asleep, and so may get a task; None if all are."""
         serial = view._serials[1]
         if serial != self._usable[0]:
             usable = view.nodes.ready | view.nodes.asleep
@@ -50,7 +50,7 @@ class InputReader:
         return self._usable[1]
 
     def read(self, step: Input, group: Group, view: StepwiseView) -> Any:
-        """Return a float, or a new column of floats."""
+        """Return an input's value: a float for a task's amount, or else a new array with a float per node."""
         nodes = view.nodes
         match step.name:
             case "free_cpus":

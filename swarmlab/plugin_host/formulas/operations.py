@@ -9,18 +9,18 @@ import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Floats
 
-#: Functions of `math` that NumPy may round otherwise. The manager calls them for each node.
+#: Functions of `math` whose NumPy versions may round differently. The manager therefore calls them node by node.
 MATH_FUNCTIONS = ("exp", "log", "log2", "log10", "log1p", "tanh", "hypot", "pow", "fabs")
 
 
 class Operator(NamedTuple):
-    """A function, and the numbers of operands that it takes."""
+    """An operation of formulas: its function, and the range of operand counts that it accepts."""
 
     function: Callable[..., Any]
     operands: range
-    #: Its time for each operand, compared with that of an addition.
+    #: Evaluation time per operand, relative to an addition.
     cost: int = 1
-    #: It takes only floats, and needs `map_over_nodes`.
+    #: Whether the function accepts only single floats, and so must be applied through `map_over_nodes`.
     is_scalar: bool = False
 
 
@@ -28,14 +28,14 @@ def _call_or_nan(function: Callable[..., float], *operands: float) -> float:
     try:
         return function(*operands)
     except ArithmeticError, TypeError, ValueError:
-        return math.nan  # The formula tests for it, and leaves the error to a call.
+        return math.nan  # A `Guard` step detects the NaN, so that a real call raises the error.
 
 
 def map_over_nodes(function: Callable[..., float], operands: Sequence[Any], nodes: Flags) -> Floats:
-    """Return a column that has the results for these nodes."""
+    """Apply a scalar function to each node in the mask `nodes`. Return a column with 0 for the other nodes."""
     columns = [np.broadcast_to(operand, len(nodes))[nodes] for operand in operands]
     places: Any = slice(None)
-    if not any(map(np.ndim, operands[1:])):  # With a single column, equal nodes share a call.
+    if not any(map(np.ndim, operands[1:])):  # If only the first operand varies, call once per distinct value.
         distinct = np.unique(columns[0])
         columns[0], places = distinct, distinct.searchsorted(columns[0])
     lists = [column.tolist() for column in columns]

@@ -1,4 +1,4 @@
-"""Substitutes for the functions of Python that take no symbols, or would fork at each one, such as `len` and `min`."""
+"""Substitutes, used during tracing, for built-in functions that reject symbols (`len`) or would fork (`min`)."""
 
 import builtins
 import math
@@ -14,7 +14,7 @@ from swarmlab.plugin_host.formulas.symbols import Symbol, TraceRun
 
 
 class _Substitute:
-    """Calls `own` for positional arguments, and otherwise acts as the original."""
+    """Replaces a built-in function: calls with only positional arguments go to `own`, others to `original`."""
 
     def __init__(self, original: Any, own: Callable[..., Any]) -> None:
         self._original, self._own = original, own
@@ -52,7 +52,7 @@ def _int(value: Any, *base: Any) -> object:
 
 
 def _choose(name: str, *given: Any) -> object:
-    """Return `min` or `max`."""
+    """Return `min` or `max`, as `name` says. Symbols give an operation instead of a fork per comparison."""
     values = list(given[0] if len(given) == 1 else given)
     run = _find_run(values)
     if run is None or not {*map(type, values)} <= {Symbol, int, float}:
@@ -78,7 +78,7 @@ def _call_math(name: str, *given: Any) -> object:
     if run is None:
         return getattr(math, name)(*given)
     result = run.apply(f"math.{name}", given)
-    # These are the usual errors for a node without room. Any other one needs a call.
+    # Scores often raise these domain errors for a full node, so trace them. Any other error needs a real call.
     if len(given) == 1 and ((name == "sqrt" and given[0] < 0) or (name in ("log", "log2", "log10") and given[0] <= 0)):
         raise ValueError
     return run.guard(result)
@@ -100,7 +100,7 @@ _SUBSTITUTES[id(math)] = SimpleNamespace(**vars(math) | _MATH)
 
 @contextmanager
 def substituting(scopes: Iterable[dict[str, Any]]) -> Iterator[None]:
-    """Let the modules with these globals use the substitutes. No other thread may run their code meanwhile."""
+    """Temporarily put the substitutes into these module globals. No other thread may run that code meanwhile."""
     with ExitStack() as stack:
         for scope in scopes:
             for name, value in (vars(builtins) | scope).items():

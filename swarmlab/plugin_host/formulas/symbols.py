@@ -1,4 +1,4 @@
-"""*Symbols* stand for amounts and counts. A `TraceRun` records what one run of a function does with them."""
+"""Symbolic values for amounts and counts, and `TraceRun`, which records what a function does with them."""
 
 import dis
 import math
@@ -11,36 +11,36 @@ from swarmlab.plugin_host.formulas.formula import Constant, Doubt, Guard, Operat
 from swarmlab.plugin_host.formulas.operations import COMPARISONS
 from swarmlab.plugin_host.plain.node_probe import SPECIAL_METHODS
 
-#: Floats compute smaller integers exactly.
+#: Integers below this bound are exact as floats.
 EXACT = 2**53
-#: Most steps and comparisons of one run.
+#: Maximum number of steps and comparisons in one run.
 LONGEST_RUN = 1000
 
 
 class RunEnded(BaseException):
-    """Ends a run that has a doubt."""
+    """Aborts a traced run whose result a formula cannot represent."""
 
 
 class TraceRun:
-    """One way through a function.
+    """Records the operations on one execution path of a function.
 
     Args:
-        planned: The outcomes of the first comparisons. The later ones are true.
-        constants: {value: its index}, which all runs of a tree share.
-        locate: Returns the line that the function is at.
+        planned: The outcomes to force on the first comparisons. All later comparisons are true.
+        constants: {value: its index}, shared by all runs of one tree.
+        locate: Returns the function's current source line, for messages.
     """
 
     def __init__(self, planned: Sequence[bool], constants: dict[float, int], locate: Callable[[], str]) -> None:
         self._planned, self._constants, self._locate = iter(planned), constants, locate
-        #: The steps before each comparison, and those after the last one.
+        #: The recorded steps, split at each comparison.
         self.blocks: list[list[Step]] = [[]]
-        #: {(comparison, operands): its outcome}, in their order.
+        #: {(name of a comparison, step numbers of its operands): its outcome}, in the order of execution.
         self.outcomes: dict[tuple[str, tuple[int, int]], bool] = {}
         self.doubt: Doubt | None = None
         self._numbers: dict[Step, int] = {}
 
     def end(self, why: str) -> NoReturn:
-        """End the run with a doubt. It counts even if the function catches the exception."""
+        """Abort the run, and store `why` as its doubt, which remains even if the function catches the exception."""
         self.doubt = self.doubt or Doubt(f"{self._locate()} {why}")
         raise RunEnded
 
@@ -49,7 +49,10 @@ class TraceRun:
             self.end(f"comes after more than {LONGEST_RUN:,} operations")
 
     def add(self, step: Step, bound: float = 0, *, is_int: bool = False) -> Symbol:
-        """Return the symbol for a step. A guard keeps its `bound` below `EXACT`."""
+        """Record a step, unless it exists already, and return its symbol.
+
+        `bound` is the largest magnitude of an integer result. If it reaches `EXACT`, a `Guard` checks the actual value.
+        """
         if step not in self._numbers:
             self._check_length()
             self._numbers[step] = len(self._numbers)
@@ -63,12 +66,12 @@ class TraceRun:
         return self.add(Operation(name, numbers), bound, is_int=is_int)
 
     def guard(self, symbol: Symbol, limit: float = math.inf) -> Symbol:
-        """Return the symbol, after a `Guard` for it."""
+        """Record a `Guard` that requires abs(symbol) < `limit`, and return the symbol."""
         self.add(Guard(symbol.number, limit))
         return symbol
 
     def compare(self, name: str, left: Any, right: Any) -> bool:
-        """Return the outcome that a comparison has in this run."""
+        """Record a comparison of symbols or numbers, and return the outcome that this run assumes for it."""
         key = name, (self.to_symbol(left).number, self.to_symbol(right).number)
         if key not in self.outcomes:
             self._check_length()
@@ -77,7 +80,7 @@ class TraceRun:
         return self.outcomes[key]
 
     def to_symbol(self, value: Any) -> Symbol:
-        """Return the symbol for a number."""
+        """Return a symbol unchanged, or record a number as a constant. Any other value aborts the run."""
         if type(value) is Symbol:
             return value
         if type(value) not in (bool, int, float):
@@ -90,7 +93,7 @@ class TraceRun:
 
 
 class Opaque:
-    """An object of a run. Each use that its class does not define ends the run."""
+    """Base class of the stand-ins that a traced function receives. Any use that is not defined aborts the run."""
 
     def __init__(self, run: TraceRun, title: str) -> None:
         self._run, self._title = run, title
@@ -102,7 +105,7 @@ class Opaque:
         self._refuse(f"reads {member} of {self._title}")
 
     @property  # type: ignore[misc]
-    def __class__(self) -> Any:  # `isinstance` reads it.
+    def __class__(self) -> Any:  # `isinstance` reads this attribute.
         self._refuse()
 
 
@@ -111,9 +114,10 @@ for _name in SPECIAL_METHODS - {"getattr"} | {"float", "int", "index"}:
 
 
 class Symbol(Opaque):
-    """The value of the step with this number.
+    """A symbolic number: the result of the recorded step `number`.
 
-    A formula has only floats. So `bound` is the largest magnitude of a value that may be an integer, and 0 for a float.
+    A formula computes only with floats, which are exact only for small integers. So `bound` tracks the largest
+    magnitude of a value that may be an integer. It is 0 for a float.
     """
 
     def __init__(self, run: TraceRun, number: int, bound: float, *, is_int: bool) -> None:

@@ -1,7 +1,8 @@
-"""Turns a pure filter or score into a formula, in the process of its code.
+"""Traces a pure filter or score into a formula, in the process that runs the plugin.
 
-The function runs once for each outcome of its comparisons, which gives a tree. `NodeCases` repeats that for each class
-of nodes that it tells apart by names and labels. Trees that differ only in their constants become one variant.
+The function runs once for each combination of outcomes of its comparisons, which gives a tree. `NodeCases` repeats that
+for each class of nodes that agree in the names and labels that the function reads. Trees that differ only in their
+constants are merged into one variant.
 """
 
 import operator
@@ -46,25 +47,26 @@ from swarmlab.plugin_host.inspection.purity import prove_purity
 from swarmlab.plugin_host.plain.node_probe import NodeCases, SharedResults
 from swarmlab.plugin_host.plain.plain_calls import PlainCalls
 
-#: Most runs for one tree.
+#: Maximum number of runs of the function, and so of execution paths, for one tree.
 MAX_RUNS = 128
-#: Seconds after which a trace is given up. That changes no decision.
+#: Timeout of a trace, in seconds. After a timeout, the function is called normally, so no decision changes.
 LONGEST_TRACE = 0.25
-#: The errors that real arguments cause, too. A TypeError or an AttributeError may be due to a symbol.
+#: Errors that the function would also raise with real arguments. A TypeError or AttributeError may be caused by a
+#: symbol.
 _OWN_ERRORS = (ArithmeticError, AssertionError, LookupError, ValueError)
 _End = Result | Failure | Doubt
 
 
 class _NoFormula(Exception):
-    """Ends a trace. The message is its doubt."""
+    """Aborts a trace. The message says why the function has no formula."""
 
 
 class _NewAttempt(Exception):
-    """Begins a trace again, since the function needs the real service or the real labels of its task."""
+    """Restarts a trace, because the function needs its task's real service or labels instead of stand-ins."""
 
 
 class FormulaTracer:
-    """Traces one filter or score of the object API. `has_threads` returns whether its process has several."""
+    """Traces one filter or score of the object API. `has_threads` returns whether a plugin has started a thread."""
 
     def __init__(self, hook: HookFunction, has_threads: Callable[[], bool]) -> None:
         function: Any = hook.function
@@ -81,7 +83,10 @@ class FormulaTracer:
         return doubt, values
 
     def read_version(self) -> tuple[int, int]:
-        """Return a number that changes with the values that the function reads from outside, and their count."""
+        """Return a version of the outside values that the function reads, such as globals, and their number.
+
+        The version increases whenever one of these values has changed.
+        """
         _, values = self._prove()
         if len(values) != len(self._values) or not all(map(operator.is_, values, self._values)):
             self._version += 1
@@ -89,7 +94,7 @@ class FormulaTracer:
         return self._version, len(values)
 
     def trace(self, group: Group, view: ClusterView, options: Mapping[str, Any], is_filter: bool) -> bytes:
-        """Return the encoded `Formula`."""
+        """Trace the function for a task of the group, and return the `Formula` as MessagePack."""
         doubt, values = self._prove()
         if doubt:
             return _encode(Formula(doubt=doubt), len(view.nodes))
@@ -107,7 +112,7 @@ class FormulaTracer:
 
 
 def _encode(formula: Formula, nodes: int) -> bytes:
-    """Return the formula, or a doubt if the manager would refuse it: a large function is no fault."""
+    """Encode the formula, or only a doubt if the manager would reject it: a large function is not an error."""
     try:
         data = msgspec.msgpack.encode(formula)
         decode_formula(data, nodes)
@@ -117,7 +122,10 @@ def _encode(formula: Formula, nodes: int) -> bytes:
 
 
 class _Trace:
-    """One trace. `arguments`: those of a real call, without the node. `functions`: all that it may run."""
+    """One trace of a function over all its execution paths and node classes.
+
+    `arguments` are those of a real call, without the node. `functions` are all Python functions that the call may run.
+    """
 
     def __init__(
         self, calls: PlainCalls, arguments: Mapping[str, Any], functions: Sequence[FunctionType], *, is_filter: bool
@@ -131,7 +139,7 @@ class _Trace:
         self._deadline = time.monotonic() + LONGEST_TRACE
 
     def find_variants(self, cases: NodeCases) -> tuple[Variant, ...]:
-        """Return the variants for the nodes. Raises `_NoFormula`."""
+        """Trace the function for each class of nodes, and return the formula's variants. Raises `_NoFormula`."""
         try:
             with substituting(self._scopes):
                 shared = cases.call(self._trace_class, lambda _: False)
@@ -145,12 +153,12 @@ class _Trace:
         return variants
 
     def _trace_class(self, probe: object) -> tuple[Block, list[float]]:
-        """Return the tree for the nodes of a probe, and its constants."""
+        """Trace all execution paths for the class of nodes that `probe` represents. Return (tree, constants)."""
         constants: dict[float, int] = {}
         last_run = self.runs + MAX_RUNS
 
         def explore(planned: list[bool]) -> Block:
-            """Return the tree below the comparisons that have these outcomes."""
+            """Return the subtree that follows when the first comparisons have the outcomes `planned`."""
             if self.runs == last_run:
                 raise _NoFormula(f"its comparisons have more than {MAX_RUNS} combinations of outcomes")
             run = TraceRun(planned, constants, lambda: self._locate(walk_stack(sys._getframe())))
@@ -165,7 +173,7 @@ class _Trace:
         return explore([]), list(constants)
 
     def _run(self, run: TraceRun, probe: object) -> _End:
-        """Run the function once, and return how it ends."""
+        """Run the function once with symbolic arguments, and return the leaf: a result, a failure or a doubt."""
         self.runs += 1
         task = TracedTask(run, self._arguments["task"], self.facts)
         traced = {"task": task, "node": TracedNode(run, probe, self.facts), "cluster": Opaque(run, "the cluster")}
@@ -208,7 +216,7 @@ class _Trace:
 
     @contextmanager
     def _watching(self, on_error: Callable[[BaseException, str], None]) -> Iterator[None]:
-        """Report each error, even if the function catches it. End the function at the deadline."""
+        """Pass each exception to `on_error`, even if the function catches it, and abort it at the deadline."""
 
         def watch(frame: FrameType, event: str, details: Any) -> Any:
             if frame.f_code not in self._codes:
@@ -228,7 +236,7 @@ class _Trace:
             sys.settrace(before)
 
     def _locate(self, frames: Iterable[tuple[FrameType, int]]) -> str:
-        """Return the first of these lines that is the author's."""
+        """Return "line N of FILE" for the first frame in the plugin author's code; "it" if there is none."""
         for frame, line in frames:
             if frame.f_code in self._codes:
                 return f"line {line} of {frame.f_code.co_filename.rpartition(os.sep)[2]}"
@@ -243,7 +251,7 @@ def _list_codes(code: CodeType) -> Iterator[CodeType]:
 
 
 def _to_variants(shared: SharedResults) -> tuple[Variant, ...]:
-    """Return the variants for the trees and the constants of all classes."""
+    """Merge the (tree, constants) of all node classes into variants, one for each distinct tree."""
     classes_by_tree: dict[Block, list[int]] = {}
     for number, (tree, _) in enumerate(shared.results):
         classes_by_tree.setdefault(tree, []).append(number)
@@ -252,7 +260,7 @@ def _to_variants(shared: SharedResults) -> tuple[Variant, ...]:
         rows = np.full(len(shared.results), -1)
         rows[classes] = range(len(classes))
         rows = rows[shared.classes]
-        # A run that is too long may leave a last constant, which no step has.
+        # A run that hit the length limit may leave an extra constant at the end, which no step uses.
         columns = zip(*(shared.results[number][1] for number in classes), strict=False)
         constants = [each[0] if len(set(each)) == 1 else np.array(each)[rows].tobytes() for each in columns]
         nodes = (rows >= 0).tobytes() if len(classes_by_tree) > 1 else None

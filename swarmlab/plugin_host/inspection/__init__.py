@@ -1,1 +1,1 @@
-"""Reads the code of an author's function without running it: whether it is pure, and which values it names."""
+"""Static analysis of plugin functions: whether they are pure, what they return, and which values they refer to."""

@@ -1,6 +1,7 @@
-"""Reads what a filter of the object API can return. That decides whether None allows a node, whatever the nodes are.
+"""Finds out from its bytecode what a filter of the object API can return.
 
-It reads the bytecode, since the file may have changed after its import.
+A result of None allows a node only if the filter's only other result is False. That depends on the code alone, not on
+the nodes. The bytecode is read instead of the source, since the file may have changed after its import.
 """
 
 import dis
@@ -18,16 +19,17 @@ _CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION_EX")
 _SUPPRESSION = ["POP_EXCEPT", "POP_TOP", "POP_TOP", "POP_TOP"]
 #: The instructions between the value of a `return` in an `except` block and the return itself.
 _EXCEPT_CLEANUP = ("SWAP", "POP_EXCEPT", "STORE_FAST", "DELETE_FAST", *_CONSTANTS)
-#: The value of a return that is no constant.
+#: Placeholder for a return value that is not a constant.
 _COMPUTED = object()
 
 
 class _Return(NamedTuple):
     value: object
     line: int | None
-    #: Only a suppressed exception leads to it. Each `with` has such a path, but few context managers take it.
+    #: Whether this return is reached only after a context manager suppresses an exception. Each `with` has such a path,
+    #: but few context managers use it.
     follows_suppression: bool = False
-    #: The function whose result it returns, as in `return check(node)`.
+    #: The function whose result is returned, such as `check` in `return check(node)`; None if there is none.
     helper: Any = None
 
 
@@ -36,20 +38,20 @@ def only_refuses(function: Any, callers: tuple[Any, ...] = ()) -> bool:
     if function in callers or _describe_decorators(function) or _has_computing_decorator(function):
         return False
     returns = [*_list_returns(function)]
-    if any(each.helper for each in returns):  # A None of its own may stand for an exception of the helper.
+    if any(each.helper for each in returns):  # Beside helper calls, `return None` may hide a helper's exception.
         return all(each.value is False or only_refuses(each.helper, (*callers, function)) for each in returns)
     values = [each.value for each in returns]
     return False in values and all(value in (False, None) for value in values)
 
 
 def describe_missing_result(function: Any) -> str:
-    """Return a warning with the first line at which a filter can end with an invalid None; empty if there is none."""
+    """Return a warning with the first line at which a filter can wrongly return None; empty if there is none."""
     gap = "" if only_refuses(function) else _describe_gap(function)
     return gap and f"{gap}, which leaves the service's tasks pending"
 
 
 def _describe_gap(function: Any, callers: tuple[Any, ...] = ()) -> str:
-    """Return where the function, one of its decorators or one of its helpers can return None."""
+    """Return a message with a line where the function, a decorator or a helper can return None; else empty."""
     code = getattr(inspect.unwrap(function), "__code__", None)
     if code is None or function in callers:
         return ""
@@ -58,7 +60,7 @@ def _describe_gap(function: Any, callers: tuple[Any, ...] = ()) -> str:
 
 
 def _describe_decorators(function: Any) -> str:
-    """Return where a decorator can return a None that is not the result of the function below it."""
+    """Return a message with a line where a decorator can return a None of its own; empty if there is none."""
     for wrapper in _list_wrappers(function):
         code = wrapper.__code__
         if gap := _describe_none(code) or _describe_default(code) or _describe_parameter(wrapper):
@@ -89,7 +91,7 @@ def _describe_none(code: CodeType) -> str:
 
 
 def _describe_default(code: CodeType) -> str:
-    """Return where the code assigns None to a variable that it returns."""
+    """Return a message with the line that assigns None to a returned variable; empty if there is none."""
     pairs = [*pairwise(dis.get_instructions(code))]
     lasts = [load for load, step in pairs if step.opname == "RETURN_VALUE"]
     # At the end of `except ... as error`, Python assigns None to `error`, and deletes it.
@@ -101,7 +103,7 @@ def _describe_default(code: CodeType) -> str:
 
 
 def _describe_parameter(wrapper: Any) -> str:
-    """Return where a decorator returns a parameter that is None, as in `@safe(default=None)`."""
+    """Return a message with the line that returns a decorator's None argument, as in `@safe(default=None)`."""
     code, nones = wrapper.__code__, set()
     for name, cell in zip(code.co_freevars, wrapper.__closure__ or (), strict=True):
         with suppress(ValueError):  # The variable has no value.
@@ -119,7 +121,7 @@ def _describe_line(code: CodeType, line: int | None) -> str:
 
 
 def _list_returns(function: Any) -> Iterator[_Return]:
-    """Yield the returns of the author's code, below its decorators."""
+    """Yield each return statement of the undecorated function, with the helper that it calls, if any."""
     own = inspect.unwrap(function)
     if not hasattr(own, "__code__"):
         return
@@ -131,7 +133,7 @@ def _list_returns(function: Any) -> Iterator[_Return]:
 
 
 def _find_helper(names: Sequence[str], scope: dict[str, Any]) -> Any:
-    """Return the function or method with this dotted name; None if it is anything else. It runs no property."""
+    """Resolve a dotted name to a Python function or method, without running properties; None for anything else."""
     owner, found = None, scope.get(names[0])
     for name in names[1:]:
         owner, found = found, inspect.getattr_static(found, name, None)
@@ -141,7 +143,7 @@ def _find_helper(names: Sequence[str], scope: dict[str, Any]) -> Any:
 
 
 def _read_returns(code: CodeType) -> Iterator[tuple[list[str], _Return]]:
-    """Yield each return, and the dotted name of the function that it calls for its value."""
+    """Yield (dotted name of the function whose result is returned, or [], `_Return`) for each return statement."""
     steps = list(dis.get_instructions(code))
     for at, step in enumerate(steps):
         if step.opname != "RETURN_VALUE":
@@ -157,7 +159,7 @@ def _read_returns(code: CodeType) -> Iterator[tuple[list[str], _Return]]:
 
 
 def _read_callee(steps: Sequence[dis.Instruction]) -> list[str]:
-    """Return the dotted name of the function whose result these instructions return; empty if it has none."""
+    """Return the dotted name, as a list, of the function whose result these instructions return; else []."""
     while steps[-1].opname in _EXCEPT_CLEANUP:
         steps = steps[:-1]
     if steps[-1].opname not in _CALLS:

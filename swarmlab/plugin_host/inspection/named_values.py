@@ -1,4 +1,4 @@
-"""Finds the values that an author's code names, for notes about them: real clocks, unseeded generators, and keys."""
+"""Finds the values that plugin code refers to: real clocks, unseeded random generators, and dictionary keys."""
 
 import dis
 import inspect
@@ -32,7 +32,7 @@ _CLOCK = (
     "reads the real clock, which stands nearly still in a simulation; use cluster.now, cluster.now_seconds or view.now"
 )
 _RANDOM = "does not follow the seed in the Python API, --debug and replay; use cluster.rng or view.rng"
-#: Folders of code that is not the author's, unless the hook itself is there.
+#: Directories of library code, which is not inspected unless it is in the same module as the hook.
 _LIBRARIES = (*(sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")), str(Path(__file__).parents[2]))
 
 
@@ -41,7 +41,7 @@ class _NamedValue(NamedTuple):
     value: Any
     code: types.CodeType
     line: int
-    #: As in `NameRead`.
+    #: Number of arguments with which the value is called; 0 if it is not called, or if the number is unknown.
     arguments: int = 0
 
 
@@ -57,23 +57,23 @@ def list_real_inputs(functions: Iterable[Any], owner: object) -> Iterator[str]:
 
 
 def _is_conversion(clock: Any, arguments: int) -> bool:
-    """Return whether a function of `time` gets the time that it converts."""
+    """Return whether a call such as `time.gmtime(t)` converts a given time, instead of reading the clock."""
     return clock.__module__ == "time" and arguments > (clock is time.strftime)
 
 
 def _is_unseeded(value: Any) -> bool:
-    """Return whether the value is a method of the generator that a module `random` shares with the whole process."""
+    """Return whether the value is a method of the process-wide generator of `random` or `numpy.random`."""
     modules = filter(None, map(sys.modules.get, ("random", "numpy.random")))
     source = getattr(value, "__self__", None) if inspect.isroutine(value) else None
     return any(source is module.random.__self__ for module in modules) and value.__name__ != "seed"
 
 
 def list_keys(function: Any) -> set[str]:
-    """Return the texts that the function, or one that it calls, may have as keys of sets and dictionaries."""
+    """Return the strings that the function, or one that it calls, may use as keys of sets and dictionaries."""
     values = [each.value for each in _walk([function], getattr(function, "__self__", None))]
     codes = [getattr(_to_function(each), "__code__", None) for each in (function, *values) if inspect.isroutine(each)]
     for code in filter(None, codes):
-        codes += [each for each in code.co_consts if isinstance(each, types.CodeType)]  # The loop goes on with them.
+        codes += [each for each in code.co_consts if isinstance(each, types.CodeType)]  # The loop also visits these.
         values += code.co_consts
         if any(
             step.opname.startswith(("BUILD_MAP", "BUILD_CONST_KEY", "BUILD_SET")) for step in dis.get_instructions(code)
@@ -84,13 +84,16 @@ def list_keys(function: Any) -> set[str]:
 
 
 def _walk(functions: Iterable[Any], owner: object) -> Iterator[_NamedValue]:
-    """Yield what the functions name, and so on for the author's functions among that. `owner` is their `self`."""
+    """Yield each outside value that the functions refer to, and recurse into the plugin's own functions.
+
+    `owner` is the object that `self` refers to.
+    """
     found = [*dict.fromkeys(filter(None, map(_to_function, functions)))]
     modules = {each.__module__ for each in found}
     for function in found:
         code, outer = function.__code__, {"self": owner}
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
-            with suppress(ValueError):  # It has no value yet.
+            with suppress(ValueError):  # The closure variable has no value yet.
                 outer[name] = cell.cell_contents
         outer |= _read_imports(code)
         for read in read_code(code, frozenset(outer)).reads:
@@ -103,11 +106,11 @@ def _walk(functions: Iterable[Any], owner: object) -> Iterator[_NamedValue]:
             called = _to_function(value)
             if called and called not in found:
                 is_own = called.__module__ in modules or not called.__code__.co_filename.startswith(_LIBRARIES)
-                found += [called] if is_own else []  # The loop goes on with it.
+                found += [called] if is_own else []  # The outer loop also visits this function.
 
 
 def _read_imports(code: types.CodeType) -> dict[str, object]:
-    """Return the variables that imports inside a function set, if their modules are loaded."""
+    """Return {variable: value} for the imports inside a function. The value is None if the module is not loaded."""
     found: dict[str, object] = {}
     module = None
     for before, step in pairwise(dis.get_instructions(code)):

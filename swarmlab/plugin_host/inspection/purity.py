@@ -1,10 +1,11 @@
-"""Proves that a function is *pure*: it changes nothing, and its result follows from its arguments.
+"""Proves that a function is *pure*: it has no side effects, and its result depends only on its arguments.
 
-**The idea.** The bytecode may only use listed instructions and members, and each name that it reads must hold plain
-data, a listed function, or a function that is pure itself. Any other object, such as `self` or a module, may only
-stand before a dot, and then the same holds for its member. Anything else is a *doubt*, with its line.
+The bytecode may use only allowlisted instructions and attributes. Each outside name that it reads must hold plain data,
+an allowlisted function, or a function that is pure itself. Any other object, such as `self` or a module, may be used
+only to read an attribute, to which the same rule applies. Anything else is a *doubt*: a reason, with its source line,
+why the proof fails.
 
-A name may get another value between two calls, so a proof holds only for now. It is no sandbox.
+A name may be rebound between two calls, so a proof holds only for the current values. This is not a sandbox.
 """
 
 import builtins
@@ -30,18 +31,19 @@ from swarmlab.plugin.decisions import Refusals, Scores
 
 
 def split_words(text: str) -> frozenset[str]:
-    """Return the words of a text."""
+    """Return the set of whitespace-separated words in the string."""
     return frozenset(text.split())
 
 
-#: Most entries in the containers that a function names, and their deepest nesting.
+#: Maximum total number of entries in the containers that a function refers to, and their maximum nesting depth.
 MAX_ENTRIES, DEEPEST = 100_000, 40
 _SCALARS = frozenset((type(None), bool, int, float, str, bytes, range, re.Pattern, date, timedelta))
-#: Members of containers that change them.
+#: Methods that mutate a container.
 _CHANGING = split_words("add append discard extend insert pop remove reverse setdefault sort update")
-#: Methods of a node and of its labels. As values, they would tell a probe from a node.
+#: Methods of a node and of its labels. They may only be called, since the method objects would reveal that the node is
+#: a probe (a stand-in).
 _NODE_METHODS = split_words("count free label total get")
-#: What an instruction may change: nothing, a list or a set (`+=`), or any container.
+#: What an instruction may mutate: nothing, only a list or a set (`+=`), or any container.
 _NOTHING, _SEQUENCES, _ANY = range(3)
 _COMMON = (
     "(LOAD|STORE)_(FAST.*|DEREF)|LOAD_(GLOBAL|ATTR|METHOD|CONST|SMALL_INT|COMMON_CONSTANT|CLOSURE|ASSERTION_ERROR)"
@@ -52,12 +54,12 @@ _COMMON = (
 
 
 class _Rules(NamedTuple):
-    """What the code of one form may use."""
+    """The instructions, attributes and functions that pure code may use, in the object or the vectorized API."""
 
     instructions: re.Pattern[str]
     members: frozenset[str]
     functions: tuple[object, ...]
-    #: Whether each entry of an array must follow from the same entry of the others.
+    #: Whether the code must be elementwise: each node's result may depend only on that node's array entries.
     is_by_entry: bool = False
 
 
@@ -112,25 +114,25 @@ _COLUMNS = _Rules(
 
 
 class NameRead(NamedTuple):
-    """A name from outside a function, with the members that are read of it at once."""
+    """A read of a global or closure variable, with the attribute chain that follows it, as in `math.sqrt(x)`."""
 
     name: str
     is_global: bool
-    #: (name, whether it is called) of each.
+    #: (attribute name, whether it is called) for each attribute of the chain.
     members: tuple[tuple[str, bool], ...]
     is_called: bool
-    #: Number of the arguments with which the last of them is called; 0 if that is not obvious.
+    #: Number of arguments with which the end of the chain is called; 0 if the bytecode does not show it plainly.
     arguments: int
     line: int
 
 
 class CodeFacts(NamedTuple):
-    """What the instructions of a function and of its inner functions show."""
+    """Result of scanning the bytecode of a function and of its nested functions."""
 
     reads: tuple[NameRead, ...]
-    #: The line and the text of each doubt.
+    #: (line, reason) for each instruction that prevents a proof of purity.
     doubts: tuple[tuple[int, str], ...]
-    #: What they may change, and the line.
+    #: (widest kind of mutation in the code: `_NOTHING`, `_SEQUENCES` or `_ANY`; its line)
     changes: tuple[int, int]
 
 
@@ -139,15 +141,19 @@ class _Doubt(Exception):
 
 
 def find_doubt(function: Callable[..., Any], *, is_plain: bool) -> str:
-    """Return the line that keeps the function from being pure now, and why; empty if it is pure.
+    """Return the line and the reason why the function cannot be proven pure now; empty if it is pure.
 
-    A function over columns must also compute the result for each node from that node alone.
+    `is_plain` selects the object API. A function of the vectorized API must also compute each node's result from that
+    node alone.
     """
     return prove_purity(function, is_plain=is_plain)[0]
 
 
 def prove_purity(function: Callable[..., Any], *, is_plain: bool) -> tuple[str, list[object]]:
-    """Return `find_doubt`, and all that a pure function may read. The same objects give the same results."""
+    """Return why the function is not provably pure (empty if it is), and the outside values that it may read.
+
+    While these values stay the same objects, equal arguments give equal results.
+    """
     proof = _Proof(_PLAIN if is_plain else _COLUMNS)
     try:
         proof.check_value(function, "it", "the function")
@@ -159,7 +165,7 @@ def prove_purity(function: Callable[..., Any], *, is_plain: bool) -> tuple[str, 
 
 @lru_cache(4096)
 def read_code(code: types.CodeType, outer: frozenset[str], *, is_plain: bool = True) -> CodeFacts:
-    """Return the facts of a function's code. `outer`: its variables whose values come from outside."""
+    """Scan a function's bytecode. `outer` names its variables that are bound outside, such as closures and `self`."""
     rules, steps = _PLAIN if is_plain else _COLUMNS, [*dis.get_instructions(code)]
     reads, doubts, changes = list[NameRead](), list[tuple[int, str]](), (_NOTHING, 0)
     cells, chained = {*code.co_cellvars, *code.co_freevars}, 0
@@ -195,7 +201,10 @@ def _to_member(step: dis.Instruction) -> tuple[str, bool] | None:
 
 
 def _read_members(steps: Sequence[dis.Instruction]) -> tuple[tuple[str, bool], ...]:
-    """Return the members that the first steps read. After a jump, the object may be another one."""
+    """Return (name, is called) of the attributes that the leading instructions read in a chain.
+
+    The chain ends at a jump target, where the object may be a different one.
+    """
     member = None if not steps or steps[0].is_jump_target else _to_member(steps[0])
     return () if member is None else (member, *_read_members(steps[1:]))
 
@@ -214,12 +223,12 @@ def _count_arguments(steps: Sequence[dis.Instruction], loaded: int) -> int:
 
 def _check_member(name: str, is_called: bool, rules: _Rules) -> str:
     if name == "now" and is_called:
-        return "reads the clock"  # The cluster's time is a value. The method of that value is the machine's clock.
+        return "reads the clock"  # `cluster.now` is a value, but calling `now()` reads the real clock.
     return "" if name in rules.members and (is_called or name not in _NODE_METHODS) else f"reads the attribute {name}"
 
 
 def _check_step(step: dis.Instruction, before: dis.Instruction, rules: _Rules) -> str:
-    """Return the doubt about one instruction; empty if there is none."""
+    """Return why an instruction is not allowed in a pure function; empty if it is allowed."""
     name, is_constant = step.opname, before.opname.endswith(("CONST", "CONSTANT")) and not step.is_jump_target
     if not rules.instructions.fullmatch(name):
         if name in ("STORE_GLOBAL", "STORE_ATTR"):
@@ -236,7 +245,10 @@ def _check_step(step: dis.Instruction, before: dis.Instruction, rules: _Rules) -
 
 
 def _is_singleton(constant: dis.Instruction) -> bool:
-    """Return whether it loads None, True, False or a built-in name. Python compares the latter for `any(...)`."""
+    """Return whether the instruction loads None, True, False or a built-in, which makes `is` safe.
+
+    The compiler itself compares built-ins with `is` when it inlines `any(...)`.
+    """
     return constant.argrepr.isidentifier() or constant.argrepr.startswith("<")
 
 
@@ -249,18 +261,18 @@ def _find_change(step: dis.Instruction) -> int:
 
 @cache
 def _list_ids(is_by_entry: bool) -> frozenset[int]:
-    """Return the ids of the listed functions. Comparing or hashing other objects could run their code."""
+    """Return the ids of the allowlisted functions. Comparing or hashing unknown objects could run their code."""
     return frozenset(map(id, (_COLUMNS if is_by_entry else _PLAIN).functions))
 
 
 def _is_standard(value: object) -> bool:
-    """Return whether the value is a function of Python's library, whose lines would not help an author."""
+    """Return whether the value is a Python function of the standard library, whose lines would not help authors."""
     module = value.__module__ if type(value) is types.FunctionType else ""
     return (module or "").partition(".")[0] in sys.stdlib_module_names
 
 
 def _is_namespace(value: object) -> bool:
-    """Return whether the value is an object whose members can be found without running its code."""
+    """Return whether the value is a module, class or object whose attributes can be found without running code."""
     kind = type(value)
     is_data = kind in _SCALARS or kind in (tuple, frozenset, list, set, dict, types.FunctionType, types.MethodType)
     lookup = inspect.getattr_static(kind, "__getattribute__")
@@ -268,26 +280,28 @@ def _is_namespace(value: object) -> bool:
 
 
 class _Proof:
-    """One proof. Its checks raise `_Doubt`."""
+    """One attempt to prove a function pure. Its checks raise `_Doubt` if they fail."""
 
     def __init__(self, rules: _Rules) -> None:
         self._rules, self._listed = rules, _list_ids(rules.is_by_entry)
-        #: The values that were checked, by their ids. Holding them keeps those apart.
+        #: {ids: value} of the values that were checked. The references prevent Python from reusing the ids.
         self._seen: dict[tuple[int, ...], object] = {}
         self._entries = self._depth = 0
-        #: Each value that was read, in order. A container stands before and after its entries.
+        #: Each outside value that the function may read, in order. A container appears before and after its entries, so
+        #: that any change of its contents changes the list.
         self.values: list[object] = []
-        #: The widest change that any code makes, with its place; and {change: a name whose value it could change}.
+        #: `_change`: (widest kind of mutation in the code, its location). `_exposed`: {kind of mutation: name of an
+        #: outside container that it could modify}.
         self._change, self._exposed = (_NOTHING, ""), dict[int, str]()
 
     def check_changes(self) -> None:
-        """Check that no change can reach a container that outlives the call."""
+        """Raise `_Doubt` if a mutation in the code could modify a container that outlives the call."""
         change, place = self._change
         if names := [name for least, name in self._exposed.items() if change >= least]:
             raise _Doubt(f"{place} changes a container, which might be {names[0]}")
 
     def check_value(self, value: Any, name: str, place: str) -> None:
-        """Check a value that the code at `place` reads under this name."""
+        """Raise `_Doubt` unless the value is plain data or a pure function. `name` and `place` are for messages."""
         kind = type(value)
         parts = (value.__func__, value.__self__) if kind is types.MethodType else (value,)
         key = tuple(map(id, parts))
@@ -344,7 +358,7 @@ class _Proof:
             raise _Doubt(f"{start} needs a variable that has no value yet") from None
         outer |= dict(zip(parameters, owner, strict=False))
         if rules.is_by_entry and "view" in parameters:
-            outer["view"] = _Doubt  # Its members are not listed.
+            outer["view"] = _Doubt  # A sentinel that fails the proof, since no attribute of the view is allowlisted.
         if "options" in parameters:
             self._exposed.setdefault(_ANY, "options")
         facts = read_code(code, frozenset(outer), is_plain=not rules.is_by_entry)
@@ -364,7 +378,7 @@ class _Proof:
             and read.is_called
             and not (members or self._rules.is_by_entry)
         ):
-            return  # Their methods, as functions, would refuse a probe.
+            return  # They may only be called: their unbound methods, such as `dict.get`, would reject a probe.
         while members and id(value) not in self._listed and _is_namespace(value):
             member, _ = members.pop(0)
             name, found = f"{name}.{member}", inspect.getattr_static(value, member, _Doubt)
@@ -380,7 +394,7 @@ class _Proof:
                 raise _Doubt(f"{place} uses {name}")
             value = getattr(value, member, _Doubt) if is_bound else found
         if value is np.where and self._rules.is_by_entry and read.arguments == 3 and not members:
-            return  # With one argument, it combines the entries of all nodes.
+            return  # With only one argument, `np.where` would combine the entries of all nodes.
         self.check_value(value, name, place)
         for member, is_called in members:
             if doubt := _check_member(member, is_called or type(value) is dict, self._rules):
@@ -388,6 +402,6 @@ class _Proof:
 
 
 def find_value(function: Any, read: NameRead, outer: Mapping[str, object]) -> object:
-    """Return the present value of a name that the function reads; one that no proof accepts if it has none."""
+    """Return the current value of a name that the function reads; if unbound, a sentinel that fails any proof."""
     scopes = (function.__globals__, function.__builtins__) if read.is_global else (outer,)
     return next((scope[read.name] for scope in scopes if read.name in scope), _Doubt)

@@ -1,1 +1,1 @@
-"""Notes for authors whose code runs without a fault, but slowly or probably not as they meant."""
+"""Notes for authors whose code runs without errors, but slowly or probably not as they intended."""

@@ -1,4 +1,4 @@
-"""Finds the scores and soft terms that a placement has not followed, and words the notes about them."""
+"""Finds the scores and soft terms that a placement has not followed, and builds the notes about them."""
 
 from collections.abc import Container, Iterator
 from typing import NamedTuple
@@ -12,30 +12,30 @@ from swarmlab.plugin.terms import format_term
 from swarmlab.plugin_host.hooks.hook_implementations import is_shipped
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
-#: Scores that differ by less are equal.
+#: Scores that differ by less than this amount count as equal.
 _TOLERANCE = 1e-9
 #: The built-in plugins whose terms are written in labels.
 _LABEL_PLUGINS = ("affinity", "default-affinity")
 
 
 class _Preference(NamedTuple):
-    """A score, and the term that it stands for, if any."""
+    """The node scores of one plugin or strategy, and the affinity term that produced them, if any."""
 
     scores: Scores
     resolved: ResolvedTerm | None
 
     @property
     def plugin(self) -> str:
-        """The strategy or plugin that has it."""
+        """Name of the strategy or plugin that the preference comes from."""
         return self.resolved.plugin if self.resolved else self.scores.plugin
 
     @property
     def avoids_tasks(self) -> bool:
-        """Whether it keeps tasks apart."""
+        """Whether the preference is an anti-affinity term about tasks."""
         return self.resolved is not None and self.scores.kind == "tasks" and self.resolved.term.avoid
 
     def describe(self) -> str:
-        """Return it as a note about its plugin names it."""
+        """Return "its term ..." or "its score", for a note about the preference's plugin."""
         return f"its term {format_term(self.resolved.term)}" if self.resolved else "its score"
 
 
@@ -45,12 +45,12 @@ def find_overruled(
     """Yield each strategy or plugin whose preference the placement has not followed, and the note for it.
 
     Args:
-        strategy: It has made the placement.
+        strategy: The strategy that made the placement.
         group: The placed tasks.
         view: The cluster before the placement.
-        room: The capacity of its nodes for the group.
+        room: The capacity of each node for the group, before the placement.
         placement: The chosen nodes.
-        noted: The plugins that have such a note already.
+        noted: Names of the plugins to skip, because they already have such a note.
     """
     for preference in _list_preferences(strategy, group, view):
         scores, plugin = preference.scores, preference.plugin
@@ -66,12 +66,12 @@ def find_overruled(
 
 
 def places_by_score(strategy: Strategy) -> bool:
-    """Return whether the strategy has no `place` of its own."""
+    """Return whether the strategy inherits the default `place`, which chooses nodes by their scores."""
     return type(strategy).place is Strategy.place
 
 
 def describe_group(group: Group) -> str:
-    """Return the tasks as a note names them."""
+    """Return a name for the group in a note: its service name, "the job NAME", or "a task"."""
     return group.service_name or (f"the job {group.job}" if group.job else "a task")
 
 
@@ -79,18 +79,18 @@ def _list_preferences(strategy: Strategy, group: Group, view: StepwiseView) -> I
     """Yield the scores and soft terms of the group that their authors expect this placement to follow."""
     for scores in view.score_parts(group):
         is_built_in = scores.plugin == strategy.name and is_shipped(type(strategy))
-        if not scores.kind and scores.weight and not is_built_in:  # Those of terms and of pods have a kind.
+        if not scores.kind and scores.weight and not is_built_in:  # Scores with a `kind` come from terms or pods.
             yield _Preference(scores, None)
     for each in view.list_term_scores(group):
         preference = _Preference(each.scores, each.resolved)
-        # Another service that wants to be near the group can still follow it.
+        # Skip another service's affinity to this group: that service can still be placed near it.
         can_follow = each.resolved.owner != group.service and not preference.avoids_tasks
         if each.scores.kind != "choices" and each.scores.weight and not can_follow:
             yield preference
 
 
 def _has_better_node(scores: Floats, least: float, room: Ints, placement: Placement) -> bool:
-    """Return whether a node with a score above `least` still has room after the placement."""
+    """Return whether a node with a score above `least` still has free capacity after the placement."""
     if scores.item(scores.argmax()) <= least:
         return False
     spare = room > 0

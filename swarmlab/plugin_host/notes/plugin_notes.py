@@ -1,7 +1,8 @@
-"""Notes about strategies and plugins that run without a fault, but probably not as their authors meant.
+"""Notes about strategies and plugins that run without errors, but probably not as their authors intended.
 
-The host reports each result and each placement here. A plugin gets at most one note about each `_Subject`, and loses it
-if a later result refutes it. `used_names` finds misspelled names, and `overruled_scores` the ignored preferences.
+The plugin host reports each hook result and each placement here. A plugin gets at most one note per `_Subject`, which
+is removed if a later result refutes it. `used_names` finds misspelled names, and `overruled_scores` finds ignored
+preferences.
 """
 
 from collections import defaultdict
@@ -24,7 +25,7 @@ from swarmlab.plugin_host.notes.used_names import UsedNames
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 
 _UNITS = "columns count nano-CPUs and bytes, while the argument `node` has free_cpus and free_memory_gib"
-#: {hook: the note while no call has had an effect, and its hint for the vectorized API}
+#: {hook: (note to show while no call has had an effect, hint about a common mistake in the vectorized API)}
 _IDLE = {
     "swarmlab_filter": ("has refused no node", _UNITS),
     "score": ("has preferred no node to another", ""),
@@ -38,9 +39,9 @@ _IDLE = {
         "task.service is an id, and view.services[task.service].name its name",
     ),
 }
-#: Further hooks that decide. Any result is an effect, and none is worth no note.
+#: Other hooks that affect decisions. Any non-empty result counts as an effect, and they get no note if there is none.
 _UNNOTED = ("swarmlab_limit", "swarmlab_gang", "swarmlab_cost", "swarmlab_usage", "swarmlab_scale_down")
-#: Hooks that act whenever they are loaded, so that their plugin is never idle.
+#: Hooks that always count as having an effect, so that their plugin is never reported as idle.
 _ALWAYS_ACTING = ("swarmlab_schedule", "swarmlab_power", "swarmlab_speed", "swarmlab_start_delay", "swarmlab_usage")
 _DECIDING = tuple(hook for hook in (*_IDLE, *_UNNOTED) if hook not in ("score", *_ALWAYS_ACTING))
 
@@ -51,7 +52,7 @@ class PluginNote(NamedTuple):
     plugin: str
     text: str
     code: Literal["plugin", "idle_hook", "unknown_name"] = "plugin"
-    #: The hook whose results had no effect.
+    #: For the code "idle_hook": the hook whose results had no effect.
     hook: str = ""
 
 
@@ -60,44 +61,45 @@ class _Topic(Enum):
 
     IDLE = auto()  # No result of a hook has had an effect.
     REFUSES_ALL = auto()  # A filter has refused every node.
-    CIRCLE = auto()  # Two services each need the other.
+    CIRCLE = auto()  # Two services each have a hard affinity to the other, so neither can start.
     UNLABELED = auto()  # Some nodes lack the label of a term's domain.
     OVERRULED = auto()  # A placement has not followed a preference.
-    CORRECTED = auto()  # A plan has broken a rule of its service.
+    CORRECTED = auto()  # The host corrected a plan that ignored spread preferences or recent failures.
 
 
 class _Subject(NamedTuple):
-    """The key of a note."""
+    """What a note is about. A plugin has at most one note for each subject."""
 
     topic: _Topic
-    #: The hook of `IDLE`, or the label of `UNLABELED`.
+    #: The hook name for the topic `IDLE`, or the label key for `UNLABELED`; otherwise empty.
     name: str = ""
 
 
 @dataclass
 class _Observations:
-    """What is known about one strategy or plugin."""
+    """The effects, affinity terms and notes that were recorded for one strategy or plugin."""
 
-    #: Its hooks of which a result has had an effect.
+    #: Names of the plugin's hooks that have returned a result with an effect.
     effective: set[str] = field(default_factory=set)
-    #: (service, the service that it must be with) for its hard terms.
+    #: (service, the service that it must run with) for each hard affinity term of the plugin.
     ties: set[tuple[str, str]] = field(default_factory=set)
     notes: dict[_Subject, str] = field(default_factory=dict)
 
 
 class PluginNotes:
-    """Collects the notes of one host. No decision depends on them."""
+    """Collects the notes for plugin authors in one plugin host. No scheduling decision depends on them."""
 
     def __init__(self) -> None:
         self.names = UsedNames()
         self._observed: defaultdict[str, _Observations] = defaultdict(_Observations)
-        #: The strategies and plugins with a note of the topic `OVERRULED`. Each placement asks for these.
+        #: Names of the strategies and plugins that have an `OVERRULED` note, as a set for a fast check on each
+        #: placement.
         self._overruled: set[str] = set()
         #: The built-in plugins that have had an effect. They get no notes.
         self._active_built_ins: set[str] = set()
-        #: The strategies and plugins of which a plan has accepted a move.
+        #: Names of the strategies and plugins that have had at least one move accepted into a plan.
         self.accepted_movers: set[str] = set()
-        #: {strategy or plugin: {code of a guard: the first reason for which it has refused one of its moves}}
+        #: {strategy or plugin: {reason code: the first reason with that code for which one of its moves was refused}}
         self.move_refusals: defaultdict[str, dict[str, str]] = defaultdict(dict)
 
     def reset(self, plugins: Iterable[str]) -> None:
@@ -112,7 +114,7 @@ class PluginNotes:
     def on_result(
         self, hook: str, function: HookFunction, result: Any, group: Group | None, view: ClusterView | None
     ) -> None:
-        """Examine the validated result of a call."""
+        """Update a plugin's notes from the validated result of one hook call."""
         observed = self._observed[function.plugin]
         if hook in _UNNOTED and _has_effect(hook, result, view):
             observed.effective.add(hook)
@@ -144,20 +146,20 @@ class PluginNotes:
     def on_placement(
         self, strategy: Strategy, group: Group, view: StepwiseView, room: Ints, placement: Placement
     ) -> None:
-        """Examine a placement, with the view and the room of the nodes before it."""
+        """Add a note for each preference that the placement overruled. `view` and `room` are from before it."""
         for plugin, text in find_overruled(strategy, group, view, room, placement, self._overruled):
             self._overruled.add(plugin)
             self._observed[plugin].notes[_Subject(_Topic.OVERRULED)] = text
 
     def on_correction(self, strategy: Strategy, group: Group) -> None:
-        """Record that a plan has broken a rule of the group's service. The note names the first such service."""
+        """Note that the host corrected the strategy's plan for the group. Only the first correction is kept."""
         if not is_shipped(type(strategy)):
             rule = "spread preference" if group.preferences else "recent failures"
             text = f"the host corrected its plan for {describe_group(group)} ({rule}); use fill_nodes"
             self._observed[strategy.name].notes.setdefault(_Subject(_Topic.CORRECTED), text)
 
     def on_vetted(self, mover: str, refusals: Iterable[api.Reason], *, is_accepted: bool) -> None:
-        """Record whether a plan has accepted a move of this strategy or plugin, and why it has refused others."""
+        """Record whether a move of the strategy or plugin `mover` was accepted, and why its others were refused."""
         if is_accepted:
             self.accepted_movers.add(mover)
         for reason in refusals:
@@ -170,12 +172,15 @@ class PluginNotes:
         return hook in self._observed[plugin].effective
 
     def list_effective(self) -> list[tuple[str, str]]:
-        """Return each plugin and hook for which `has_effect` holds."""
+        """Return (plugin, hook) for each hook that has returned a result with an effect."""
         hooks = *_IDLE, *_UNNOTED
         return [(plugin, hook) for plugin in sorted(self._observed) for hook in hooks if self.has_effect(plugin, hook)]
 
     def find_idle(self, hooks: HookImplementations, strategy: Strategy) -> dict[str, tuple[str, ...]]:
-        """Return {plugin: its deciding hooks} if none of them has had an effect. Likewise for a scoring strategy."""
+        """Return {plugin: its decision hooks} for each plugin none of whose hooks has had an effect.
+
+        The strategy is included if it only defines `score`, and that has never preferred a node.
+        """
         active = self._active_built_ins.union(plugin for plugin, _ in self.list_effective())
         active.update(function.plugin for hook in _ALWAYS_ACTING for function in hooks.by_hook[hook])
         idle: dict[str, tuple[str, ...]] = {}
@@ -192,7 +197,7 @@ class PluginNotes:
         return self._observed[strategy.name].notes.get(_Subject(_Topic.CORRECTED))
 
     def list_notes(self) -> Iterator[PluginNote]:
-        """Yield the notes, the probable causes first."""
+        """Yield all notes. Remarks and unknown names come first, since they often cause the others."""
         for plugin in self.names.list_plugins():
             yield from (PluginNote(plugin, text) for text in self.names.list_remarks(plugin))
             yield from (PluginNote(plugin, text, "unknown_name") for text in self.names.explain_unknown(plugin))
@@ -205,7 +210,7 @@ class PluginNotes:
 
 
 def _examine_refusals(observed: _Observations, refusals: Iterable[Refusals], group: Group, nodes: NodeTable) -> None:
-    """Note the first group for which a filter leaves no node, until it leaves one for that group."""
+    """Note the first group for which a filter rejects all ready nodes; drop the note once it allows one."""
     ready = nodes.ready
     if not np.count_nonzero(ready):
         return
@@ -227,7 +232,7 @@ def _examine_term(observed: _Observations, term: Term, nodes: NodeTable) -> None
 
 
 def _examine_domain(observed: _Observations, key: str, nodes: NodeTable) -> None:
-    """Note a ready node without the label, as long as there is one, and other nodes have that label."""
+    """Keep a note while some ready node lacks the topology label `key` that other nodes have."""
     codes, values = nodes.domain(key)
     is_mixed = len(values) > 1 and not values[0]  # The values are sorted, so the empty one has the code 0.
     lacking = np.flatnonzero(nodes.ready & (codes == 0) & is_mixed)
@@ -248,7 +253,7 @@ def _describe_idle(hook: str, function: HookFunction) -> str:
 
 
 def _has_effect(hook: str, result: Any, view: ClusterView | None) -> bool:
-    """Return whether the validated result of a deciding hook can change a decision."""
+    """Return whether a hook's result can change a decision: it is not empty, or its scores differ between nodes."""
     if isinstance(result, Scores) and hook in _IDLE:
         assert view is not None  # Nodes are scored in a view.
         ready = view.nodes.ready
@@ -257,7 +262,7 @@ def _has_effect(hook: str, result: Any, view: ClusterView | None) -> bool:
 
 
 def _only_scores(strategy: Strategy) -> bool:
-    """Return whether `score` is the only method with which the strategy decides."""
+    """Return whether the strategy overrides none of `place`, `rebalance` and `score_removals`."""
     own = type(strategy)
     has_further = own.rebalance is not Strategy.rebalance or own.score_removals is not Strategy.score_removals
     return places_by_score(strategy) and not has_further

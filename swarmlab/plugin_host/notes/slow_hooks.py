@@ -1,28 +1,33 @@
-"""Finds the lines that keep filters and scores from their shortcuts, if that has slowed a run down."""
+"""Reports the source lines that prevent filters and scores from using a fast path, if they slowed the run."""
 
 from collections.abc import Callable
 
 from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
 
-#: The hooks that have shortcuts.
+#: The hooks that are timed. They have fast paths if their functions are pure.
 TIMED_HOOKS = ("score", "swarmlab_filter", "swarmlab_score")
-#: They are slow if they take more than these seconds, and more than this share of a run.
+#: The hooks count as slow if their total time exceeds both this many seconds and this fraction of the run.
 SLOW_SECONDS, SLOW_SHARE = 2.0, 1 / 3
 
 
 class SlowHooks:
-    """The real time of an author's filters and scores, and the doubts about them. No decision depends on it."""
+    """Measures the wall-clock time of filters and scores, and stores why each has no fast path.
+
+    No scheduling decision depends on it.
+    """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._seconds = 0.0
-        #: {(function, its hook): why it is not pure, if a ladder has shown that}
+        #: {(function, hook name): why the function is not pure; empty until the placement look-ahead has found a
+        #: reason}
         self._doubts: dict[tuple[HookFunction, str], str] = {}
-        #: Whether any ladder was computed. Only that shows a doubt, so the first one need not save time.
+        #: Whether a ladder (look-ahead results for several tasks per node) was computed yet. Only a ladder reveals why
+        #: a function is not pure, so the first is computed even if it saves no time.
         self.has_ladder = False
 
     def call[T](self, function: HookFunction, hook: str, work: Callable[[], T]) -> T:
-        """Return the result of `work`, which calls the function."""
+        """Run `work`, which calls the hook function, add its duration to the total, and return its result."""
         self._doubts.setdefault((function, hook), "")
         began = self._clock()
         result = work()
@@ -34,7 +39,7 @@ class SlowHooks:
         self._doubts[function, hook] = doubt
 
     def describe(self, run_seconds: float) -> tuple[str, ...]:
-        """Return a sentence for each function without a shortcut; none if the run was fast, or slow for other work."""
+        """Return a sentence for each function without a fast path; none unless the hooks made the run slow."""
         if self._seconds <= max(SLOW_SECONDS, SLOW_SHARE * run_seconds):
             return ()
         sentences = []

@@ -9,13 +9,13 @@ from swarmlab.api.label_keys import to_label_key
 from swarmlab.plugin.names import USED_NAMES, NameKind
 from swarmlab.plugin.nodes import NodeTable
 
-#: Most names of the cluster that are stored. Beyond that, no name is reported as unknown.
+#: Maximum number of existing names that are stored. Once it is reached, no name is reported as unknown.
 MAX_KNOWN = 200_000
-#: Most unknown names that are reported for one plugin.
+#: Maximum number of unknown names that are reported for one plugin.
 MAX_UNKNOWN = 5
-#: Most names of the cluster among which a similar one is searched.
+#: Maximum number of existing names that are searched for a "did you mean" suggestion.
 MAX_COMPARED = 2000
-#: {a name for CPU or memory, which are no generic resources: the attribute of a node or task that has the amount}
+#: {name that authors mistake for a generic resource: the node or task attribute to suggest instead}
 _ATTRIBUTES = dict.fromkeys(("cpu", "cpus", "cores"), ".cpus")
 _ATTRIBUTES |= dict.fromkeys(("mem", "memory", "memory_gib", "ram"), ".memory_gib")
 
@@ -27,12 +27,13 @@ class UsedNames:
         #: {strategy or plugin: the names that it has used}
         self._used: defaultdict[str, set[tuple[NameKind, str]]] = defaultdict(set)
         self._known: set[tuple[NameKind, str]] = set()
-        #: The latest nodes, if their names are not in `_known` yet. Reading them is slow, and seldom needed.
+        #: The latest node table, if its names are not in `_known` yet. It is read lazily, since that is slow and rarely
+        #: needed.
         self._unread: NodeTable | None = None
         self._version: object = None
 
     def record[T](self, plugin: str | None, work: Callable[[], T]) -> T:
-        """Return the result of `work`, and keep the names that it uses for this plugin, if any."""
+        """Run `work` and return its result. The names that it uses are recorded for `plugin`, unless that is None."""
         token = USED_NAMES.set(None if plugin is None else self._used[plugin])
         try:
             return work()
@@ -50,7 +51,7 @@ class UsedNames:
                 self._known.add((kind, name))
 
     def on_nodes(self, version: object, nodes: NodeTable) -> None:
-        """Keep the nodes of a view. `version` is another object after each change of a node."""
+        """Store a node table, to read its names later. `version` is a new object after each change of a node."""
         if version is not self._version:
             self._read_nodes()
             self._version, self._unread = version, nodes
@@ -60,7 +61,7 @@ class UsedNames:
         return sorted(self._used)
 
     def list_remarks(self, plugin: str) -> list[str]:
-        """Return what the objects of the API have remarked about their use by a plugin; see `record_remark`."""
+        """Return the advice that API objects recorded with `record_remark` while this plugin used them."""
         return [text for kind, text in sorted(self._used[plugin]) if kind == "remark"][:MAX_UNKNOWN]
 
     def describe_unknown(self, plugin: str) -> tuple[str, ...]:
@@ -68,7 +69,7 @@ class UsedNames:
         return tuple(f"the {kind} {name!r}" for kind, name in self._list_reported(plugin))
 
     def explain_unknown(self, plugin: str) -> Iterator[str]:
-        """Yield a sentence for each of these names, with a similar one that exists."""
+        """Yield a sentence for each name that the plugin used but that never existed, with a "did you mean" hint."""
         for kind, name in self._list_reported(plugin):
             candidates = sorted(other for own, other in self._known if own == kind)[:MAX_COMPARED]
             similar = get_close_matches(name, candidates, 1)
@@ -82,7 +83,7 @@ class UsedNames:
         return [(kind, name.removeprefix("node.labels.")) for kind, name in unknown]
 
     def _read_nodes(self) -> None:
-        """Store the names of the nodes that were kept, if a plugin has used one that is still unknown."""
+        """Add the stored node table's names to `_known`, if a plugin used an unknown node, label or resource."""
         unknown = (kind for used in self._used.values() for kind, _ in self._find_unknown(used))
         if self._unread is None or not any(kind in ("node", "node label", "resource") for kind in unknown):
             return

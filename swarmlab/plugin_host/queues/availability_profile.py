@@ -1,10 +1,11 @@
 """Availability profile: the free amount of each resource over time, as backfilling schedulers keep it.
 
-**The problem.** Backfilling tests each waiting job against all reservations, in each turn and for three resources.
+**The problem.** In each turn, backfilling tests each waiting job against all reservations, for three resources.
 
 **The idea.** The three amounts are packed into one integer, so one subtraction and one mask test them all. A profile
-has two forms. It begins as the sorted ends of the running jobs with at most one reservation, which is all that EASY
-needs. The first call that needs more turns it into steps: times, each with the amount that is free from then on.
+has two representations. It starts as the sorted *releases* (the ends of running jobs) with at most one *booking* (a
+reservation), which is all that EASY backfilling needs. The first call that needs more converts it to *steps*: times,
+each with the *level*, the amount that is free from then on.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -13,57 +14,62 @@ from functools import reduce
 from itertools import accumulate
 from operator import and_, sub
 
-#: Bits of each resource in a packed number, and the highest one of each. Added to a packed number, that bit stays set
-#: exactly as long as its resource is not negative. So one subtraction and one mask compare all resources.
+#: `_BITS` is the width of each resource's field in a packed number, and `_SIGNS` has the highest bit of each field.
+#: After `_SIGNS` is added, a field's highest bit is set exactly if its amount is not negative. So one subtraction and
+#: one mask compare all resources.
 _BITS = 96
 _SIGN = 1 << (_BITS - 1)
 _SIGNS = _SIGN | _SIGN << _BITS | _SIGN << 2 * _BITS
-#: The bits of the CPUs. They are the highest ones, so a comparison finds a lack of CPUs, which is faster still.
+#: Mask of the CPU field. It is the most significant field, so a plain `<` detects a lack of CPUs even faster.
 _CPUS = -1 << 2 * _BITS
 
 
 def pack_units(units: Sequence[int]) -> int:
-    """Return the amounts of three resources as one number. Sums of such numbers are those of the amounts."""
+    """Pack (nano-CPUs, bytes, GPU thousandths) into one integer. Adding packed integers adds each resource."""
     return (((units[0] << _BITS) + units[1]) << _BITS) + units[2]
 
 
 def mask_of(units: Sequence[int]) -> int:
-    """Return the mask of the resources whose amount is not 0."""
+    """Return a packed mask with the sign bit of each resource whose amount is not 0."""
     return pack_units([_SIGN if amount else 0 for amount in units])
 
 
 class AvailabilityProfile:
-    """Step function from now on. Amounts come from `pack_units`, and masks from `mask_of`.
+    """The free resources as a step function of time, from now on.
+
+    Amounts are packed by `pack_units`, and masks come from `mask_of`.
 
     Args:
         now: Time of the first step.
         free: Amount that is free now.
-        releases: Sorted (later time, the amount that becomes free then).
+        releases: (future time, amount that becomes free at that time) pairs, sorted by time.
     """
 
     __slots__ = ("_booking", "_is_overbooked", "_last_start", "_levels", "_releases", "_times", "bottleneck")
 
     def __init__(self, now: int, free: int, releases: Iterable[tuple[int, int]]) -> None:
-        #: The beginning of each step, and its free amount with `_SIGNS`.
+        #: The start time of each step, and its packed free amount plus `_SIGNS`.
         self._times, self._levels = [now], [_SIGNS + free]
-        #: Releases, and at most one later booking, that are not in the steps yet. Most turns of EASY need no steps.
+        #: The releases, and at most one future booking (start, end, amount), that are not yet merged into the steps.
+        #: Most turns of EASY backfilling never need the steps.
         self._releases = [*releases]
         self._booking: tuple[int, int, int] | None = None
         #: After this time, the free amounts only grow.
         self._last_start = now
-        #: Cache of whether any level is negative.
+        #: Whether any step has a negative free amount; None if that is not computed yet.
         self._is_overbooked: bool | None = None
-        #: (duration from now, level) of the step at which `fits_until` has failed last; None after a removal. No longer
-        #: booking fits whose amount is not free at that level, which callers can check without a call.
+        #: (time from now, packed free amount) of the step at which `fits_until` last failed; None after a removal. A
+        #: job that runs past that time and needs more than that amount cannot fit, which callers can check without a
+        #: call.
         self.bottleneck: tuple[int, int] | None = None
 
     def add(self, start: int, end: int, amount: int) -> None:
-        """Book the amount for this time, which begins now or later."""
+        """Reserve the packed amount from `start` until `end`. `start` must not be before now."""
         if self._releases:
             if self._booking is None and start > self._times[0]:
                 self._booking = start, end, amount
                 return
-            if start == self._times[0] < end and amount > 0:  # A job that starts now is one more release.
+            if start == self._times[0] < end and amount > 0:  # A job that starts now only adds a release.
                 self._levels[0] -= amount
                 insort(self._releases, (end, amount))
                 return
@@ -88,7 +94,7 @@ class AvailabilityProfile:
             del times[first], levels[first]
 
     def add_all(self, bookings: Iterable[tuple[int, int, int]]) -> None:
-        """Call `add` for each (start, end, amount), but compute the levels only once."""
+        """Reserve each (start, end, packed amount), and recompute the free amounts only once."""
         if self._releases:
             self._build_steps()
         changes = dict(zip(self._times, map(sub, self._levels, [0, *self._levels]), strict=True))
@@ -100,7 +106,7 @@ class AvailabilityProfile:
         self._last_start, self._is_overbooked = self._times[-1], None
 
     def advance(self, now: int) -> None:
-        """Drop the time before now."""
+        """Move the start of the profile to `now`, and drop the earlier steps."""
         if self._releases:
             self._build_steps()
         past = bisect_right(self._times, now) - 1
@@ -109,12 +115,12 @@ class AvailabilityProfile:
         self._is_overbooked = None
 
     def remove(self, start: int, end: int, amount: int) -> None:
-        """Remove a booking, or one of the releases with `now` as its start."""
+        """Free a reserved amount from `start` until `end`. For a running job, `start` is now."""
         self.bottleneck = None
         self.add(start, end, -amount)
 
     def fits_until(self, end: int, amount: int, mask: int) -> bool:
-        """Return whether the amount is free from now until then."""
+        """Return whether the packed amount is free from now until `end`. If not, set `bottleneck`."""
         times, levels = self._times, self._levels
         last = self._last_start
         for step in (0,) if last == times[0] < end else range(bisect_left(times, end if end <= last else last + 1)):
@@ -133,9 +139,9 @@ class AvailabilityProfile:
         return True
 
     def earliest(self, duration: int, amount: int, mask: int, steps: int | None = None) -> int | None:
-        """Return the first time from which the amount is free for that long; None if there is none.
+        """Return the earliest time from which the amount is free for `duration`; None if there is none.
 
-        `steps`: read only so many. A gap that lasts until their end is long enough.
+        `steps` limits the search to that many steps. A gap that lasts to the last of them counts as long enough.
         """
         if self._booking is not None:
             self._build_steps()
@@ -164,9 +170,10 @@ class AvailabilityProfile:
         return start
 
     def move_up(self, start: int, end: int, amount: int, mask: int) -> int | None:
-        """Move a booking to its earliest time, and return that. None: the profile is overbooked, and nothing moves.
+        """Move a reservation to its earliest possible start, and return that time; None if the profile is overbooked.
 
-        It equals `remove`, `earliest` and `add`, but reads only the steps before the booking, which mostly stays.
+        An overbooked profile is left unchanged. The effect equals `remove`, `earliest` and `add`, but only the steps
+        before the reservation are read, and most reservations do not move.
         """
         if self._releases:
             self._build_steps()
@@ -184,6 +191,7 @@ class AvailabilityProfile:
         return earlier
 
     def _build_steps(self) -> None:
+        """Merge the pending releases and the single booking into the steps."""
         level, booking = self._levels[0], self._booking
         steps = {self._times[0]: level}
         for at, amount in self._releases:

@@ -1,4 +1,4 @@
-"""Turns in clusters of several nodes and in live ones, which check reservations on the nodes."""
+"""Turns for multi-node and live clusters, which check reservations against individual nodes, not only totals."""
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
@@ -20,24 +20,25 @@ _END = attrgetter("_end")
 
 
 class ClusterTurn(CountingTurn):
-    """Turn in a cluster of several nodes, or in a live one.
+    """A queue's scheduling cycle in a multi-node or live cluster.
 
-    Free resources may be scattered over the nodes, or on nodes that a job cannot use. So the first reservation of a
-    turn is checked on the nodes: it begins when the strategy could place the job, and no later start takes that room.
+    Free resources may be scattered over the nodes, or be on nodes that a job cannot use. So the first reservation of a
+    turn is checked against the nodes: it begins when the strategy could place the job, and no later start may take that
+    capacity. A *shape* is an id that jobs with identical placement needs share.
     """
 
     _placer: ClusterPlacer
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         super().__init__(state, update, placer, ended)
-        #: Shapes for which the nodes have no room. Only the stop of a job can change that.
+        #: The shapes (ids of jobs with identical needs) that did not fit on the nodes. Cleared when a job stops.
         self._misfits: set[int] = set()
-        #: {shape that would take the nodes of the first reservation: the time until that begins}. A start, a stop and
-        #: a change of that reservation clear them.
+        #: {shape of jobs that would take the nodes of the first reservation: time until that reservation begins}.
+        #: Cleared when a job starts or stops, or when that reservation changes.
         self._displacing: dict[int, int] = {}
-        #: The job whose reservation is checked on the nodes.
+        #: Name of the job with the turn's first reservation, the only one that is checked against the nodes.
         self._first = ""
-        #: The running jobs that end before it begins; None after a change.
+        #: Cached names of the running jobs that end by the start of the first reservation; None if outdated.
         self._ending: list[str] | None = None
         #: {job: the job whose reservation it would delay}
         self._delays: dict[str, str] = {}
@@ -106,7 +107,7 @@ class ClusterTurn(CountingTurn):
         self._ending = None
 
     def _report(self) -> None:
-        """Send the placer what it needs of this turn beside the decisions."""
+        """Send the scheduler extra information at the end of the turn, such as why jobs wait. This base sends none."""
 
 
 def _to_attempt(job: QueuedJob, size: int | None = None, nodes: bytes = b"") -> StartAttempt:
@@ -114,15 +115,16 @@ def _to_attempt(job: QueuedJob, size: int | None = None, nodes: bytes = b"") -> 
 
 
 class WakingTurn(ClusterTurn):
-    """Turn among machines that may sleep. It reports the nodes and sizes that jobs wait for, for `NodePower.needed`.
+    """A scheduling cycle with nodes that may be powered off.
 
-    For reservations, a sleeping node is busy until the end of its boot. The strategy places only on ready nodes, so a
-    first reservation that needs others holds its nodes as a whole.
+    It reports the nodes and sizes with which the queue tried to start jobs, from which `NodePower.needed` is computed.
+    For reservations, a sleeping node counts as busy until its boot ends. The strategy places only on ready nodes, so a
+    first reservation that needs sleeping nodes reserves whole nodes.
     """
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         super().__init__(state, update, placer, ended)
-        #: {job: its attempts, as an ordered set}
+        #: {job name: the sizes and nodes with which it was tried in this turn, as an ordered set}
         self._attempts: dict[str, dict[StartAttempt, None]] = {}
 
     def start(
@@ -150,7 +152,7 @@ class WakingTurn(ClusterTurn):
     def reserve_nodes(self, job: QueuedJob, on: NodeChoice | None = None, **options: Any) -> bool:
         self._read_boot_ends()
         is_reserved = super().reserve_nodes(job, on, **options)
-        if job.name not in self._attempts:  # The starts show better what the job would take.
+        if job.name not in self._attempts:  # Failed starts show the job's needs better than a reservation does.
             self._add_attempt(job, None, on)
         return is_reserved
 
@@ -168,7 +170,7 @@ class WakingTurn(ClusterTurn):
         return sorted(releases)
 
     def _continue_profile(self) -> bool:
-        return False  # The ends of boots may have changed.
+        return False  # Never reuse the last turn's profile, since the expected ends of boots may have changed.
 
     def _find_start(self, job: TrackedJob, duration: int, profile: AvailabilityProfile) -> int | None:
         start, nodes, ends = super()._find_start(job, duration, profile), self._state.nodes, self._read_boot_ends()
@@ -200,11 +202,11 @@ class WakingTurn(ClusterTurn):
 
 
 class ReportingTurn(ClusterTurn):
-    """Turn in a live cluster, which shows why each job waits."""
+    """A scheduling cycle in a live cluster, which also reports why each job is still pending."""
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         super().__init__(state, update, placer, ended)
-        #: The jobs that were tried, as an ordered set.
+        #: Names of the jobs that the queue tried to start or reserve for, as an ordered set.
         self._tried: dict[str, None] = {}
 
     def start(
@@ -232,7 +234,8 @@ class ReportingTurn(ClusterTurn):
     def _keeps_reservations(self, job: TrackedJob, victims: Sequence[TrackedJob]) -> bool:
         keeps = super()._keeps_reservations(job, victims)
         if not keeps and self._profile is not None:
-            self._profile.bottleneck = None  # The report needs each such refusal, so `start` must not skip this check.
+            # Disable the shortcut in `start`, since the report needs each such refusal.
+            self._profile.bottleneck = None
             self._delays[job.name] = next((name for name in self._bookings if name != job.name), "")
         return keeps
 

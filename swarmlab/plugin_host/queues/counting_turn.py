@@ -1,13 +1,13 @@
-"""The implementation of `Turn`. It runs in the process of the queue.
+"""The implementation of `Turn`, which runs in the process of the queue.
 
-**The problem.** A queue may try thousands of jobs in a turn, and nearly none fits. A call of the scheduler for each one
-would be slow, above all from another process.
+**The problem.** A queue may try thousands of jobs in a turn, and almost none fits. Calling the scheduler for each job
+would be slow, especially from another process.
 
-**The idea.** The turn counts the free resources and the reservations itself. Only a start that passes both goes to the
-`JobPlacer`, which has the strategy choose the nodes. `QueueState` has all that lasts longer than the turn.
+**The idea.** The turn tracks the total free resources and the reservations itself. Only a start that passes both checks
+goes to the `JobPlacer`, which lets the strategy choose the nodes. `QueueState` holds everything that outlasts the turn.
 
-A turn reserves either amounts (`availability_profile`) or whole nodes (`node_profile`). This class is enough for one
-machine; `cluster_turn` extends it for several.
+A turn reserves either amounts (`availability_profile`) or whole nodes (`node_profile`). This class suffices for a
+single node; `cluster_turn` extends it for several.
 """
 
 import random
@@ -29,15 +29,15 @@ from swarmlab.plugin_host.queues.queue_state import QueueState
 from swarmlab.plugin_host.queues.tracked_job import TrackedJob, check_job, to_amounts
 
 _LONGEST_TIMER = UNKNOWN_RUN_TIME // 2
-#: An instant in 1970 is a duration by mistake.
+#: One year. A time within the first year of the Unix epoch is probably a duration that was passed by mistake.
 _YEAR = 365 * 24 * api.HOUR
 _MIXED = "a turn has both reserve_nodes and reserve or renew_reservations, wanted: one kind of reservations"
 
 
 class CountingTurn(Turn):
-    """Turn that decides by the sums of resources."""
+    """A queue's scheduling cycle that checks starts and reservations against cluster-wide resource totals."""
 
-    #: Whether a start must keep off reserved nodes.
+    #: Whether this turn has reserved whole nodes, which later starts must then avoid.
     _holds_nodes = False
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
@@ -45,11 +45,12 @@ class CountingTurn(Turn):
         self.now = update.now
         self.just_ended = ended
         self._total, self._free = update.total, update.free
-        #: Exists from the first reservation on.
+        #: Free resources over time; None until the turn's first reservation.
         self._profile: AvailabilityProfile | None = None
-        #: {name of a job: (start, end, amount)} of the reservations.
+        #: {job name: (start, end, packed amount)} of the reservations.
         self._bookings: dict[str, tuple[int, int, int]] = {}
-        #: {name of a job: start of its reservation} of those with a timer, and the first time of `every` and `at`.
+        #: `_timers`: {job name: start of its reservation}, for reservations that call the queue at their start.
+        #: `_period_end`: the earliest time that `every` or `at` has requested.
         self._timers: dict[str, int] = {}
         self._period_end: int | None = None
         self._has_renewed = False
@@ -129,7 +130,7 @@ class CountingTurn(Turn):
         size: int | None = None,
         on: NodeChoice | None = None,
     ) -> bool:
-        # With a long queue, nearly all calls are refused. So the first checks are the cheapest ones.
+        # With a long queue, nearly all calls fail, so the cheapest checks come first.
         if type(job) is not TrackedJob or job.started is not None:
             return self._runs(job)
         if size is not None:
@@ -180,7 +181,7 @@ class CountingTurn(Turn):
                 self.start(job)
 
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
-        if type(job) is not TrackedJob:  # Saves a call for each job.
+        if type(job) is not TrackedJob:  # Testing the type here saves a function call for each job.
             job = check_job(job)
         name = job.name
         if self._state.waiting.get(name) is not job:
@@ -188,7 +189,7 @@ class CountingTurn(Turn):
         profile, bookings, start = self._profile or self._create_profile(), self._bookings, None
         duration, booking = job.remaining if job._ran else job._estimate, bookings.get(name)
         if booking is not None:
-            # A single reservation may have to be checked on the nodes.
+            # A lone reservation skips this fast path, since `_find_start` may have to check it against the nodes.
             if at is None and booking[1] - booking[0] == duration and len(bookings) > 1:
                 start = profile.move_up(booking[0], booking[1], job._amount, job._mask)
                 if start == booking[0] and timer and name in self._timers:
@@ -284,7 +285,7 @@ class CountingTurn(Turn):
         has_started = self.start(job, instead_of, on=on)
         if runs:
             state.running.clear()
-            state.running.update(running)  # The job keeps its place.
+            state.running.update(running)  # The resized job keeps its position among the running jobs.
         if not has_started:
             self._placer.cancel_resize()
             old, job._estimate, sizes.paused, self._free = before
@@ -299,7 +300,10 @@ class CountingTurn(Turn):
             self._profile.add(self.now, job._end, job._amount)
 
     def _next_turn(self) -> int | None:
-        """Return the time of the first timer. Reservations behind a job of unknown length have none."""
+        """Return the time of the earliest timer; None if there is none, or if it is 50 years or more away.
+
+        Such distant timers belong to reservations behind a job of unknown length.
+        """
         first = self._period_end
         for start in self._timers.values():
             if first is None or start < first:
@@ -316,7 +320,7 @@ class CountingTurn(Turn):
         return job
 
     def _start_on(self, job: TrackedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
-        """Start a job while the placer has only the chosen nodes that are not reserved."""
+        """Try to start a job on only the nodes of `on` that no other job has reserved. Return whether it started."""
         mask, holds_nodes = self._state.nodes.find_start_nodes(job, on, may_preempt=bool(instead_of)), self._holds_nodes
         if mask is None:
             return False
@@ -332,7 +336,7 @@ class CountingTurn(Turn):
         return has_started
 
     def _refuses_shape(self, job: TrackedJob) -> bool:  # noqa: ARG002 - a pool has no shapes
-        """Return whether the start of an equal job has failed, and nothing has changed since."""
+        """Return whether a job with identical needs has failed to start, and nothing has changed since."""
         return False
 
     def _place(self, job: TrackedJob, victims: list[str]) -> bool:
@@ -342,7 +346,7 @@ class CountingTurn(Turn):
         return profile.earliest(duration, job._amount, job._mask)
 
     def _find_victims(self, job: TrackedJob, instead_of: Iterable[QueuedJob]) -> list[TrackedJob] | None:
-        """Return the jobs that must stop for this one; None if all of them are not enough."""
+        """Return the jobs of `instead_of` to preempt so that `job` fits; None if all of them are not enough."""
         running = self._state.running
         candidates = [other for other in map(check_job, dict.fromkeys(instead_of)) if running.get(other.name) is other]
         free = map(sum, zip(self._free, *(other._units for other in candidates), strict=True))
@@ -361,7 +365,10 @@ class CountingTurn(Turn):
         self._state.waiting[job.name] = self._state.running.pop(job.name)
 
     def _continue_profile(self) -> bool:
-        """Take over the last profile, if only the time and the ends of jobs differ. Return whether that is so."""
+        """Reuse the previous turn's availability profile, and return whether that was possible.
+
+        It is possible if, since then, only time has passed and jobs have ended.
+        """
         last, self._state.last_profile = self._state.last_profile, None
         if last is None or last.bookings != self._bookings:
             return False
@@ -387,7 +394,7 @@ class CountingTurn(Turn):
         return self._state.list_releases()
 
     def _keeps_reservations(self, job: TrackedJob, victims: Sequence[TrackedJob]) -> bool:
-        """Return whether the job fits beside the reservations of others, once the victims have stopped."""
+        """Return whether the job can start now without delaying other jobs' reservations, once the victims stop."""
         profile = self._profile
         assert profile is not None, "there is a reservation"
         end, own = self.now + (job.remaining if job._ran else job._estimate), self._bookings.get(job.name)

@@ -1,4 +1,4 @@
-"""The port of a queue to the scheduler, and the messages between them."""
+"""The interface through which a job queue calls the scheduler, and the messages between the two."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
@@ -16,9 +16,9 @@ from swarmlab.plugin_host.queues.job_sizes import SizeLimits
 
 #: Name of the generic resource, or of the family of devices, that queues count as GPUs.
 GPU = "gpu"
-#: Nano-CPUs, bytes of memory and thousandths of GPUs. Sums of them have no rounding errors.
+#: (nano-CPUs, bytes of memory, thousandths of GPUs). They are integers, so that sums have no rounding errors.
 Units = tuple[int, int, int]
-#: The same on one node, followed by `NODE_SHARES` if the nodes have them.
+#: (nano-CPUs, bytes of memory, thousandths of GPUs) on one node, plus the resource `NODE_SHARES` if the nodes have it.
 NodeUnits = tuple[int, ...]
 
 
@@ -32,18 +32,18 @@ class JobState(api.Value, frozen=True, kw_only=True):
     labels: Mapping[str, str] | None = None
     tasks: int = 0
     units: Units = (0, 0, 0)
-    #: Jobs with the same number need the same room on the same nodes; 0: unknown.
+    #: Id shared by jobs that need the same resources and have the same feasible nodes; 0 if unknown.
     shape: int = 0
     requested: api.Duration | None = None
     arrived: api.Instant
     started: api.Instant | None = None
-    #: Time that it ran before `started`.
+    #: Run time of the job before its current start.
     ran: api.Duration = api.Duration(0)
     has_ended: bool = False
-    #: None: it is rigid.
+    #: Size limits of an elastic job; None for a job of fixed size.
     size_limits: SizeLimits | None = None
     details: JobDetails = NO_DETAILS
-    #: None: at its arrival; in `TurnUpdate.held`: not yet.
+    #: Time at which the job entered the queue. None means at its arrival, or in `TurnUpdate.held`, not yet.
     eligible: api.Instant | None = None
 
 
@@ -51,18 +51,20 @@ class TurnUpdate(api.Value, frozen=True, kw_only=True):
     """Input of a turn. It has only the jobs that have changed, so a turn does not read the whole queue."""
 
     now: api.Instant
-    #: Of the nodes that accept tasks.
+    #: Total and free resources of the schedulable nodes.
     total: Units
     free: Units
-    #: In the order of their changes.
+    #: The jobs that have changed since the last turn, in the order of their changes.
     jobs: tuple[JobState, ...] = ()
-    #: `jobs` has the ended ones, then all others in their order. So a live queue is right again after any fault.
+    #: Whether `jobs` is a full snapshot: the ended jobs, then all others in queue order. With snapshots, the queue of a
+    #: live cluster recovers from any failure.
     is_whole: bool = False
-    #: The placer is a `ClusterPlacer`, and sums of resources are not enough for a reservation.
+    #: Whether reservations must be checked against individual nodes, not only totals. The placer is then a
+    #: `ClusterPlacer`.
     has_nodes: bool = False
-    #: Some of these nodes may be switched off, so the placer needs `report_attempts`.
+    #: Whether nodes may be powered off, in which case the turn must call `report_attempts`.
     may_sleep: bool = False
-    #: Jobs that are held back from now on, and those that were, but are eligible or have ended.
+    #: Jobs that have become held (not yet eligible to start), and held jobs that have become eligible or have ended.
     held: tuple[JobState, ...] = ()
 
 
@@ -70,27 +72,27 @@ class RunFacts(NamedTuple):
     """Seed and calendar of a run. A live cluster has the defaults."""
 
     seed: int = 0
-    #: Its beginning, and the same by the calendar of its log.
+    #: Start of the run on the simulated clock, and the same instant in the calendar of the job log.
     start: api.Instant = api.Instant(0)
     log_start: api.Instant = api.Instant(0)
 
 
 class TaskDemand(api.Value, frozen=True, eq=False):
-    """Equal tasks of a job."""
+    """The resource needs and feasible nodes of a set of identical tasks of one job."""
 
     count: int
-    #: Of one task.
+    #: Resources that one task needs.
     units: NodeUnits
-    #: Most tasks of the job on one node.
+    #: Maximum number of the job's tasks on one node.
     most: int
-    #: The ready nodes that suit their constraints.
+    #: Mask of the ready nodes that satisfy the tasks' constraints.
     allowed: Flags
-    #: Where machines may sleep: the same with the nodes that are not ready.
+    #: Mask of all nodes that satisfy the constraints, ready or not; None unless nodes may be powered off.
     suitable: Flags | None = None
 
 
 class JobPlacer(ABC):
-    """Port of a turn to the scheduler, which checks each request and collects the decisions."""
+    """Interface from a queue's turn to the scheduler, which validates each request and collects the decisions."""
 
     @abstractmethod
     def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
@@ -98,7 +100,7 @@ class JobPlacer(ABC):
 
     @abstractmethod
     def start(self, job: str, victims: list[str]) -> bool:
-        """Stop the victims and place all tasks of the job. If the strategy does not place all, do neither."""
+        """Preempt the victims and place all tasks of the job, or do neither. Return whether the job started."""
 
     @abstractmethod
     def preempt(self, job: str) -> None:
@@ -117,30 +119,36 @@ class JobPlacer(ABC):
 
     @abstractmethod
     def free_units(self) -> tuple[int, Ints]:
-        """Return a version that changes with the nodes but not with tasks, and a column of free units for each node."""
+        """Return (version of the nodes, free resources with a row per resource and a column per node).
+
+        The version changes when nodes change, but not when tasks start or stop.
+        """
 
     @abstractmethod
     def held_units(self, jobs: list[str]) -> list[Ints]:
-        """Return the nodes of each running job as ascending rows: the index, then the units that it holds there."""
+        """Return a matrix for each running job, with a row (node index, reserved units...) per node, sorted by node."""
 
     @abstractmethod
     def demands(self, job: str) -> list[TaskDemand]:
-        """Return what the tasks of a job need."""
+        """Return the job's resource needs and feasible nodes, with one entry for each set of identical tasks."""
 
     @abstractmethod
     def limit_nodes(self, job: str, mask: Flags | None) -> None:
-        """Place this job only on the nodes of a mask that is not empty, until the next call. None: on any."""
+        """Restrict the job to the nodes of a non-empty mask, until the next call. None lifts the restriction."""
 
     def speed(self, job: str, size: int) -> float:
         """Return the speed of an elastic job at a size."""
         raise InvalidResult(f"reads the speed of job {job!r} at the size {size}, wanted: an elastic job")
 
     def begin_resize(self, job: str, size: int) -> int:
-        """Let an elastic job wait at this size, and return its shape. If it ran, its next start completes a resize."""
+        """Make an elastic job pending with `size` tasks, and return its new `JobState.shape`.
+
+        If the job was running, its next start completes a resize.
+        """
         raise InvalidResult(f"gives the job {job!r} the size {size}, wanted: an elastic job")
 
     def cancel_resize(self) -> None:
-        """Undo all from the last `begin_resize` on."""
+        """Undo the last `begin_resize`, and all changes since."""
         raise InvalidResult("cancels a resize, wanted: one that has begun")
 
 
@@ -152,17 +160,17 @@ def check_resize(job: str, state: JobState | None, size: int) -> None:
 
 
 def with_size(state: JobState, size: int) -> JobState:
-    """Return an elastic job with another number of its equal tasks."""
+    """Return a copy of an elastic job's state with `size` tasks, and its resources scaled to match."""
     cpus, memory, gpus = (amount // state.tasks * size for amount in state.units)
     return replace(state, tasks=size, units=(cpus, memory, gpus))
 
 
 def spare_victims(victims: list[str], has_room: Callable[[list[str]], bool]) -> list[str]:
-    """Return the victims without those that a job does not need. Later ones are spared first.
+    """Return the victims without those that need not be preempted for a job to fit. Later ones are spared first.
 
     Args:
-        victims: The shortest beginning of the candidates that makes room. So the last one is always needed.
-        has_room: Returns whether the job has room once these jobs have stopped.
+        victims: The shortest prefix of the candidates that frees enough capacity, so the last victim is always needed.
+        has_room: Returns whether the job fits once the given jobs have stopped.
     """
     for spared in reversed(victims[:-1]):
         others = [victim for victim in victims if victim != spared]
@@ -174,53 +182,60 @@ def spare_victims(victims: list[str], has_room: Callable[[list[str]], bool]) -> 
 class TurnReport(api.Value, frozen=True, kw_only=True):
     """Why the jobs still wait after a turn."""
 
-    #: The jobs that wait: first in the order in which the queue has tried them, then the others.
+    #: Names of the pending jobs: first those that the queue tried, in that order, then the others.
     order: tuple[str, ...] = ()
     #: {job: start of its reservation}
     reservations: Mapping[str, int] = field(default_factory=dict)
-    #: {job that has room: the job whose reservation it would delay}
+    #: {job that would fit now: the job whose reservation it would delay}
     delays: Mapping[str, str] = field(default_factory=dict)
 
 
 class StartAttempt(api.Value, frozen=True):
     """Size and nodes with which a queue has tried to start a job, or to reserve for it."""
 
-    #: 0: the job is rigid.
+    #: Number of tasks that was tried; 0 for a job of fixed size.
     size: int
-    #: The bytes of a mask; empty: any nodes.
+    #: The allowed nodes, as the bytes of a boolean mask; empty for all nodes.
     nodes: bytes = b""
 
 
-#: {waiting job: the attempts of the last turn that has tried it}, if one of them had nodes or another size.
+#: {pending job: its start attempts in the last turn that tried it}. A job is listed only if an attempt restricted the
+#: nodes or changed the size.
 JobAttempts = Mapping[str, tuple[StartAttempt, ...]]
 
 
 class ClusterPlacer(JobPlacer):
-    """Placer of a cluster in which it matters on which nodes the room is."""
+    """A `JobPlacer` for a multi-node cluster, where it matters which nodes have the free capacity."""
 
     @abstractmethod
     def count_ends(self, job: str, running: list[str], least: int) -> int | None:
-        """Return how many of `running`, in this order, must end until the job has room; None if all are not enough."""
+        """Return how many jobs of `running`, in order, must end before `job` fits; None if all are not enough.
+
+        The search begins at `least` jobs.
+        """
 
     @abstractmethod
     def start_beside(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
-        """As `start`, if the job `reserved` still has room once the jobs `ending` have ended; otherwise None."""
+        """Start `job`, unless that would delay the job `reserved`, which must fit once the jobs `ending` have ended.
+
+        Return True if it started, False if it does not fit, and None if it would delay `reserved`.
+        """
 
     @abstractmethod
     def has_refused_shape(self) -> bool:
-        """Return whether the last start, which has failed, would fail in the same way for each job of its shape."""
+        """Return whether the last failed start would fail in the same way for each job with the same `shape`."""
 
     @abstractmethod
     def may_preempt(self, job: str) -> bool:
-        """Return whether the budgets allow the preemption of this job."""
+        """Return whether the disruption budgets allow the preemption of this job."""
 
     @abstractmethod
     def report(self, report: TurnReport) -> None:
-        """Receive the end of a turn whose update was whole."""
+        """Receive why jobs are still pending, at the end of a live turn (one with `TurnUpdate.is_whole`)."""
 
     @abstractmethod
     def report_attempts(self, attempts: JobAttempts) -> None:
-        """Receive the attempts of all jobs, at the end of a turn that has changed them."""
+        """Receive the sizes and nodes that were tried for pending jobs, after a turn that has changed them."""
 
     @abstractmethod
     def boot_ends(self) -> Ints:

@@ -1,4 +1,4 @@
-"""Sizes of elastic jobs as a queue sees them: their limits, their speeds, and the port that changes them."""
+"""Sizes of elastic jobs: their limits, their speed at each size, and the cost of a resize."""
 
 from abc import ABC, abstractmethod
 from numbers import Real
@@ -7,7 +7,7 @@ from swarmlab import api
 
 
 class SizeLimits(api.Value, frozen=True):
-    """The fewest and the most tasks of an elastic job, and its time without progress after each resize."""
+    """Minimum and maximum tasks of an elastic job, and the time for which it makes no progress after a resize."""
 
     least: int
     most: int
@@ -15,11 +15,11 @@ class SizeLimits(api.Value, frozen=True):
 
 
 class SizeModel(ABC):
-    """Port of a scheduler to the simulation, which has the elastic jobs of its workload."""
+    """Interface through which the scheduler reads the limits and speeds of elastic jobs from the simulation."""
 
     @abstractmethod
     def limits(self, job: str) -> SizeLimits | None:
-        """Return the limits of a job; None if it is rigid."""
+        """Return the size limits of an elastic job; None for a job of fixed size."""
 
     @abstractmethod
     def speed(self, job: str, size: int) -> float:
@@ -34,15 +34,15 @@ class SizeEstimates:
     def __init__(self) -> None:
         #: Cache: {size: speed}
         self.speeds: dict[int, float] = {}
-        #: The values of `job.ran` at its latest resize, and when it makes progress again.
+        #: The pause of the latest resize as (start, end), both measured in the job's run time `job.ran`.
         self.paused = (0, 0)
 
     def pause_left(self, ran: int) -> int:
-        """Return the cost of resizes that the job still has to pay."""
+        """Return the remaining nanoseconds of the pause after a resize, when the job has run for `ran`."""
         return max(self.paused[1] - ran, 0)
 
     def add_pause(self, ran: int, cost: int) -> int:
-        """Record a resize, and return its cost. It has none if the job has not run since the last one."""
+        """Record a resize at the run time `ran`, and return its cost: 0 if the job has not run since the last one."""
         if ran == self.paused[0]:
             return 0
         self.paused = ran, ran + self.pause_left(ran) + cost

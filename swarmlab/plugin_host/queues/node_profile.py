@@ -1,11 +1,12 @@
-"""Node profile: when each node has room for tasks, and the times for which it is reserved.
+"""Node profile: when each node has free capacity for tasks, and the times for which it is reserved.
 
-**The problem.** Backfilling as in Slurm reserves nodes for hundreds of jobs in a turn, so a search may take only a few
-operations on arrays.
+**The problem.** Backfilling as in Slurm reserves nodes for hundreds of jobs in a turn, so each search may take only a
+few array operations.
 
-**The idea.** A reservation holds whole nodes. So the room of a node only grows, in steps at the ends of its running
-jobs, and the reservations cut its time into gaps. A step and a gap of one node give an interval in which some tasks can
-start. A job can start at the first time that lies in intervals for all its tasks.
+**The idea.** A reservation takes whole nodes. So a node's free capacity (its *level*) only grows, in *steps* at the
+ends of its running jobs, and the reservations cut its timeline into unreserved *gaps*. A step and a gap of one node
+give an interval in which some tasks can start. A job can start at the earliest time that lies in enough intervals for
+all its tasks.
 """
 
 import itertools
@@ -17,9 +18,9 @@ import numpy as np
 from swarmlab.plugin.decisions import Flags, Ints
 from swarmlab.plugin_host.queues.job_placer import NodeUnits, TaskDemand
 
-#: End of the last gap of a node.
+#: A time that is never reached. It is the end of each node's last unreserved interval.
 FOREVER = 2**63 - 1
-#: Number of sizes of tasks whose first room is cached.
+#: Maximum number of task sizes for which `NodeProfile.first_room` is cached.
 _MAX_SIZES = 512
 
 
@@ -40,23 +41,23 @@ def count_room(free: Ints, units: NodeUnits, most: int) -> Ints:
 
 
 class RoomSteps(NamedTuple):
-    """The times at which nodes get room for more tasks of one size, sorted by node."""
+    """The steps at which nodes gain capacity for tasks of one size, sorted by node: `tasks` more at `times`."""
 
     times: Ints
     tasks: Ints
-    #: For each node, the place of its first step, and the number of its steps.
+    #: For each node, the index of its first step in `times` and `tasks`, and its number of steps.
     first: Ints
     counts: Ints
 
 
 class NodeLevels:
-    """Free units of nodes over time, if no further job starts. The present has the time 0.
+    """Free resources of each node over time, assuming that no further job starts. The time 0 stands for now.
 
     Args:
-        free: A row for each resource, a column for each node.
-        nodes: The node of each release.
-        ends: The time of each.
-        units: A row for each resource, a column for each release.
+        free: Resources that are free now, with a row for each resource and a column for each node.
+        nodes: The node of each release, which is the end of one job on one node.
+        ends: The time of each release.
+        units: The resources that become free, with a row for each resource and a column for each release.
     """
 
     def __init__(self, free: Ints, nodes: Ints, ends: Ints, units: Ints) -> None:
@@ -64,14 +65,14 @@ class NodeLevels:
         nodes, times = np.concatenate((np.arange(size), nodes)), np.concatenate((np.zeros(size, np.int64), ends))
         order = np.lexsort((times, nodes))
         self._nodes, self._times = nodes[order], times[order]
-        #: Place of the first level of each node.
+        #: For each node, the index of its first column in `_levels`.
         self._first = (order < size).nonzero()[0]
         sums = np.concatenate((free, units), axis=1).take(order, axis=1).cumsum(axis=1)
         self._levels = np.maximum(sums - (sums.take(self._first, axis=1) - free).take(self._nodes, axis=1), 0)
         self._steps: dict[tuple[NodeUnits, int], RoomSteps] = {}
 
     def first_room(self, sizes: Ints) -> Ints:
-        """Return, for each row of units, when each node has room for such a task; `FOREVER` if it never has."""
+        """Return the earliest time at which each node fits a task of each size (row); `FOREVER` if it never does."""
         levels = self._levels
         fits = (levels[0] >= sizes[:, :1]) & (levels[1] >= sizes[:, 1:2]) & (levels[2] >= sizes[:, 2:3])
         if len(levels) > 3:
@@ -79,7 +80,7 @@ class NodeLevels:
         return np.minimum.reduceat(np.where(fits, self._times, FOREVER), self._first, axis=1)
 
     def steps(self, units: NodeUnits, most: int) -> RoomSteps:
-        """Return the steps up to `most` tasks on a node."""
+        """Return the times at which each node can fit further tasks that need `units`, up to `most` per node."""
         if (units, most) not in self._steps:
             room = count_room(self._levels, units, most)
             added = room.copy()
@@ -92,23 +93,25 @@ class NodeLevels:
 
 
 class NodeProfile:
-    """The levels of all nodes, kept between turns. A change computes only its own nodes again."""
+    """Free resources of all nodes over time, kept between turns. An update recomputes only the changed nodes."""
 
     def __init__(self, free: Ints) -> None:
         self._free = free
-        #: {running job: (its number, its expected end)}
+        #: {running job: (its sequence number, its expected end)}
         self.jobs: dict[str, tuple[int, int]] = {}
         self._numbers = itertools.count()
-        #: A column for each node of each of these jobs, in their order: its number, its end, the node and the units.
+        #: A column for each node of each running job, sorted by job. The rows are the job's sequence number, its
+        #: expected end, the node index, and the resources that become free.
         self._releases = np.zeros((3 + len(free), 0), np.int64)
         self._levels: NodeLevels | None = None
-        #: {units of a task: their row in the next two}, these units, and their `NodeLevels.first_room`.
+        #: Cache of `first_room`. `_rows` maps a task's resources to a row of `_sizes` (those resources) and of
+        #: `_first_room` (the time for each node).
         self._rows: dict[NodeUnits, int] = {}
         self._sizes = np.zeros((_MAX_SIZES, len(free)), np.int64)
         self._first_room = np.empty((_MAX_SIZES, free.shape[1]), np.int64)
 
     def update(self, free: Ints, removed: Iterable[str], added: Iterable[tuple[str, int, Ints]]) -> None:
-        """Set the free units, remove jobs, and then add (job, expected end, its `JobPlacer.held_units`)."""
+        """Set the free resources, remove jobs, and then add (job, expected end, its `JobPlacer.held_units`)."""
         is_changed, releases = np.logical_or.reduce(free != self._free), self._releases
         parts, kept_from = [], 0
         for number in sorted(self.jobs.pop(job)[0] for job in removed if job in self.jobs):
@@ -137,7 +140,7 @@ class NodeProfile:
         return self._levels
 
     def first_room(self, units: NodeUnits) -> Ints:
-        """Return when each node has room for one task."""
+        """Return the earliest time at which each node fits one task that needs `units`; 0 means now."""
         if units not in self._rows:
             if len(self._rows) == _MAX_SIZES:
                 self._rows.clear()
@@ -149,7 +152,7 @@ class NodeProfile:
 
 
 class NodeBooking(NamedTuple):
-    """Nodes that are held for a job."""
+    """A reservation of whole nodes for one job, from `begin` until `end`."""
 
     begin: int
     end: int
@@ -157,22 +160,22 @@ class NodeBooking(NamedTuple):
 
 
 class NodeOrder(NamedTuple):
-    """The nodes that a reservation may get."""
+    """The nodes that a reservation may use, and their order of preference."""
 
-    #: `FOREVER` for each other node, and 0 for these; None: there is no other node.
+    #: `FOREVER` for each excluded node, and 0 for each allowed node; None if all nodes are allowed.
     excluded: Ints | None
-    #: Lower ones are taken first.
+    #: Rank of each node. Nodes with lower ranks are chosen first.
     ranks: Ints
 
 
 class NodeReservations:
-    """The reservations of one turn, on `size` nodes. None begins before the end of a node's boot."""
+    """The whole-node reservations of one turn, for `size` nodes. No reservation begins before its nodes have booted."""
 
     def __init__(self, now: int, size: int, boot_ends: Ints | None = None) -> None:
         self._now, self._size = now, size
         self.bookings: dict[str, NodeBooking] = {}
-        #: A column for each gap: node, beginning, end. The first ones are the earliest of each node, and may be
-        #: empty. There are spare columns.
+        #: A column (node, begin, end) for each gap, an interval in which a node is unreserved. The first `size` columns
+        #: are the nodes' earliest gaps, which may be empty. The array has spare columns for growth.
         self._gaps = np.empty((3, 2 * size), np.int64)
         self._use_gaps(size)
         self._nodes[:], self._begins[:], self._ends[:] = np.arange(size), now, FOREVER
@@ -187,7 +190,7 @@ class NodeReservations:
         self._ends: Ints = self._gaps[2, :count]
 
     def open_until(self, end: int) -> Flags:
-        """Return the nodes that are not reserved before this time."""
+        """Return a mask of the nodes on which no reservation begins before `end`."""
         return self._ends[: self._size] >= end
 
     def without(self, job: str) -> NodeReservations:
@@ -198,7 +201,7 @@ class NodeReservations:
         rest.bookings = {name: booking for name, booking in self.bookings.items() if name != job}
         begin, end, nodes = self.bookings[job]
         is_own = np.isin(self._nodes, nodes)
-        # Each of its nodes has a gap that ends at its beginning, and a later one that begins at its end.
+        # On each of the job's nodes, merge the gap before its reservation with the gap after it.
         before, after = ((is_own & side).nonzero()[0] for side in (self._ends == begin, self._begins == end))
         ends = self._ends.copy()
         ends[before[self._nodes[before].argsort()]] = ends[after[self._nodes[after].argsort()]]
@@ -209,7 +212,7 @@ class NodeReservations:
     def find(
         self, demand: TaskDemand, duration: int, latest: int, profile: NodeProfile, order: NodeOrder
     ) -> tuple[int, Ints] | None:
-        """Return the earliest start of a job, and its gaps; None if there is none until `latest`."""
+        """Return a job's earliest start, and the indices of the gaps that it uses; None if that is after `latest`."""
         if demand.most > 1:
             return self._find_shared(demand, duration, latest, profile, order)
         first, count = profile.first_room(demand.units), demand.count
@@ -219,7 +222,7 @@ class NodeReservations:
         first[first > last] = FOREVER
         if len(first) < count:
             return None
-        # This bound is the start, unless one of the intervals before it has ended by then.
+        # The `count`-th earliest interval gives the start, unless an earlier interval has closed by then.
         start = first.item(first.argmin()) if count == 1 else np.partition(first, count - 1).item(count - 1)
         if start > latest:
             return None
@@ -238,7 +241,10 @@ class NodeReservations:
     def _find_shared(
         self, demand: TaskDemand, duration: int, latest: int, profile: NodeProfile, order: NodeOrder
     ) -> tuple[int, Ints] | None:
-        """Return `find` for a job that may have several tasks on a node. Each gap has an interval for each step."""
+        """Return the earliest start and its gaps for a job that may put several tasks on a node; None if too late.
+
+        Each gap yields one interval of possible starts for each step at which its node gains capacity.
+        """
         steps = profile.levels.steps(demand.units, demand.most)
         counts = (steps.counts if order.excluded is None else steps.counts * (order.excluded == 0))[self._nodes]
         gaps = np.arange(len(counts)).repeat(counts)
@@ -257,7 +263,7 @@ class NodeReservations:
         return start, np.unique(gaps[rows[: tasks[rows].cumsum().searchsorted(demand.count) + 1]])
 
     def add(self, job: str, gaps: Ints, begin: int, end: int) -> None:
-        """Hold the nodes of these gaps for this time, as far as it lies in all of them."""
+        """Reserve the gaps' nodes for the job until `end`, from `begin` or the latest start of a gap, if later."""
         begin, nodes, old = max(begin, *self._begins[gaps].tolist()), self._nodes[gaps], len(self._nodes)
         self.bookings[job] = NodeBooking(begin, end, nodes)
         self._use_gaps(old + len(gaps))

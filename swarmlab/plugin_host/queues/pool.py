@@ -1,8 +1,9 @@
-"""Event loop of jobs that share one pool of resources.
+"""Event loop that simulates jobs on one pool of resources, which is a cluster with a single node.
 
-A queue file runs in a process of its own, and a message for each turn would cost more than the turn. So this loop runs
-beside the queue, gets the arrivals and lifetimes in advance, and returns the decisions of many turns at once. It
-returns after a turn with preemptions, since only the player knows what they cost; the next call finishes that turn.
+A queue from a file runs in a separate process, and a message for each turn would cost more than the turn. So this loop
+runs in the queue's process, receives the arrivals and run times in advance, and returns the decisions of many turns at
+once. It returns early after a turn with preemptions, since only the workload player can compute their cost. The next
+call finishes that turn.
 """
 
 from bisect import bisect_left, insort
@@ -29,11 +30,12 @@ from swarmlab.plugin_host.queues.job_placer import (
 )
 from swarmlab.plugin_host.queues.pool_nodes import PoolNodeTable
 
-#: The function `QueueRunner.run_turn` of a queue.
+#: Type of `QueueRunner.run_turn`: runs one turn of a queue, and returns the time of its next timer, if any.
 TurnFunction = Callable[[TurnUpdate, JobPlacer, Mapping[str, Any]], int | None]
-#: Real time after which a call begins no further turn, so that its deadline is nearly that of a single turn.
+#: Wall-clock time after which `PoolLoop.advance` starts no further turn, so that the timeout of a single turn can apply
+#: to the whole call.
 TIME_SLICE = 20 * api.MILLISECOND
-#: Timers from this instant on, in the year 2116, are dropped: times have 64 bits.
+#: Timers at or after this instant, in the year 2116, are dropped, so that times fit in 64 bits.
 NEVER = api.Instant(2**62)
 
 
@@ -41,14 +43,14 @@ class PoolRequest(api.Value, frozen=True, kw_only=True):
     """Input of a call of `PoolLoop.advance`."""
 
     total: Units
-    #: The node without tasks, at the beginning of the run.
+    #: Table with the pool's single node, as it is without tasks at the start of the run.
     node: NodeTable
     facts: RunFacts
-    #: Time of the last event that may be handled. All arrivals until then are in this request or in earlier ones.
+    #: Time up to which events may be processed. This request and the earlier ones contain all arrivals until then.
     until: api.Instant
-    #: (job, its lifetime), in the order of their arrivals.
+    #: (job, its actual run time in nanoseconds) of each new job, in order of arrival.
     arrivals: Sequence[tuple[JobState, int]] = ()
-    #: (name, requested time, remaining lifetime) of the victims of the last turn.
+    #: (name, new requested time, remaining run time) of each job that the last turn preempted.
     victims: Sequence[tuple[str, api.Duration | None, int]] = ()
     #: Number of turns in a row without a running job after which timers are dropped; None: no limit.
     most_idle: int | None = None
@@ -57,50 +59,49 @@ class PoolRequest(api.Value, frozen=True, kw_only=True):
 class PoolDecisions(api.Value, frozen=True, kw_only=True):
     """Result of a call of `PoolLoop.advance`."""
 
-    #: (time, victims, started jobs, real nanoseconds) of each turn that has changed something.
+    #: (time, preempted jobs, started jobs, wall-clock nanoseconds) of each turn that has changed something.
     turns: list[tuple[api.Instant, list[str], list[str], int]]
     #: Time of the last event that was handled.
     now: api.Instant
-    #: Whether no event is left until `PoolRequest.until`.
+    #: Whether all events up to `PoolRequest.until` have been processed.
     is_done: bool
-    #: Whether the queue has a later timer.
+    #: Whether the queue has a timer that has not fired yet.
     has_timer: bool
-    #: New texts of `Turn.note`.
-    #: The arguments of each `add_note`.
+    #: (text, is_unmodelled) of each call of `Turn.note` since the last result.
     notes: Sequence[tuple[str, bool]] = ()
 
 
 class PoolLoop(JobPlacer):
-    """Gives a queue its turns as the scheduler does. A job has room if its amounts are free.
+    """Runs a queue's turns on one pool of resources, in place of the scheduler. A job fits if its totals are free.
 
     Args:
-        run_turn: The queue.
-        clock: Returns real nanoseconds. No decision depends on it.
-        needs_room: Leave out the turns in which the free CPUs are not enough for any waiting job.
+        run_turn: Runs one turn of the queue.
+        clock: Returns the wall-clock time in nanoseconds. No decision depends on it.
+        needs_room: Skip the turns in which no waiting job fits in the free CPUs.
     """
 
     def __init__(self, run_turn: TurnFunction, clock: Callable[[], int], *, needs_room: bool = False) -> None:
         self._run_turn, self._clock, self._needs_room = run_turn, clock, needs_room
-        #: The CPUs of each waiting job, sorted.
+        #: The nano-CPUs that each waiting job needs, ascending.
         self._waiting: list[int] = []
         self._now = api.Instant(0)
         self._timer: int = NEVER
         self._idle_turns = self._arrived = 0
-        #: Amounts that the jobs hold, with the decisions of the present turn.
+        #: Total resources of the running jobs, including the decisions of the current turn.
         self._used: Units = (0, 0, 0)
         self._total: Units = (0, 0, 0)
         self._arrivals: deque[tuple[JobState, int]] = deque()
-        #: {name: (job, its place among the arrivals, its lifetime from its next or latest start on)}
+        #: {name: (job, its index in arrival order, its remaining run time as of its next or current start)}
         self._jobs: dict[str, tuple[JobState, int, int]] = {}
-        #: {name: (end, place among the arrivals, name)} of the running jobs, and a heap of these values.
+        #: {name: (end time, index in arrival order, name)} of the running jobs, and a heap of the same tuples.
         self._running: dict[str, tuple[int, int, str]] = {}
         self._ends: list[tuple[int, int, str]] = []
-        #: Input of the next turn. Starts are left out, since the queue has made them itself.
+        #: {name: state} of the changed jobs, to send with the next turn. Starts are omitted, since the queue made them.
         self._changes: dict[str, JobState] = {}
-        #: Decisions of the present turn, as ordered sets.
+        #: Names of the jobs that the current turn has started and preempted, as ordered sets.
         self._starts: dict[str, None] = {}
         self._victims: dict[str, None] = {}
-        #: Whether jobs may be elastic, and {job: the size that the present turn has given it}.
+        #: Whether jobs may be elastic, and {job: the size that the current turn has given it}.
         self._has_sizes = False
         self.sizes: dict[str, int] = {}
 
@@ -167,7 +168,7 @@ class PoolLoop(JobPlacer):
         del self._running[name]
         used, units = self._used, state.units
         self._used = used[0] - units[0], used[1] - units[1], used[2] - units[2]
-        self._changes.pop(name, None)  # Ends are listed in their order.
+        self._changes.pop(name, None)  # Insert the entry anew, so that jobs are listed in the order of their ends.
         self._changes[name] = replace(state, ran=state.ran + lifetime, has_ended=True)
 
     def _commit_starts(self) -> None:
@@ -181,7 +182,7 @@ class PoolLoop(JobPlacer):
         self._starts.clear()
 
     def _requeue(self, victims: Sequence[tuple[str, api.Duration | None, int]]) -> None:
-        """Finish a turn with preemptions."""
+        """Finish the turn that preempted these jobs: requeue them with their new times, and commit its starts."""
         if not victims:
             return
         for name, requested, remaining in victims:
@@ -246,10 +247,10 @@ class PoolLoop(JobPlacer):
         return [TaskDemand(1, self._jobs[job][0].units, 1, read_only(np.ones(1, np.bool_)))]
 
     def limit_nodes(self, job: str, mask: Flags | None) -> None:
-        """Do nothing: a mask that is not empty has the only node."""
+        """Do nothing: a pool has one node, which every non-empty mask includes."""
 
     def _used_after(self, job: str, victims: Sequence[str]) -> Units | None:
-        """Return the used amounts once the job has replaced the victims; None if they are too large."""
+        """Return the total used resources if the job starts and the victims stop; None if they exceed the capacity."""
         (cpus, memory, gpus), units, total = self._used, self._jobs[job][0].units, self._total
         cpus, memory, gpus = cpus + units[0], memory + units[1], gpus + units[2]
         for victim in victims:

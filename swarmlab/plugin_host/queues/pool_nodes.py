@@ -15,7 +15,7 @@ from swarmlab.plugin_host.queues.job_placer import GPU, Units
 
 
 class PoolNodeTable(NodeTable):
-    """The table `empty` of a node without tasks, at the given age, with `tasks` that hold the units `used`."""
+    """A pool's node table: the single node of `empty`, at the given age, with `tasks` tasks that reserve `used`."""
 
     def __init__(self, empty: NodeTable, age: api.Duration, used: Units, tasks: int) -> None:
         self._empty, self._age, self._used, self._tasks = empty, age, used, tasks

@@ -1,13 +1,13 @@
-"""The nodes as a queue sees them. It reads each value from the scheduler at its first use, and caches it.
+"""A queue's view of the nodes. Each value is read from the scheduler on first use, and then cached.
 
-Each read may be a call to another process, so a value is kept as long as it holds:
+Each read may be a call to another process, so a value is cached for as long as it is valid:
 
-| cache | holds until |
+| cache | valid until |
 |---|---|
-| the table, the free units, the room for each demand | a job starts or stops, or the turn ends |
+| the table, the free resources, the capacity for each demand | a job starts or stops, or the turn ends |
 | the reservations | the turn ends |
-| the nodes of a running job | that job stops, or the nodes have another version |
-| the demands, and the profile, which follows starts and stops | the nodes have another version |
+| the nodes of a running job | that job stops, or the nodes change |
+| the demands, and the profile, which is updated for starts and stops | the nodes change |
 """
 
 from collections import deque
@@ -23,48 +23,53 @@ from swarmlab.plugin_host.queues.job_placer import JobPlacer, TaskDemand, Units
 from swarmlab.plugin_host.queues.node_profile import FOREVER, NodeOrder, NodeProfile, NodeReservations, count_room
 from swarmlab.plugin_host.queues.tracked_job import TrackedJob
 
-#: Number of cached demands beyond twice the waiting jobs.
+#: The demand cache is cleared when it exceeds twice the number of waiting jobs plus this number.
 _SPARE_DEMANDS = 1000
-#: Number of cached choices of nodes for reservations.
+#: Maximum number of cached `NodeOrder` objects, one for each choice of nodes in `reserve_nodes`.
 _MAX_ORDERS = 32
 _NO_NODES: Ints = read_only(np.zeros(0, np.int64))
 
 
 class DemandBounds(NamedTuple):
-    """A job as if all its tasks were equal. It has room if `largest` has, and none if `smallest` has none."""
+    """Upper and lower bounds on a job's needs, each as if all its tasks were identical.
+
+    The job fits if `largest` fits, and cannot fit if `smallest` does not.
+    """
 
     largest: TaskDemand
     smallest: TaskDemand
 
 
 class QueueNodes:
-    """Nodes of one queue. It exists from the first turn that reads them.
+    """Cached node data and whole-node reservations of one queue. It is created when a turn first reads the nodes.
 
     Args:
         waiting: The waiting jobs, by name.
-        running: The same of the running ones.
-        list_releases: Sets the expected ends of the running jobs. Its result is another object if one has moved.
+        running: The running jobs, by name.
+        list_releases: Updates the expected ends of the running jobs. It returns a new object if an end has changed.
     """
 
     def __init__(
         self, waiting: Mapping[str, TrackedJob], running: Mapping[str, TrackedJob], list_releases: Callable[[], object]
     ) -> None:
         self._waiting, self._running, self._list_releases = waiting, running, list_releases
-        #: Caches until the nodes have another version: {running job: `JobPlacer.held_units`}, {shape or job: demand}.
+        #: Version of the nodes for which two caches are valid: `_held`, {running job: its `JobPlacer.held_units`}, and
+        #: `_demands`, {shape, or (job name, resources): bounds on the job's needs}.
         self._version = -1
         self._held: dict[str, Ints] = {}
         self._demands: dict[int | tuple[str, Units], DemandBounds] = {}
-        #: Exists from the first reservation on; the jobs that have changed since its update, and the releases then.
+        #: `_profile`: free resources per node over time; None until the first reservation. `_changed`: the jobs that
+        #: have started or stopped since its last update. `_releases`: the result of `list_releases` at that update.
         self._profile: NodeProfile | None = None
         self._changed: dict[str, None] = {}
         self._releases: object = None
         self._orders: deque[tuple[object, NodeOrder]] = deque(maxlen=_MAX_ORDERS)
 
     def begin_turn(self, now: int, placer: JobPlacer) -> None:
-        """Drop all that holds for one turn."""
+        """Start a new turn: drop the reservations and the caches that are valid for only one turn."""
         self._now, self._placer = now, placer
         self.reservations: NodeReservations | None = None
-        #: `ClusterPlacer.boot_ends`, if a turn among sleeping machines has set them.
+        #: Time at which each sleeping node will be ready, and 0 for other nodes; None unless a `WakingTurn` has set it.
         self.boot_ends: Ints | None = None
         self._size: int | None = None
         self.on_change("")
@@ -87,7 +92,7 @@ class QueueNodes:
         return self._table
 
     def nodes_of(self, job: TrackedJob) -> Ints:
-        """Return `QueuedJob.nodes`."""
+        """Return the sorted indices of the nodes that the job runs on, or that are reserved for it."""
         if self._running.get(job.name) is job:
             self._count_nodes()
             if job.name not in self._held:
@@ -97,7 +102,7 @@ class QueueNodes:
         return _NO_NODES if booking is None else np.sort(booking.nodes)
 
     def demand_of(self, job: TrackedJob) -> DemandBounds:
-        """Return what a job that waits or runs needs."""
+        """Return cached upper and lower bounds on the needs of a waiting or running job."""
         self._count_nodes()
         key = job._shape if job._shape and job._state.size_limits is None else (job.name, job._units)
         if key not in self._demands:
@@ -107,7 +112,7 @@ class QueueNodes:
         return self._demands[key]
 
     def room(self, demand: TaskDemand) -> tuple[Ints, int]:
-        """Return how many of the tasks each node has room for now, reserved or not, and the sum."""
+        """Return how many tasks of the demand fit on each node now, ignoring reservations, and their total."""
         if demand not in self._rooms:
             room = count_room(self.free_units(), demand.units, demand.most)
             room *= demand.allowed
@@ -115,20 +120,23 @@ class QueueNodes:
         return self._rooms[demand]
 
     def unreserved_room(self, job: TrackedJob) -> Ints:
-        """Return `Turn.room`."""
+        """Return how many of the job's tasks fit on each node now; 0 on nodes that are reserved for other jobs."""
         room, total = self.room(self.demand_of(job).largest)
         mask = self.open_nodes(job, None) if total else None
         return room if mask is None else room * mask
 
     def find_start_nodes(self, job: TrackedJob, on: NodeChoice | None, *, may_preempt: bool) -> Flags | None:
-        """Return `open_nodes` if nodes are chosen or reserved; None if the job cannot have room there."""
+        """Return a mask of the nodes of `on` that no other job has reserved; None if the job cannot fit on them.
+
+        Call it only if `on` is given or the turn has reservations.
+        """
         demand = self.demand_of(job).smallest
         room, total = self.room(demand)
         mask = self.open_nodes(job, on) if may_preempt or total >= demand.count else None
         return mask if mask is not None and (mask.any() if may_preempt else room.dot(mask) >= demand.count) else None
 
     def open_nodes(self, job: TrackedJob, on: NodeChoice | None) -> Flags | None:
-        """Return the nodes of `on` that no other job has reserved before the end of this one; None: all nodes."""
+        """Return a mask of the nodes of `on` that no other job has reserved before `job` would end; None for all."""
         mask = None if on is None else self.to_mask(on)
         if self.reservations is None:
             return mask
@@ -136,14 +144,17 @@ class QueueNodes:
         return unreserved if mask is None else unreserved & mask
 
     def find_holder(self, job: TrackedJob, on: NodeChoice | None) -> str:
-        """Return the first other job whose reservation keeps this one from a node with room; empty if there is none."""
+        """Return the first other job whose reservation blocks a node that would fit `job`; empty if there is none."""
         room, end = self.room(self.demand_of(job).smallest)[0], self._now + job.remaining
         room = room if on is None else room * self.to_mask(on)
         bookings = self.reservations.without(job.name).bookings if self.reservations is not None else {}
         return next((name for name, (begin, _, nodes) in bookings.items() if begin < end and room[nodes].any()), "")
 
     def reserve(self, job: TrackedJob, on: NodeChoice | None, within: float | None, resolution: int) -> int | None:
-        """Hold nodes as `Turn.reserve_nodes` describes. Return the start, or None."""
+        """Reserve whole nodes for the job at the earliest time, and return that time; None if there is none.
+
+        The arguments are those of `Turn.reserve_nodes`.
+        """
         demand, duration = self.demand_of(job).largest, job.remaining
         allowed = demand.allowed
         if self.boot_ends is not None and demand.suitable is not None:
@@ -166,13 +177,13 @@ class QueueNodes:
             self.reservations = self.reservations.without(job)
 
     def _count_nodes(self) -> int:
-        """Return the number of nodes. From then on, the caches of earlier turns are valid."""
+        """Return the number of nodes. The first call of a turn also drops the caches if the nodes have changed."""
         if self._size is None:
             self._size = self.free_units().shape[1]
         return self._size
 
     def free_units(self) -> Ints:
-        """Return a column of free units for each node."""
+        """Return the free resources, with a row for each resource and a column for each node."""
         if self._free is None:
             version, self._free = self._placer.free_units()
             if version != self._version:
@@ -211,7 +222,7 @@ class QueueNodes:
         return order
 
     def to_mask(self, on: NodeChoice) -> Flags:
-        """Convert the argument `on`. Raises ValueError."""
+        """Convert a mask or a list of distinct node indexes to a mask. Raises ValueError for anything else."""
         given, size = np.asarray(on), self._count_nodes()
         if given.dtype.kind == "b" and given.shape == (size,):
             return given

@@ -13,20 +13,21 @@ from swarmlab.plugin_host.queues.job_placer import JobPlacer, JobState, TurnUpda
 from swarmlab.plugin_host.queues.queue_state import KeptProfile, QueueState
 from swarmlab.plugin_host.queues.tracked_job import TrackedJob
 
-#: Number of ended jobs that are kept of each user.
+#: Maximum number of ended jobs that are kept for each user.
 HISTORY = 100
-#: Limit for timers: so many turns in a row, each less than a millisecond after the last, in which no job has changed.
+#: Maximum number of consecutive turns that are less than 1 ms apart and have no job changes. More are an error, since
+#: the queue has probably confused the unit of its timers.
 MAX_QUICK_TURNS = 10_000
 
 
 class QueueRunner(QueueState):
-    """A queue with its state.
+    """Runs the turns of one queue plugin, and holds the queue's state between them.
 
     Args:
         function: The implementation of `swarmlab_schedule`.
         arguments: Names of the arguments that it takes.
         plugin: Name of its plugin.
-        is_simulation_only: The declaration of its plugin.
+        is_simulation_only: Whether the plugin declares `is_simulation_only = True`.
     """
 
     def __init__(
@@ -38,7 +39,7 @@ class QueueRunner(QueueState):
         self._quick_turns = 0
 
     def run_turn(self, update: TurnUpdate, placer: JobPlacer, options: Mapping[str, Any]) -> int | None:
-        """Call the queue. Return the time of its timer, if it has set one."""
+        """Apply the update, and run one turn of the queue. Return the time of its earliest timer, if it has one."""
         is_quick = not update.jobs and update.now - self.times.now < api.MILLISECOND
         self._quick_turns = self._quick_turns + 1 if is_quick else 0
         if self._quick_turns > MAX_QUICK_TURNS:
@@ -90,14 +91,14 @@ class QueueRunner(QueueState):
                     self.waiting[name] = job
 
     def _end(self, state: JobState) -> QueuedJob:
-        """Move a job to the ended ones."""
+        """Remove an ended job from the running or waiting jobs, add it to its user's history, and return it."""
         job = self.running.pop(state.name, None)
         if job is not None:
             self.release(job)
         else:
             job = self.waiting.pop(state.name, None) or TrackedJob(state, self.times)
         job._apply(state)
-        if not state.ran:  # It was cancelled, and says nothing about the run times of its user.
+        if not state.ran:  # A job that was canceled before it ran says nothing about its user's run times.
             return job
         if job.user not in self.ended:
             self.ended[job.user] = deque(maxlen=HISTORY)
@@ -105,7 +106,7 @@ class QueueRunner(QueueState):
         return job
 
     def _apply(self, state: JobState) -> None:
-        """Update a job. One that still waits or runs keeps its place."""
+        """Update a job from its new state. A job that is still waiting, or still running, keeps its position."""
         name = state.name
         job = self.running.get(name) or self.waiting.get(name)
         if job is None:
@@ -123,7 +124,7 @@ class QueueRunner(QueueState):
             self.hold(job)
 
     def _keep_only(self, names: Sequence[str]) -> None:
-        """Drop all other jobs, and give these this order."""
+        """Keep only the named jobs among the waiting and running jobs, in the order of `names`."""
         running = {name: self.running.pop(name) for name in names if name in self.running}
         for job in self.running.values():
             self.release(job)

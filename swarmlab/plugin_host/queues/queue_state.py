@@ -1,4 +1,4 @@
-"""State of a queue between its turns: its jobs, and the caches that follow from them."""
+"""State of a queue between its turns: its jobs, and the caches that are derived from them."""
 
 import random
 from bisect import bisect_left, insort
@@ -10,12 +10,12 @@ from swarmlab.plugin_host.queues.job_placer import JobAttempts, RunFacts, Units
 from swarmlab.plugin_host.queues.queue_nodes import QueueNodes
 from swarmlab.plugin_host.queues.tracked_job import QueueTimes, TrackedJob
 
-#: End of the error for a call that a live cluster cannot do.
+#: End of the error message for a call that a live cluster does not support.
 NEEDS_DECLARATION = "works only in simulations, wanted: `is_simulation_only = True` in the queue"
 
 
 class KeptProfile(NamedTuple):
-    """The profile at the end of a turn, and all that it follows from."""
+    """The availability profile at the end of a turn, with its inputs, so that the next turn can reuse it."""
 
     profile: AvailabilityProfile
     free: Units
@@ -27,7 +27,7 @@ class QueueState:
     """Jobs of a queue between its turns. A turn reads and changes them.
 
     Args:
-        is_simulation_only: The declaration of its plugin.
+        is_simulation_only: Whether the queue's plugin declares `is_simulation_only = True`.
     """
 
     def __init__(self, *, is_simulation_only: bool) -> None:
@@ -37,20 +37,20 @@ class QueueState:
         self._nodes: QueueNodes | None = None
         self._facts: RunFacts | None = None
         self._rng: random.Random | None = None
-        #: As last reported; only where machines may sleep.
+        #: The start attempts that were last reported to the scheduler; empty unless nodes may be powered off.
         self.attempts: JobAttempts = {}
-        #: Cache for a queue that renews its reservations.
+        #: The last turn's availability profile, for reuse by a queue that calls `renew_reservations`.
         self.last_profile: KeptProfile | None = None
-        #: {name: job}, in the order in which they began to wait or run.
+        #: {name: job} of the waiting and of the running jobs, in the order in which they began to wait or run.
         self.waiting: dict[str, TrackedJob] = {}
         self.running: dict[str, TrackedJob] = {}
-        #: {user: latest ended jobs}, and {user: units of the running ones} once the queue has read them.
+        #: `ended`: {user: latest ended jobs}. `_held`: {user: total resources of running jobs}; None until first read.
         self.ended: dict[str, deque[TrackedJob]] = {}
         self._held: dict[str, Units] | None = None
 
     @property
     def nodes(self) -> QueueNodes:
-        """The nodes in the present turn."""
+        """The queue's cached view of the nodes, created on first use."""
         if self._nodes is None:
             self._nodes = QueueNodes(self.waiting, self.running, self.list_releases)
             self._nodes.begin_turn(self.times.now, self.times.placer)
@@ -67,26 +67,26 @@ class QueueState:
         return self._rng
 
     def require_simulation(self, call: str) -> None:
-        """Raise ValueError unless the plugin has the declaration for which a live cluster refuses it at the start."""
+        """Raise ValueError for `call` unless the queue declares `is_simulation_only`, which live clusters reject."""
         if not self._is_simulation_only:
             raise ValueError(f"{call} {NEEDS_DECLARATION}")
 
     def hold(self, job: TrackedJob) -> None:
-        """Add a job that runs to what its user holds, and to the expected ends."""
+        """Account for a running job: add its resources to its user's total, and record its expected end."""
         times = self.times
         if self._held is not None:
             _add_units(self._held, job, 1)
         if self._nodes is not None:
             self._nodes.on_change(job.name)
         left = job._estimate - (job._ran if job.started is None else job.ran)
-        if left <= 0:  # Such an end may move with the time.
+        if left <= 0:  # The job has exceeded its estimate, so its expected end may move as time passes.
             left, times.releases = job.remaining, None
         job._end = times.now + left
         if times.releases is not None:
             insort(times.releases, (job._end, job._amount))
 
     def release(self, job: TrackedJob) -> None:
-        """Undo `hold`."""
+        """Account for a stopped job: subtract its resources from its user's total, and drop its expected end."""
         releases = self.times.releases
         if self._held is not None:
             _add_units(self._held, job, -1)
@@ -96,7 +96,7 @@ class QueueState:
             del releases[bisect_left(releases, (job._end, job._amount))]
 
     def held_by(self, user: str) -> Units:
-        """Return the units of the running jobs of a user."""
+        """Return the total resources of a user's running jobs."""
         if self._held is None:
             self._held = {}
             for job in self.running.values():
@@ -104,7 +104,7 @@ class QueueState:
         return self._held.get(user, (0, 0, 0))
 
     def list_releases(self) -> list[tuple[int, int]]:
-        """Return the expected ends of the running jobs for an `AvailabilityProfile`."""
+        """Return (expected end, packed resources) of each running job, sorted, for an `AvailabilityProfile`."""
         times = self.times
         if times.releases is not None and not (times.releases and times.releases[0][0] <= times.now):
             return times.releases

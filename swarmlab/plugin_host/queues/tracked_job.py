@@ -18,42 +18,43 @@ from swarmlab.plugin_host.queues.job_sizes import SizeEstimates, to_size
 
 @lru_cache(1 << 12)
 def to_amounts(units: Units) -> ResourceAmounts:
-    """Convert `Units`."""
+    """Convert (nano-CPUs, bytes, thousandths of GPUs) to cores, bytes and GPUs."""
     return ResourceAmounts(units[0] / 10**9, units[1], units[2] / 1000)
 
 
 @lru_cache(1 << 12)
 def _convert_units(units: Units) -> tuple[ResourceAmounts, int, int]:
-    """Return the amounts, and the packed amount and the mask for an availability profile."""
+    """Return a job's resources as `ResourceAmounts`, as a packed integer, and as a mask of the non-zero ones."""
     return to_amounts(units), pack_units(units), mask_of(units)
 
 
 class QueueTimes:
-    """The times and dependencies that all jobs of a queue share, and the function that returns the nodes of one."""
+    """State that all jobs of a queue share: the current time, held jobs, expected ends, and a lookup of their nodes."""
 
     __slots__ = ("dependents", "held", "nodes_of", "now", "placer", "releases")
-    #: That of the present turn.
+    #: The `JobPlacer` of the current turn.
     placer: JobPlacer
 
     def __init__(self, nodes_of: Callable[[TrackedJob], Ints]) -> None:
         self.nodes_of = nodes_of
         self.now = api.Instant(0)
-        #: {name: job that is held back}, and {name of a job or an array: those of them that need it}
+        #: `held`: {name: job that is not yet eligible}. `dependents`: {name of a job or job array: {name: held job that
+        #: depends on it}}.
         self.held: dict[str, TrackedJob] = {}
         self.dependents: dict[str, dict[str, TrackedJob]] = {}
-        #: Cache of the expected ends of the running jobs, as `AvailabilityProfile` takes them; None if it is outdated.
+        #: Cached (expected end, packed resources) of each running job, sorted; None if the cache is outdated.
         self.releases: list[tuple[int, int]] | None = None
 
 
 @final
 class TrackedJob(QueuedJob):
-    """A job with its latest `JobState`, and the values of it that a turn reads most often."""
+    """A queue's job: its latest `JobState`, with copies of the values that turns read most often."""
 
     __slots__ = ("_amount", "_end", "_estimate", "_mask", "_ran", "_shape", "_sizes", "_state", "_times", "_units")
 
     def __init__(self, state: JobState, times: QueueTimes) -> None:
         self._times = times
-        #: While it runs: its expected end in `QueueTimes.releases`, and in the profile of the turn.
+        #: While the job runs: its expected end, as entered in `QueueTimes.releases` and in the turn's profile.
         self._end = 0
         self.name = state.name
         self.user, self.queue = state.user, state.queue
@@ -163,7 +164,7 @@ class TrackedJob(QueuedJob):
         return speeds[size]
 
     def remaining_at(self, size: int) -> api.Duration:
-        size = size or to_size(size, self.name, self.min_size, self.max_size)  # It has no end at size 0.
+        size = size or to_size(size, self.name, self.min_size, self.max_size)  # Raises ValueError for size 0.
         if self._estimate >= UNKNOWN_RUN_TIME:
             return api.Duration(round(UNKNOWN_RUN_TIME * self.speed(self.min_size) / self.speed(size)))
         remaining = self.remaining
@@ -171,7 +172,7 @@ class TrackedJob(QueuedJob):
         return api.Duration(max(pause + round((remaining - pause) * self.speed(self.tasks) / self.speed(size)), 1))
 
     def _size_estimates(self) -> SizeEstimates:
-        if not hasattr(self, "_sizes"):  # Rigid jobs save the time to create it.
+        if not hasattr(self, "_sizes"):  # Created lazily, since jobs of fixed size rarely need it.
             self._sizes = SizeEstimates()
         return self._sizes
 
@@ -187,7 +188,7 @@ class TrackedJob(QueuedJob):
 
 
 def check_job(job: object) -> TrackedJob:
-    """Return a job that a queue has passed. Raises TypeError for anything else."""
+    """Return a queue's argument as a `TrackedJob`. Raises TypeError if it is not a job."""
     if not isinstance(job, TrackedJob):
         raise TypeError(f"{job!r} is no job, wanted: one of turn.waiting or turn.running")
     return job
