@@ -13,9 +13,9 @@ from swarmlab.plugin.nodes import NodeTable
 type Key = Ints | Counts | Floats | tuple[Ints | Counts | Floats, ...]
 
 #: Maximum number of nodes for a full sort. With more nodes, it is faster to filter out most of them first.
-FEW = 500
+MAX_SORTED_KEYS = 500
 #: Number of values in each block whose minimum `approximate_threshold` takes.
-DEPTH = 16
+BLOCK_SIZE = 16
 
 
 def fill(order: Ints, capacity: Ints, count: int) -> Ints:
@@ -59,7 +59,7 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
     if count == 1 and (node := first_node(capacity, (height, *columns))) is not None:
         counts[node] = 1
         return counts
-    if len(capacity) <= MAX_SORTED and add_up(capacity) <= count:  # The tasks fill every node.
+    if len(capacity) <= MAX_SORTED_NODES and add_up(capacity) <= count:  # The tasks fill every node.
         return capacity.astype(np.int64)
     with_room = capacity > 0
     bottom = with_room & (height == height[height.argmin()])
@@ -71,18 +71,18 @@ def level(height: Ints | Counts, capacity: Ints, count: int, key: Key) -> Ints:
         at_bottom = np.count_nonzero(bottom)
     if at_bottom >= count:
         # Most common case: at least `count` nodes have the minimum height, so `count` of them get one task each.
-        counts[_first(columns, None if at_bottom == len(counts) else np.flatnonzero(bottom), count)] = 1
+        counts[_select_lowest(columns, None if at_bottom == len(counts) else np.flatnonzero(bottom), count)] = 1
         return counts
     usable = np.flatnonzero(with_room)
     low, room = height[usable].astype(np.int64), capacity[usable]
     count = min(count, int(room.sum()))
-    level = _level(low, room, count)
+    level = _find_fill_height(low, room, count)
     poured = np.clip(level - low, 0, room)
     rest = count - int(poured.sum())
     if rest:
         # Too few tasks remain to raise all nodes again. They go to the nodes at this height that have capacity left.
         partial = (low + poured == level) & (poured < room)
-        counts[_first(columns, usable[partial], rest)] = 1
+        counts[_select_lowest(columns, usable[partial], rest)] = 1
     counts[usable] += poured
     return counts
 
@@ -95,11 +95,11 @@ def first_nodes(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...], count:
     with_room = np.count_nonzero(capacity)
     if not 0 < count <= with_room:
         return None
-    return _first(keys, None if with_room == len(capacity) else capacity.nonzero()[0], count)
+    return _select_lowest(keys, None if with_room == len(capacity) else capacity.nonzero()[0], count)
 
 
 #: Maximum number of nodes for which a full sort is faster than a search for the best node.
-MAX_SORTED = 40
+MAX_SORTED_NODES = 40
 
 
 def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int | None:
@@ -109,7 +109,7 @@ def first_node(capacity: Ints, keys: tuple[Ints | Counts | Floats, ...]) -> int 
     """
     if not len(capacity):
         return None
-    if len(capacity) <= MAX_SORTED:
+    if len(capacity) <= MAX_SORTED_NODES:
         for node in np.lexsort(keys[::-1]).tolist():
             if capacity.item(node) > 0:
                 return int(node)
@@ -177,7 +177,7 @@ def spread_over(
 
 def nth_lowest(key: Ints | Counts | Floats, count: int) -> int | float:
     """Return the `count`-th lowest key; `count` is from 1 to the number of keys."""
-    if key.dtype.kind in "iu" and len(key) > FEW:
+    if key.dtype.kind in "iu" and len(key) > MAX_SORTED_KEYS:
         bottom, top = int(key[key.argmin()]), int(key[key.argmax()])
         # Usually one of the lowest values is the answer, and a comparison is much faster than counting them all.
         for border in range(bottom, min(bottom + 4, top + 1)):
@@ -197,10 +197,10 @@ def approximate_threshold(values: Ints | Counts | Floats, count: int) -> int | f
     The threshold is the `count`-th lowest of the minima of blocks of values. That is much cheaper to find than the
     `count`-th lowest of all values.
     """
-    width = len(values) // DEPTH
+    width = len(values) // BLOCK_SIZE
     if width < count:
         return values.max().item()
-    return nth_lowest(values[: DEPTH * width].reshape(DEPTH, width).min(axis=0), count)
+    return nth_lowest(values[: BLOCK_SIZE * width].reshape(BLOCK_SIZE, width).min(axis=0), count)
 
 
 def spread_keys(keys: tuple[str, ...]) -> tuple[str, ...]:
@@ -208,7 +208,7 @@ def spread_keys(keys: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(key for key in keys if key.lower().startswith(("node.labels.", "engine.labels.")))
 
 
-def _first(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: int) -> Ints:
+def _select_lowest(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: int) -> Ints:
     """Return the sorted indices of the `count` nodes with the lowest keys; the lower index wins a tie.
 
     `places` has the indices of the candidate nodes, or is None for all nodes. `count` is from 1 to the number of
@@ -219,45 +219,45 @@ def _first(key: tuple[Ints | Counts | Floats, ...], places: Ints | None, count: 
     if count == len(first):
         return np.arange(count) if places is None else places
     if count == 1 and len(key) == 1:
-        return _those(places, np.array([first.argmin()], np.int64))
-    if len(first) <= FEW:
+        return _to_node_indices(places, np.array([first.argmin()], np.int64))
+    if len(first) <= MAX_SORTED_KEYS:
         others = [column if places is None else column[places] for column in key[:0:-1]]
-        return np.sort(_those(places, np.lexsort((*others, first))[:count]))
-    if first.dtype.kind == "f" and len(first) >= 2 * DEPTH * count:
+        return np.sort(_to_node_indices(places, np.lexsort((*others, first))[:count]))
+    if first.dtype.kind == "f" and len(first) >= 2 * BLOCK_SIZE * count:
         # Up to a few thousand nodes, the exact threshold takes fewer NumPy calls than the estimate.
-        find_border = nth_lowest if len(first) < 4 * FEW else approximate_threshold
+        find_border = nth_lowest if len(first) < 4 * MAX_SORTED_KEYS else approximate_threshold
         near = (first <= find_border(first, count)).nonzero()[0]
         if len(near) == count:
-            return _those(places, near)
+            return _to_node_indices(places, near)
         if 2 * len(near) <= len(first):
-            return _first(key, _those(places, near), count)  # Continue with the few candidates.
+            return _select_lowest(key, _to_node_indices(places, near), count)  # Continue with the few candidates.
     lowest = first == first[first.argmin()]
     if np.count_nonzero(lowest) >= count:
         # Most common case: at least `count` nodes share the minimum of the first column.
         if len(key) > 1:
-            return _first(key[1:], _those(places, np.flatnonzero(lowest)), count)
-        return _those(places, first_places(lowest, count))
+            return _select_lowest(key[1:], _to_node_indices(places, np.flatnonzero(lowest)), count)
+        return _to_node_indices(places, first_places(lowest, count))
     border = nth_lowest(first, count)
-    below, at = np.flatnonzero(first < border), _those(places, np.flatnonzero(first == border))
+    below, at = np.flatnonzero(first < border), _to_node_indices(places, np.flatnonzero(first == border))
     rest = count - len(below)
-    at = _first(key[1:], at, rest) if len(key) > 1 else at[:rest]
-    return np.sort(np.concatenate((_those(places, below), at)))
+    at = _select_lowest(key[1:], at, rest) if len(key) > 1 else at[:rest]
+    return np.sort(np.concatenate((_to_node_indices(places, below), at)))
 
 
 def first_places(mask: Flags, count: int) -> Ints:
     """Return the indices of the first `count` true entries of the mask, or of all true entries if there are fewer."""
     start = int(mask.argmax()) if len(mask) else 0
     # A short slice often has enough, and is much cheaper to scan than the whole mask.
-    found: Ints = mask[start : start + FEW].nonzero()[0]
+    found: Ints = mask[start : start + MAX_SORTED_KEYS].nonzero()[0]
     return found[:count] + start if len(found) >= count else mask.nonzero()[0][:count]
 
 
-def _those(places: Ints | None, chosen: Ints) -> Ints:
+def _to_node_indices(places: Ints | None, chosen: Ints) -> Ints:
     """Convert positions in `places` to node indices. If `places` is None, the positions are node indices already."""
     return chosen if places is None else places[chosen]
 
 
-def _level(low: Ints, room: Ints, count: int) -> int:
+def _find_fill_height(low: Ints, room: Ints, count: int) -> int:
     """Return the greatest height to which `count` tasks can raise the nodes, by binary search.
 
     `low` is the current height of each node, and no node gets more than its `room`. For example, heights [0, 0, 5],

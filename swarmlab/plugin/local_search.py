@@ -27,18 +27,19 @@ from swarmlab.plugin.search_state import DIGITS, LocalSearchState, TaskSwaps, ex
 from swarmlab.plugin.tied_tasks import TiedTasks
 
 #: Number of candidate swaps that cost one step of the budget: pricing them takes as long as a step's fixed overhead.
-STEP = 1500
+CANDIDATES_PER_STEP = 1500
 #: Minimum and maximum number of candidate swaps in one random sample.
 MIN_SAMPLE, MAX_SAMPLE = 2000, 30_000
 #: A descent ends after this many consecutive samples without an improving swap.
-IDLE = 6
-#: Number of sets of tied tasks that are priced in one batch. A descent ends after `IDLE` batches without a gain.
-SETS = 100
+MAX_IDLE_SAMPLES = 6
+#: Number of sets of tied tasks that are priced in one batch. A descent ends after `MAX_IDLE_SAMPLES` batches without a
+#: gain.
+MAX_SETS_PER_BATCH = 100
 #: `try_all` gives up if the number of placements x nodes x groups exceeds this limit.
 MAX_LISTED = 1_500_000
-#: In the price of a swap, the tiers above the objective are multiplied by the larger of `_ABOVE` and `_ABOVE_NODES` x
-#: the highest node cost, so that they always outweigh the objective.
-_ABOVE, _ABOVE_NODES = 1e12, 1e6
+#: In the price of a swap, the tiers above the objective are multiplied by the larger of `_MIN_TIER_WEIGHT` and
+#: `_TIER_WEIGHT_FACTOR` x the highest node cost, so that they always outweigh the objective.
+_MIN_TIER_WEIGHT, _TIER_WEIGHT_FACTOR = 1e12, 1e6
 
 
 class LocalSearch:
@@ -57,21 +58,23 @@ class LocalSearch:
         #: Result of `LocalSearchState.measure` for the best placement so far; lower is better, compared as a list.
         self.values: list[float] = self.state.measure()[0].tolist()
         self._best, self._seed, self._rng = self.state.cells, seed, Random(seed)
-        self._above = max(_ABOVE, _ABOVE_NODES * np.abs(self.state.node_costs()).max(initial=0.0))
+        self._tier_weight = max(
+            _MIN_TIER_WEIGHT, _TIER_WEIGHT_FACTOR * np.abs(self.state.node_costs()).max(initial=0.0)
+        )
         self._unit = np.maximum(problem.free.mean(axis=1, keepdims=True), 1.0)
         self._task_sizes = (problem.need / self._unit).sum(axis=0)
         #: Mask of the groups in a hard anti-affinity rule: their tasks exclude other groups from a node.
-        self._is_picky = np.zeros(len(problem.groups), np.bool_)
+        self._has_anti_affinity = np.zeros(len(problem.groups), np.bool_)
         #: `_is_tied`: mask of the groups in a hard affinity rule, whose tasks no single swap can move. `_followers`:
         #: {group: the groups that must run with it}.
-        self._is_tied, self._followers = np.zeros_like(self._is_picky), dict[int, list[int]]()
+        self._is_tied, self._followers = np.zeros_like(self._has_anti_affinity), dict[int, list[int]]()
         for rule in problem.rules:
             if rule.tier is None and rule.form == "few":
                 self._is_tied[[*rule.bound, *rule.counted]] = True
                 for group in rule.counted:
                     self._followers.setdefault(group, []).extend(rule.bound)
             if rule.tier is None and rule.form == "over" and rule.bound:
-                self._is_picky[[*rule.bound, *rule.counted]] = True
+                self._has_anti_affinity[[*rule.bound, *rule.counted]] = True
 
     @property
     def best(self) -> Counts:
@@ -89,7 +92,7 @@ class LocalSearch:
 
     def keep(self) -> bool:
         """Save the current placement if it is the best so far, and return whether it is. No node may be overfull."""
-        self.steps -= 1 + self.state.counts.size / (50 * STEP)
+        self.steps -= 1 + self.state.counts.size / (50 * CANDIDATES_PER_STEP)
         values = self.state.measure()[0].tolist()
         if is_better := bool(values < self.values):
             self.values, self._best = values, self.state.cells
@@ -124,11 +127,11 @@ class LocalSearch:
             accepts_set: Called with (group, source, target) of each task before a set of tied tasks moves, which
                 happens only if it returns True. If only `accepts` is given, no set moves.
         """
-        yield from self._swap_down(accepts, heights, starts_first)
+        yield from self._descend_by_swaps(accepts, heights, starts_first)
         if self.state.rules and (accepts_set or not accepts):
             tied = TiedTasks(self.state)
             while (yield from self._move_sets(tied, accepts_set, heights)):
-                yield from self._swap_down(accepts, heights, starts_first)
+                yield from self._descend_by_swaps(accepts, heights, starts_first)
         self.keep()
 
     def _move_sets(
@@ -143,8 +146,8 @@ class LocalSearch:
 
         def choose_node(cells: tuple[int, ...], sums: Floats) -> tuple[float, int]:
             """Return the lowest price of moving the set to an open node, and the index of that node."""
-            self.steps -= 1 + len(state.nodes) / STEP
-            prices = np.where(self.open, sums[0] * self._above + sums[1].round(DIGITS), np.inf)
+            self.steps -= 1 + len(state.nodes) / CANDIDATES_PER_STEP
+            prices = np.where(self.open, sums[0] * self._tier_weight + sums[1].round(DIGITS), np.inf)
             prices[refused.get(cells, [])] = np.inf
             return float(prices.min()), int(prices.argmin())
 
@@ -154,9 +157,9 @@ class LocalSearch:
         least = state.problem.price / 2 if heights else 0.0
         if heights and self._is_even_enough():
             return False
-        for _ in range(IDLE):
+        for _ in range(MAX_IDLE_SAMPLES):
             gaining = []
-            turn = islice(sets, SETS if self.steps > 0 else 0)
+            turn = islice(sets, MAX_SETS_PER_BATCH if self.steps > 0 else 0)
             for batch in batched(turn, 1 + MAX_SAMPLE // len(state.nodes), strict=False):
                 sums = state.price_sets(batch)
                 for at, cells in enumerate(batch):
@@ -179,7 +182,7 @@ class LocalSearch:
                 return True
         return False
 
-    def _swap_down(
+    def _descend_by_swaps(
         self,
         accepts: Callable[[int, int, int, int], bool] | None,
         heights: Callable[[Floats], Floats] | None,
@@ -187,8 +190,8 @@ class LocalSearch:
     ) -> Iterator[None]:
         state, idle, refused = self.state, 0, set[tuple[int, ...]]()
         is_running, is_large = state.problem.home is not None, len(state.nodes) > self.LARGE
-        while idle < IDLE and self.steps > 0:
-            rng = Random((int(state.cells.sum()) * IDLE + idle << 32) + self._seed)
+        while idle < MAX_IDLE_SAMPLES and self.steps > 0:
+            rng = Random((int(state.cells.sum()) * MAX_IDLE_SAMPLES + idle << 32) + self._seed)
             size = min(MAX_SAMPLE, max(MIN_SAMPLE, 2 * len(state.nodes)) * (1 + idle))
             # A swap restarts two running tasks and a move only one, so try moves first.
             only_moves = is_running and idle in (0, 2)
@@ -209,7 +212,7 @@ class LocalSearch:
             if refused:
                 order = order[[tuple(each) not in refused for each in np.transpose(swaps.select(order)).tolist()]]
             if not len(order):
-                idle = IDLE if listed and not only_moves else idle + 1
+                idle = MAX_IDLE_SAMPLES if listed and not only_moves else idle + 1
                 continue
             if is_running and not is_large:  # Postpone small gains, since large ones may make them unnecessary.
                 order = order[prices[order] <= prices[order[0]] * (0.9 if listed else 0.1)]
@@ -232,12 +235,12 @@ class LocalSearch:
         """Run simulated annealing for `steps`: accept random swaps with ever smaller losses (Kirkpatrick, 1983)."""
         state, rng, end = self.state, self._rng, self.steps - steps
         prices = self._price(self._sample_swaps(*self._draw_nodes(MIN_SAMPLE, rng), rng))[1]
-        changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < self._above / 2)])
+        changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < self._tier_weight / 2)])
         size, total = min(MIN_SAMPLE, max(16, 3 * len(state.nodes))), 0.0
         best, heat = state.cells, float(changes.mean()) if len(changes) else 0.0
         while self.steps > end and heat:
             swaps, prices, costs = self._price(self._sample_neighbours(size))
-            allowed = heat * 0.003 ** (1 - (self.steps - end) / steps) * -np.log1p(-_draw_shares(rng, len(prices)))
+            allowed = heat * 0.003 ** (1 - (self.steps - end) / steps) * -np.log1p(-_draw_uniform(rng, len(prices)))
             order = (prices < allowed).nonzero()[0]
             # Swaps that leave the cost unchanged go last, so that they do not block the nodes of other swaps.
             chosen = self._find_independent(swaps, order[(np.abs(prices[order]) < 1e-7).argsort(kind="stable")])
@@ -257,7 +260,7 @@ class LocalSearch:
         places, numbers = nodes + bool((state.placed[:-1] < state.wanted).any()), nodes * state.none
         for count in state.wanted.tolist():
             numbers *= math.comb(count + places - 1, count)
-            if numbers > min(MAX_LISTED, self.steps * 4 * STEP):
+            if numbers > min(MAX_LISTED, self.steps * 4 * CANDIDATES_PER_STEP):
                 return False
         found = np.zeros((1, nodes, 0), np.int32)
         for group, count in enumerate(state.wanted.tolist()):
@@ -267,7 +270,7 @@ class LocalSearch:
             ways = ways[((ways >= state.floor[:, group]) & (ways <= state.limit[:, group])).all(axis=1)]
             found = np.dstack((found.repeat(len(ways), axis=0), np.tile(ways, (len(found), 1))))
             found = found[(found @ state.need[:, : group + 1].T <= state.free.T).all(axis=(1, 2))]
-        for first in range(0, len(found), size := max(1, 4 * STEP // nodes)):
+        for first in range(0, len(found), size := max(1, 4 * CANDIDATES_PER_STEP // nodes)):
             values = state.measure(found[first : first + size])
             at = np.lexsort(values.T[::-1])[0]
             if values[at].tolist() < self.values:
@@ -299,7 +302,7 @@ class LocalSearch:
                 left -= more * own
             yield from self.insert(np.where(self._is_tied & is_ample, state.wanted, wanted))
             if not (yield from self.repair(patience)):
-                self._shed()
+                self._evict_overload()
             yield from self.insert(state.wanted * (state.priorities >= priority), must_fit=True)
         self.keep()
 
@@ -319,7 +322,7 @@ class LocalSearch:
                 wanted -= missing * self._is_tied
                 continue
             if self.steps <= 0 or not len(useful):
-                self._shed()
+                self._evict_overload()
                 yield from self.insert(wanted, must_fit=True)
                 self.open[:] = True
                 yield from self.insert(wanted, must_fit=True)
@@ -351,7 +354,9 @@ class LocalSearch:
         no node is overfilled.
         """
         state = self.state
-        order = np.lexsort((self._task_sizes if must_fit else -self._task_sizes, ~self._is_picky, -state.priorities))
+        order = np.lexsort(
+            (self._task_sizes if must_fit else -self._task_sizes, ~self._has_anti_affinity, -state.priorities)
+        )
         order = np.concatenate((self._is_tied.nonzero()[0], order[~self._is_tied[order]]))
         # The second pass places tasks whose affinity partners were missing in the first.
         for group in order[(wanted > state.placed[:-1])[order]].tolist() * (2 if state.rules else 1):
@@ -368,7 +373,9 @@ class LocalSearch:
         shares = ((state.used + state.need[:, [group]]) / np.maximum(state.free, 0.5)).max(axis=0)
         room = state.limit[:, group] - state.counts[:, group]
         nodes: Ints = (self.open & (room > 0) & ((shares <= 1) | (not must_fit))).nonzero()[0]
-        self.steps -= 0.5 + len(nodes) * (1 + (state.rules.degree[group] if state.rules else 0)) / (8 * STEP)
+        self.steps -= 0.5 + len(nodes) * (1 + (state.rules.degree[group] if state.rules else 0)) / (
+            8 * CANDIDATES_PER_STEP
+        )
         prices = state.price_arrivals(nodes, group)
         nodes = nodes[prices <= prices.min(initial=np.finfo(float).max)]
         count = min(most, 1 + len(nodes) // 10)
@@ -380,7 +387,7 @@ class LocalSearch:
             shares = (used / np.maximum(state.free, 0.5)).max(axis=0)
             shares -= (state.limit[:, followers] > 0).sum(axis=1)
         # Prefer nodes that run the group already, so that its anti-affinity blocks no further nodes.
-        elif self._is_picky[group]:
+        elif self._has_anti_affinity[group]:
             own = nodes[(state.counts[nodes, group] > 0) & (shares[nodes] <= 1)]
             nodes, count = (own, most) if len(own) else (nodes, min(count, 1 + most // max(1, int(room.max()))))
         order: Ints = shares[nodes].argsort(kind="stable")[:count]
@@ -413,7 +420,7 @@ class LocalSearch:
             swaps = self._list_swaps(full, size) or self._sample_swaps(
                 _draw(full, size, rng), _draw(others, size, rng), rng
             )
-            self.steps -= 1 + len(swaps.source) / STEP + len(state.nodes) // STEP
+            self.steps -= 1 + len(swaps.source) / CANDIDATES_PER_STEP + len(state.nodes) // CANDIDATES_PER_STEP
             over = (state.used - state.free) / self._unit
             costs, shift = weigh(state.nodes, over), need.take(swaps.sent, axis=1) - need.take(swaps.returned, axis=1)
             prices = weigh(swaps.source, over.take(swaps.source, axis=1) - shift) - costs[swaps.source]
@@ -421,7 +428,7 @@ class LocalSearch:
             order = (prices < -1e-9).nonzero()[0]
             order = order[state.allows(swaps.select(order))]
             if state.rules:
-                self._pay_rules(gaining := swaps.select(order))
+                self._charge_rule_work(gaining := swaps.select(order))
                 order = order[state.rules.price_swaps(gaining)[0] <= 0]
             is_stuck = over > 0
             is_stuck[:, swaps.source[order]] = False
@@ -435,7 +442,7 @@ class LocalSearch:
         """Return the sum over the nodes of each node's largest excess, in units of a mean node's capacity."""
         return float(((self.state.used - self.state.free) / self._unit).max(axis=0, initial=0.0).sum())
 
-    def _shed(self) -> None:
+    def _evict_overload(self) -> None:
         """Remove tasks until no node is overfull.
 
         Tasks without hard affinity go first, then those of the lowest priority, then those that use the most of the
@@ -496,7 +503,7 @@ class LocalSearch:
     def _draw_tasks(self, nodes: Ints, rng: Random, reach: float = 1.0) -> Ints:
         """Return the group of a random task on each node, or "no task" with the probability 1 - 1 / `reach`."""
         state, sizes = self.state, self.state.sizes[nodes] - 1
-        back = np.maximum(sizes - (_draw_shares(rng, len(nodes)) * reach * sizes).astype(np.int64), 0)
+        back = np.maximum(sizes - (_draw_uniform(rng, len(nodes)) * reach * sizes).astype(np.int64), 0)
         groups: Ints = state.cells[state.sizes.cumsum()[nodes] - 1 - back] - nodes * state.width
         return groups
 
@@ -514,10 +521,10 @@ class LocalSearch:
         sent, (places, groups) = self._draw_tasks(sources, rng), np.divmod(state.cells, state.width)
         places = places[groups.astype(np.min_scalar_type(state.width)).argsort(kind="stable")]
         first = state.placed.cumsum() - state.placed
-        self.steps -= len(places) / (10 * STEP)
+        self.steps -= len(places) / (10 * CANDIDATES_PER_STEP)
 
         def draw_places(of: Ints) -> Ints:
-            found: Ints = places[first[of] + (_draw_shares(rng, len(of)) * state.placed[of]).astype(np.int64)]
+            found: Ints = places[first[of] + (_draw_uniform(rng, len(of)) * state.placed[of]).astype(np.int64)]
             return found
 
         targets[::2] = draw_places(self._draw_tasks(draw_places(sent[::2]), rng))
@@ -528,26 +535,26 @@ class LocalSearch:
     ) -> tuple[TaskSwaps, Floats, Floats]:
         """Return the feasible swaps, the change in total cost of each, and the new costs of their two nodes."""
         state, left = self.state, self.state.free - self.state.used
-        self.steps -= 1 + len(swaps.source) / STEP
+        self.steps -= 1 + len(swaps.source) / CANDIDATES_PER_STEP
         here, there = left.take(swaps.source, axis=1), left.take(swaps.target, axis=1)
         sent, returned = state.need.take(swaps.sent, axis=1), state.need.take(swaps.returned, axis=1)
         fits = ((sent - returned <= there) & (returned - sent <= here)).all(axis=0)
         if starts_first:
             fits &= (sent <= there).all(axis=0) | (returned <= here).all(axis=0)
         swaps = swaps.select((fits & state.allows(swaps)).nonzero()[0])
-        self._pay_rules(swaps)
+        self._charge_rule_work(swaps)
         above, prices = state.price_swaps(swaps, checks_hard_rules=checks_hard_rules)
         nodes = np.concatenate((swaps.source, swaps.target))
         costs = state.costs_after(
             nodes, np.concatenate((swaps.sent, swaps.returned)), np.concatenate((swaps.returned, swaps.sent))
         )
         prices += (costs - state.node_costs()[nodes]).reshape(2, -1).sum(axis=0)
-        return swaps, above * self._above + prices.round(DIGITS), costs.reshape(2, -1)
+        return swaps, above * self._tier_weight + prices.round(DIGITS), costs.reshape(2, -1)
 
-    def _pay_rules(self, swaps: TaskSwaps) -> None:
+    def _charge_rule_work(self, swaps: TaskSwaps) -> None:
         """Subtract the work of evaluating the swaps' domain rules from the budget."""
         if rules := self.state.rules:
-            self.steps -= (rules.degree[swaps.sent].sum() + rules.degree[swaps.returned].sum()) / STEP
+            self.steps -= (rules.degree[swaps.sent].sum() + rules.degree[swaps.returned].sum()) / CANDIDATES_PER_STEP
 
     def _find_independent(self, swaps: TaskSwaps, order: Ints) -> Ints:
         """Return the indices of a subset of swaps that share no node and no rule counter.
@@ -585,9 +592,9 @@ class LocalSearch:
 
 
 def _draw(values: Ints, size: int, rng: Random) -> Ints:
-    return values[(_draw_shares(rng, size) * len(values)).astype(np.int64)]
+    return values[(_draw_uniform(rng, size) * len(values)).astype(np.int64)]
 
 
-def _draw_shares(rng: Random, size: int) -> Floats:
+def _draw_uniform(rng: Random, size: int) -> Floats:
     """Return `size` random numbers in [0, 1). NumPy's generators are avoided, since versions may differ."""
     return np.frombuffer(rng.randbytes(4 * size), "<u4").astype(np.float64) / (1 << 32)

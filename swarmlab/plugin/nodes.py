@@ -20,13 +20,13 @@ WHOLE = 1000
 #: Number of recent task failures at which a node is chosen last: 5, like `maxFailures` in SwarmKit's scheduler.
 FAILURES = 5
 
-_ASKED = re.compile(r"(.+)_any")
+_ANY_DEVICE = re.compile(r"(.+)_any")
 _DEVICE = re.compile(r"(.+)_(0|[1-9][0-9]{0,2})")
 
 
 def family_asked(kind: str) -> str:
     """Return the family of a reservation for any device: "gpu" for "gpu_any", "" for other kinds."""
-    found = _ASKED.fullmatch(kind)
+    found = _ANY_DEVICE.fullmatch(kind)
     return found[1] if found else ""
 
 

@@ -18,7 +18,7 @@ from swarmlab.plugin.views import ClusterView
 #: Relative tolerance: two utilizations count as equal if they differ by less than 1%.
 PRECISION = 0.01
 #: Maximum number of water-filling passes over the pools.
-PASSES = 50
+MAX_PASSES = 50
 #: A task is too large to balance if it exceeds both `HUGE_TASKS` x the median task, and `HUGE_NODES` x the load of its
 #: pool's largest node at mean utilization.
 HUGE_TASKS, HUGE_NODES = 8, 2
@@ -146,7 +146,7 @@ class _WaterFilling:
         held, sizes, tolerance = self._held, self._sizes, PRECISION * self._mean
         poured = [np.zeros(len(nodes)) for nodes, _ in self._pools]
         shares = held / sizes
-        for _ in range(PASSES):
+        for _ in range(MAX_PASSES):
             for (nodes, amount), own in zip(self._pools, poured, strict=True):
                 others = held[nodes] - own
                 own[:] = _pour(amount, others, sizes[nodes])
@@ -154,7 +154,7 @@ class _WaterFilling:
             before, shares = shares, held / sizes
             if (np.abs(shares - self._mean) <= tolerance)[self._counts].all():
                 return np.full(len(held), self._mean), np.full(len(held), self._mean)
-            if (np.abs(shares - before) <= tolerance / PASSES).all():
+            if (np.abs(shares - before) <= tolerance / MAX_PASSES).all():
                 break
         levels = np.full(len(held), np.nan)  # Nodes that belong to no pool keep NaN.
         for nodes, _ in self._pools:

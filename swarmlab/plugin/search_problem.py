@@ -192,7 +192,9 @@ class SearchProblem:
                 if not term.hard or not (each.choices or term.is_about_tasks) or (each.choices and is_running):
                     continue
                 if is_running and not term.avoid:
-                    yield from [self._to_tie(view.nodes, each, members)] if each.owner == group.service else ()
+                    yield from (
+                        [self._to_affinity_rule(view.nodes, each, members)] if each.owner == group.service else ()
+                    )
                 elif each.choices or not group.service or (not term.avoid and each.owner in each.aims):
                     self.frozen[[at, *groups_of([aim for choice in each.choices for aim in choice.aims])]] = True
                 elif term.avoid:
@@ -207,7 +209,9 @@ class SearchProblem:
             owners = self.count_by_domain(view.nodes, domain, [owner])[1]
             yield DomainRule("over", domains, groups_of([owner]), groups_of(sorted(aims)), owners, there - allowed)
 
-    def _to_tie(self, nodes: NodeTable, term: ResolvedTerm, members: Mapping[api.ServiceId, list[int]]) -> DomainRule:
+    def _to_affinity_rule(
+        self, nodes: NodeTable, term: ResolvedTerm, members: Mapping[api.ServiceId, list[int]]
+    ) -> DomainRule:
         """Return the hard rule that keeps running tasks in a domain with their affinity partners.
 
         If the term matches only the service's own tasks, the rule keeps those tasks together instead.

@@ -89,7 +89,7 @@ def _to_factors(tier: int | None) -> tuple[float, float]:
     return (1000.0 ** (tier - _OBJECTIVE - 1), 0.0) if tier > _OBJECTIVE else (0.0, 1.0 if tier else 1e-9)
 
 
-def _with_column(values: NDArray[Any], last: int = 0) -> NDArray[Any]:
+def _with_no_task_column(values: NDArray[Any], last: int = 0) -> NDArray[Any]:
     """Return a copy of the array with an extra last column, filled with `last`, for the placeholder group "no task"."""
     wider = np.empty((*values.shape[:-1], values.shape[-1] + 1), values.dtype)
     wider[..., :-1], wider[..., -1] = values, last
@@ -98,7 +98,9 @@ def _with_column(values: NDArray[Any], last: int = 0) -> NDArray[Any]:
 
 def _join_tiers(costs: Mapping[int, Floats]) -> list[tuple[int, Floats]]:
     """Return (row, weighted costs) for each tier. The row is 0 for tiers above the objective, and 1 otherwise."""
-    return [(int(tier <= _OBJECTIVE), _with_column(each * max(_to_factors(tier)))) for tier, each in costs.items()]
+    return [
+        (int(tier <= _OBJECTIVE), _with_no_task_column(each * max(_to_factors(tier)))) for tier, each in costs.items()
+    ]
 
 
 class _RulesByGroup:
@@ -269,15 +271,15 @@ class LocalSearchState:
         self.priorities = np.array([group.priority for group in problem.groups])
         #: The distinct priorities, the highest first.
         self.levels = sorted({group.priority for group in problem.groups}, reverse=True)
-        self.need, self.free = _with_column(problem.need), problem.free
-        self._loads = _with_column(np.array(problem.loads, np.float64).reshape(-1, self.none))
+        self.need, self.free = _with_no_task_column(problem.need), problem.free
+        self._loads = _with_no_task_column(np.array(problem.loads, np.float64).reshape(-1, self.none))
         #: `used` sums the tasks' `need` on each node, and `load` sums their `loads`.
         self.used, self.load = np.zeros_like(self.free), np.zeros((len(self._loads), len(start)))
         #: Tasks of each group on each node: the current number (`counts`), the minimum (`floor`) and the maximum
         #: (`limit`).
         self.counts: Counts = np.zeros((len(start), self.width), np.int32)
-        self.floor: Counts = _with_column(start * problem.frozen)
-        self.limit: Counts = _with_column(np.where(problem.frozen, start, problem.limit), 2)
+        self.floor: Counts = _with_no_task_column(start * problem.frozen)
+        self.limit: Counts = _with_no_task_column(np.where(problem.frozen, start, problem.limit), 2)
         #: The cell (node x `width` + group) of each task, ascending. The array is replaced, never modified, so a
         #: reference to it is a snapshot for `restore`.
         self.cells: Ints = np.zeros(0, np.int64)
@@ -285,9 +287,9 @@ class LocalSearchState:
         #: each group.
         self.sizes, self.placed = np.zeros(len(start), np.int64), np.zeros(self.width, np.int64)
         self.rules = RuleCounters(problem.rules, len(start), self.width) if problem.rules else None
-        self._home = None if problem.home is None else _with_column(problem.home)
+        self._home = None if problem.home is None else _with_no_task_column(problem.home)
         self._price_factors = np.append(np.ones(len(problem.groups)) * problem.price_factors, 1.0)
-        self._scores = [_with_column(each) for each in problem.scores or ()]
+        self._scores = [_with_no_task_column(each) for each in problem.scores or ()]
         self._linear, self._squares = _join_tiers(problem.linear), _join_tiers(problem.squares)
         tiers = {*problem.linear, *problem.squares, *(rule.tier or 0 for rule in problem.rules)}
         #: The tiers with costs, the highest first.
@@ -298,7 +300,7 @@ class LocalSearchState:
 
     def to_cells(self, counts: Counts) -> Ints:
         """Convert a nodes x groups matrix of task counts to a sorted array with the cell of each task."""
-        flat = _with_column(counts, 1).ravel()
+        flat = _with_no_task_column(counts, 1).ravel()
         cells = (flat > 0).nonzero()[0]
         return cells.repeat(flat[cells])
 

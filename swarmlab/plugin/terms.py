@@ -67,7 +67,13 @@ def to_service_text(service: object) -> str:
 
 def to_node_key(text: str) -> str:
     """Expand a short topology key or constraint: "zone" becomes "node.labels.zone", and "node" becomes "node.id"."""
-    return "node.id" if text.lower() == "node" else f"node.labels.{text}" if text and _is_bare(text.lstrip()) else text
+    return (
+        "node.id"
+        if text.lower() == "node"
+        else f"node.labels.{text}"
+        if text and _is_short_label(text.lstrip())
+        else text
+    )
 
 
 def parse_term(text: str) -> Term:
@@ -151,7 +157,7 @@ class _Reader:
         while self._tokens[self._at][0] != "end":
             _, word, at = self._next()
             if word != "else":
-                raise self._wrong(at, f"expected else or an option ({', '.join(_OPTIONS)}), found {word!r}")
+                raise self._to_error(at, f"expected else or an option ({', '.join(_OPTIONS)}), found {word!r}")
             if self._tokens[self._at][1] != "any":
                 chain.append(self._choice())
                 continue
@@ -159,7 +165,7 @@ class _Reader:
             chain.append(self._options(Term(avoid=False)))
             kind, word, at = self._tokens[self._at]
             if kind != "end":
-                raise self._wrong(at, f"expected the end after any, found {word!r}")
+                raise self._to_error(at, f"expected the end after any, found {word!r}")
         if self._weight or self._decides:
             chain = [replace(choice, hard=False, weight=self._weight or 1.0, decides=self._decides) for choice in chain]
         return replace(chain[0], otherwise=tuple(chain[1:]))
@@ -169,10 +175,10 @@ class _Reader:
         about = _known_key(subject, ("service", *NODE_KEYS), (_SERVICE_LABELS, *_NODE_LABELS)) if kind == "word" else ""
         if not about:
             found = repr(subject) if subject else "nothing"
-            raise self._wrong(at, f"expected service, service.labels.KEY or node.labels.KEY, found {found}")
+            raise self._to_error(at, f"expected service, service.labels.KEY or node.labels.KEY, found {found}")
         _, sign, at = self._next()
         if sign not in ("==", "!="):
-            raise self._wrong(at, f"expected == or != after {subject}, found {repr(sign) if sign else 'nothing'}")
+            raise self._to_error(at, f"expected == or != after {subject}, found {repr(sign) if sign else 'nothing'}")
         value, avoid = self._value(sign, *self._next()), sign == "!="
         if about == "service":
             return self._options(Term(service=value, avoid=avoid))
@@ -188,25 +194,25 @@ class _Reader:
             self._next()
             token = self._next()
             if name not in _OPTIONS:
-                raise self._wrong(at, f"there is no option {name!r}; there are {', '.join(_OPTIONS)}")
+                raise self._to_error(at, f"there is no option {name!r}; there are {', '.join(_OPTIONS)}")
             if name in seen or (name == "weight" and self._weight):
-                raise self._wrong(at, f"{name} is given twice")
+                raise self._to_error(at, f"{name} is given twice")
             seen.add(name)
             if not choice.is_about_tasks and name not in ("weight", "decides"):
-                raise self._wrong(at, f"{name} goes with service and service.labels.KEY alone")
+                raise self._to_error(at, f"{name} goes with service and service.labels.KEY alone")
             value, value_at = self._value(f"{name}=", *token), token[2]
             match name:
                 case "domain":
                     choice = replace(choice, domain=self._domain(value, value_at))
                 case "symmetric" | "decides" if value not in ("yes", "no"):
-                    raise self._wrong(value_at, f"{name} is {value!r}, wanted yes or no")
+                    raise self._to_error(value_at, f"{name} is {value!r}, wanted yes or no")
                 case "decides":
                     self._decides = value == "yes"
                 case "symmetric":
                     choice = replace(choice, symmetric=value == "yes")
                 case "max":
                     if not choice.avoid:
-                        raise self._wrong(at, "max goes with != alone")
+                        raise self._to_error(at, "max goes with != alone")
                     choice = replace(choice, most=self._number(name, value, value_at, int, "a whole number >= 1"))
                 case "weight":
                     self._weight = self._number(name, value, value_at, float, "a number > 0")
@@ -216,14 +222,16 @@ class _Reader:
         if value.lower() == "node":
             return "node.id"
         key = _known_key(value, NODE_KEYS, _NODE_LABELS)
-        if not key and not _is_bare(value):
-            raise self._wrong(at, f"the domain {value!r} is no key; wanted node, a node label such as rack, or a key")
+        if not key and not _is_short_label(value):
+            raise self._to_error(
+                at, f"the domain {value!r} is no key; wanted node, a node label such as rack, or a key"
+            )
         return key or f"node.labels.{value}"
 
     def _value(self, after: str, kind: str, value: str, at: int) -> str:
         value = value[1:-1] if kind == "text" else value
         if kind not in ("word", "text") or not value:
-            raise self._wrong(at, f"expected a value after {after}, found {repr(value) if value else 'nothing'}")
+            raise self._to_error(at, f"expected a value after {after}, found {repr(value) if value else 'nothing'}")
         return value
 
     def _number[Number: (int, float)](self, name: str, value: str, at: int, of: type[Number], wanted: str) -> Number:
@@ -232,17 +240,17 @@ class _Reader:
         except ValueError:
             number = of(0)
         if not 0 < number < math.inf:
-            raise self._wrong(at, f"{name} is {value!r}, wanted {wanted}")
+            raise self._to_error(at, f"{name} is {value!r}, wanted {wanted}")
         return number
 
     def _next(self) -> tuple[str, str, int]:
         token = self._tokens[self._at]
         if token[0] == "bad":
-            raise self._wrong(token[2], f"unexpected {token[1]!r}")
+            raise self._to_error(token[2], f"unexpected {token[1]!r}")
         self._at = min(self._at + 1, len(self._tokens) - 1)
         return token
 
-    def _wrong(self, at: int, what: str) -> api.InvalidSpec:
+    def _to_error(self, at: int, what: str) -> api.InvalidSpec:
         return api.InvalidSpec(f"affinity {self._text!r}, character {at + 1}: {what}")
 
 
@@ -270,7 +278,7 @@ def _choice_words(choice: Term) -> list[str]:
     if choice.domain != "node.id":
         low = choice.domain.lower()
         bare = choice.domain.removeprefix("node.labels.")
-        shown = bare if low.startswith("node.labels.") and _is_bare(bare) else choice.domain
+        shown = bare if low.startswith("node.labels.") and _is_short_label(bare) else choice.domain
         words.append(f"domain={_quoted(shown)}")
     if choice.most:
         words.append(f"max={choice.most}")
@@ -279,7 +287,7 @@ def _choice_words(choice: Term) -> list[str]:
     return words
 
 
-def _is_bare(name: str) -> bool:
+def _is_short_label(name: str) -> bool:
     """Return whether the name is a short label name, such as "rack", rather than "node" or a full key."""
     return name.lower() != "node" and not name.lower().startswith(("node.", "engine."))
 

@@ -57,13 +57,15 @@ class TiedTasks:
         for at in (ranks[nodes] + turns * (1 + len(ranks) // 10)).argsort(kind="stable").tolist():
             node, group = nodes.item(at), groups.item(at)
             choices = [ties for ties in self._choices if group in ties]
-            near = (self._complete(node * state.width + group, *each) for each in product(choices, (True, False)))
-            for found in (*near, *self._list_with_idle_partners(node, group)):
+            near = (
+                self._collect_dependents(node * state.width + group, *each) for each in product(choices, (True, False))
+            )
+            for found in (*near, *self._list_with_spare_partners(node, group)):
                 if len(found) > 1 and found not in seen:
                     seen.add(found)
                     yield found
 
-    def _list_with_idle_partners(self, node: int, group: int) -> Iterator[tuple[int, ...]]:
+    def _list_with_spare_partners(self, node: int, group: int) -> Iterator[tuple[int, ...]]:
         """Yield sets of one task of the group and spare affinity partners, which no task on their own node needs.
 
         The first set has all such partners. Each further set omits one partner, so that the set can move to that
@@ -78,7 +80,7 @@ class TiedTasks:
         for staying in (-1, *sorted(partners)):
             yield tuple(sorted({node * state.width + group, *partners} - {staying}))
 
-    def _complete(self, first: int, ties: Mapping[int, Sequence[int]], has_partners: bool) -> tuple[int, ...]:
+    def _collect_dependents(self, first: int, ties: Mapping[int, Sequence[int]], has_partners: bool) -> tuple[int, ...]:
         """Return the task in the cell `first`, and all tasks that would lose their last affinity partner if it moved.
 
         With `has_partners`, each task in the set also takes one of its own partners along.

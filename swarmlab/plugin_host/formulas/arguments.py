@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 
 from swarmlab.plugin.names import ServiceName
 from swarmlab.plugin_host.formulas.formula import MAX_FACTS, Fact, Input, InputName
-from swarmlab.plugin_host.formulas.symbols import EXACT, Opaque, Symbol, TraceRun
+from swarmlab.plugin_host.formulas.symbols import EXACT_INT_BOUND, Opaque, Symbol, TraceRun
 from swarmlab.plugin_host.plain.node_probe import LASTING_MEMBERS
 
 #: Upper bound on a task count, since counts are 32-bit integers.
@@ -17,7 +17,7 @@ _MAX_TASKS = 2**31
 def _read_resource(run: TraceRun, name: InputName, resource: object) -> Symbol:
     if type(resource) is not str:
         run.end("names a resource by something else than a string")
-    return run.add(Input(name, resource), EXACT)
+    return run.add(Input(name, resource), EXACT_INT_BOUND)
 
 
 class TracedNode(Opaque):

@@ -12,9 +12,9 @@ from swarmlab.plugin_host.formulas.operations import COMPARISONS
 from swarmlab.plugin_host.plain.node_probe import SPECIAL_METHODS
 
 #: Integers below this bound are exact as floats.
-EXACT = 2**53
+EXACT_INT_BOUND = 2**53
 #: Maximum number of steps and comparisons in one run.
-LONGEST_RUN = 1000
+MAX_RUN_STEPS = 1000
 
 
 class RunEnded(BaseException):
@@ -45,20 +45,21 @@ class TraceRun:
         raise RunEnded
 
     def _check_length(self) -> None:
-        if self.doubt or len(self._numbers) + len(self.outcomes) >= LONGEST_RUN:
-            self.end(f"comes after more than {LONGEST_RUN:,} operations")
+        if self.doubt or len(self._numbers) + len(self.outcomes) >= MAX_RUN_STEPS:
+            self.end(f"comes after more than {MAX_RUN_STEPS:,} operations")
 
     def add(self, step: Step, bound: float = 0, *, is_int: bool = False) -> Symbol:
         """Record a step, unless it exists already, and return its symbol.
 
-        `bound` is the largest magnitude of an integer result. If it reaches `EXACT`, a `Guard` checks the actual value.
+        `bound` is the largest magnitude of an integer result. If it reaches `EXACT_INT_BOUND`, a `Guard` checks the
+        actual value.
         """
         if step not in self._numbers:
             self._check_length()
             self._numbers[step] = len(self._numbers)
             self.blocks[-1].append(step)
-        symbol = Symbol(self, self._numbers[step], min(bound, EXACT - 1), is_int=is_int)
-        return self.guard(symbol, EXACT) if bound >= EXACT else symbol
+        symbol = Symbol(self, self._numbers[step], min(bound, EXACT_INT_BOUND - 1), is_int=is_int)
+        return self.guard(symbol, EXACT_INT_BOUND) if bound >= EXACT_INT_BOUND else symbol
 
     def apply(self, name: str, operands: Iterable[Any], bound: float = 0, *, is_int: bool = False) -> Symbol:
         """Return the symbol for an operation on numbers or symbols."""
@@ -86,7 +87,7 @@ class TraceRun:
         if type(value) not in (bool, int, float):
             self.end("uses something else than a number in place of one")
         is_int = type(value) is not float
-        if is_int and abs(value) >= EXACT:
+        if is_int and abs(value) >= EXACT_INT_BOUND:
             self.end("uses an integer of more than 53 bits")
         index = self._constants.setdefault(float(value), len(self._constants))
         return self.add(Constant(index), max(1, abs(value)) if is_int else 0, is_int=is_int)
@@ -144,7 +145,7 @@ class Symbol(Opaque):
         return self._run.apply(name, [self], self.bound, is_int=self.is_int)
 
     def _to_integer(self, name: str) -> Symbol:
-        return self._run.apply(name, [self], EXACT, is_int=True)
+        return self._run.apply(name, [self], EXACT_INT_BOUND, is_int=True)
 
     def _combine(self, name: str, other: object, *, is_reflected: bool = False) -> Symbol:
         run = self._run
@@ -164,7 +165,7 @@ def _find_bound(name: str, left: float, right: float) -> float:
     if not (left and right) or name == "truediv":
         return 0
     if name == "pow":
-        return EXACT
+        return EXACT_INT_BOUND
     return left * right if name == "mul" else left + right
 
 

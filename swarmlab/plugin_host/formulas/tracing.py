@@ -50,7 +50,7 @@ from swarmlab.plugin_host.plain.plain_calls import PlainCalls
 #: Maximum number of runs of the function, and so of execution paths, for one tree.
 MAX_RUNS = 128
 #: Timeout of a trace, in seconds. After a timeout, the function is called normally, so no decision changes.
-LONGEST_TRACE = 0.25
+MAX_TRACE_SECONDS = 0.25
 #: Errors that the function would also raise with real arguments. A TypeError or AttributeError may be caused by a
 #: symbol.
 _OWN_ERRORS = (ArithmeticError, AssertionError, LookupError, ValueError)
@@ -136,7 +136,7 @@ class _Trace:
         self.facts: set[Fact] = set()
         self.runs = 0
         self.is_late = False
-        self._deadline = time.monotonic() + LONGEST_TRACE
+        self._deadline = time.monotonic() + MAX_TRACE_SECONDS
 
     def find_variants(self, cases: NodeCases) -> tuple[Variant, ...]:
         """Trace the function for each class of nodes, and return the formula's variants. Raises `_NoFormula`."""
@@ -194,7 +194,7 @@ class _Trace:
         finally:
             USED_NAMES.reset(token)
         if self.is_late:
-            raise _NoFormula(f"its trace takes longer than {LONGEST_TRACE} s")
+            raise _NoFormula(f"its trace takes longer than {MAX_TRACE_SECONDS} s")
         if task.withheld & self.facts:
             raise _NewAttempt
         return run.doubt or replace(end, names=tuple(sorted(names)))

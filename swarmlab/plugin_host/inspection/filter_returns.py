@@ -46,16 +46,16 @@ def only_refuses(function: Any, callers: tuple[Any, ...] = ()) -> bool:
 
 def describe_missing_result(function: Any) -> str:
     """Return a warning with the first line at which a filter can wrongly return None; empty if there is none."""
-    gap = "" if only_refuses(function) else _describe_gap(function)
+    gap = "" if only_refuses(function) else _describe_none_path(function)
     return gap and f"{gap}, which leaves the service's tasks pending"
 
 
-def _describe_gap(function: Any, callers: tuple[Any, ...] = ()) -> str:
+def _describe_none_path(function: Any, callers: tuple[Any, ...] = ()) -> str:
     """Return a message with a line where the function, a decorator or a helper can return None; else empty."""
     code = getattr(inspect.unwrap(function), "__code__", None)
     if code is None or function in callers:
         return ""
-    helpers = (_describe_gap(each.helper, (*callers, function)) for each in _list_returns(function))
+    helpers = (_describe_none_path(each.helper, (*callers, function)) for each in _list_returns(function))
     return _describe_decorators(function) or _describe_none(code) or next(filter(None, helpers), "")
 
 

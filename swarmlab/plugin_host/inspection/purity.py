@@ -36,10 +36,10 @@ def split_words(text: str) -> frozenset[str]:
 
 
 #: Maximum total number of entries in the containers that a function refers to, and their maximum nesting depth.
-MAX_ENTRIES, DEEPEST = 100_000, 40
+MAX_ENTRIES, MAX_DEPTH = 100_000, 40
 _SCALARS = frozenset((type(None), bool, int, float, str, bytes, range, re.Pattern, date, timedelta))
 #: Methods that mutate a container.
-_CHANGING = split_words("add append discard extend insert pop remove reverse setdefault sort update")
+_MUTATING_METHODS = split_words("add append discard extend insert pop remove reverse setdefault sort update")
 #: Methods of a node and of its labels. They may only be called, since the method objects would reveal that the node is
 #: a probe (a stand-in).
 _NODE_METHODS = split_words("count free label total get")
@@ -60,7 +60,7 @@ class _Rules(NamedTuple):
     members: frozenset[str]
     functions: tuple[object, ...]
     #: Whether the code must be elementwise: each node's result may depend only on that node's array entries.
-    is_by_entry: bool = False
+    is_elementwise: bool = False
 
 
 def _list_members(owner: object, names: str) -> tuple[object, ...]:
@@ -82,7 +82,7 @@ _PLAIN = _Rules(
         "copy intersection union difference isdisjoint issubset issuperset is_integer fullmatch match search group "
         "groups"
     ).union(
-        _CHANGING,
+        _MUTATING_METHODS,
         _NODE_METHODS,
         split_words("date day isoweekday month most_common time total_seconds"),
         (name for name in dir(str) if not name.startswith(("_", "format"))),
@@ -109,7 +109,7 @@ _COLUMNS = _Rules(
         *_list_members(np, "abs clip exp float64 int64 log log1p maximum minimum sqrt square"),
         *_list_members(np, "logical_and logical_not logical_or"),
     ),
-    is_by_entry=True,
+    is_elementwise=True,
 )
 
 
@@ -238,7 +238,7 @@ def _check_step(step: dis.Instruction, before: dis.Instruction, rules: _Rules) -
         return _check_member(*member, rules)
     if name == "IS_OP" and not (is_constant and _is_singleton(before)):
         return "compares with `is`"
-    if rules.is_by_entry and (name == "BINARY_SUBSCR" or (name == "BINARY_OP" and step.argrepr[0] in "[@%")):
+    if rules.is_elementwise and (name == "BINARY_SUBSCR" or (name == "BINARY_OP" and step.argrepr[0] in "[@%")):
         is_key = is_constant and isinstance(before.argval, str) and step.argrepr in ("", "[]")
         return "" if is_key else "may combine the entries of several nodes"
     return ""
@@ -255,14 +255,14 @@ def _is_singleton(constant: dis.Instruction) -> bool:
 def _find_change(step: dis.Instruction) -> int:
     if step.opname == "BINARY_OP" and step.argrepr.endswith("="):
         return _ANY if step.argrepr == "|=" else _SEQUENCES
-    is_changing = (member := _to_member(step)) is not None and member[0] in _CHANGING
+    is_changing = (member := _to_member(step)) is not None and member[0] in _MUTATING_METHODS
     return _ANY if is_changing or step.opname in ("STORE_SUBSCR", "STORE_SLICE") else _NOTHING
 
 
 @cache
-def _list_ids(is_by_entry: bool) -> frozenset[int]:
+def _list_ids(is_elementwise: bool) -> frozenset[int]:
     """Return the ids of the allowlisted functions. Comparing or hashing unknown objects could run their code."""
-    return frozenset(map(id, (_COLUMNS if is_by_entry else _PLAIN).functions))
+    return frozenset(map(id, (_COLUMNS if is_elementwise else _PLAIN).functions))
 
 
 def _is_standard(value: object) -> bool:
@@ -283,7 +283,7 @@ class _Proof:
     """One attempt to prove a function pure. Its checks raise `_Doubt` if they fail."""
 
     def __init__(self, rules: _Rules) -> None:
-        self._rules, self._listed = rules, _list_ids(rules.is_by_entry)
+        self._rules, self._listed = rules, _list_ids(rules.is_elementwise)
         #: {ids: value} of the values that were checked. The references prevent Python from reusing the ids.
         self._seen: dict[tuple[int, ...], object] = {}
         self._entries = self._depth = 0
@@ -309,8 +309,8 @@ class _Proof:
         if kind in _SCALARS or id(value) in self._listed or key in self._seen:
             return
         self._seen[key], self._depth = value, self._depth + 1
-        if self._depth > DEEPEST:
-            raise _Doubt(f"{place} uses {name}, which is nested more than {DEEPEST} times")
+        if self._depth > MAX_DEPTH:
+            raise _Doubt(f"{place} uses {name}, which is nested more than {MAX_DEPTH} times")
         if kind is time and value.tzinfo is None:
             pass
         elif _is_standard(value.__func__ if kind is types.MethodType else value):
@@ -357,11 +357,11 @@ class _Proof:
         except ValueError:
             raise _Doubt(f"{start} needs a variable that has no value yet") from None
         outer |= dict(zip(parameters, owner, strict=False))
-        if rules.is_by_entry and "view" in parameters:
+        if rules.is_elementwise and "view" in parameters:
             outer["view"] = _Doubt  # A sentinel that fails the proof, since no attribute of the view is allowlisted.
         if "options" in parameters:
             self._exposed.setdefault(_ANY, "options")
-        facts = read_code(code, frozenset(outer), is_plain=not rules.is_by_entry)
+        facts = read_code(code, frozenset(outer), is_plain=not rules.is_elementwise)
         for line, doubt in facts.doubts:
             raise _Doubt(f"{locate(line)} {doubt}")
         if facts.changes[0] > self._change[0]:
@@ -376,7 +376,7 @@ class _Proof:
         if (
             any(value is each for each in (dict, list, Counter))
             and read.is_called
-            and not (members or self._rules.is_by_entry)
+            and not (members or self._rules.is_elementwise)
         ):
             return  # They may only be called: their unbound methods, such as `dict.get`, would reject a probe.
         while members and id(value) not in self._listed and _is_namespace(value):
@@ -393,7 +393,7 @@ class _Proof:
             ):
                 raise _Doubt(f"{place} uses {name}")
             value = getattr(value, member, _Doubt) if is_bound else found
-        if value is np.where and self._rules.is_by_entry and read.arguments == 3 and not members:
+        if value is np.where and self._rules.is_elementwise and read.arguments == 3 and not members:
             return  # With only one argument, `np.where` would combine the entries of all nodes.
         self.check_value(value, name, place)
         for member, is_called in members:

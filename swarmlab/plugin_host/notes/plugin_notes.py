@@ -40,10 +40,10 @@ _IDLE = {
     ),
 }
 #: Other hooks that affect decisions. Any non-empty result counts as an effect, and they get no note if there is none.
-_UNNOTED = ("swarmlab_limit", "swarmlab_gang", "swarmlab_cost", "swarmlab_usage", "swarmlab_scale_down")
+_HOOKS_WITHOUT_IDLE_NOTE = ("swarmlab_limit", "swarmlab_gang", "swarmlab_cost", "swarmlab_usage", "swarmlab_scale_down")
 #: Hooks that always count as having an effect, so that their plugin is never reported as idle.
 _ALWAYS_ACTING = ("swarmlab_schedule", "swarmlab_power", "swarmlab_speed", "swarmlab_start_delay", "swarmlab_usage")
-_DECIDING = tuple(hook for hook in (*_IDLE, *_UNNOTED) if hook not in ("score", *_ALWAYS_ACTING))
+_DECIDING = tuple(hook for hook in (*_IDLE, *_HOOKS_WITHOUT_IDLE_NOTE) if hook not in ("score", *_ALWAYS_ACTING))
 
 
 class PluginNote(NamedTuple):
@@ -61,7 +61,7 @@ class _Topic(Enum):
 
     IDLE = auto()  # No result of a hook has had an effect.
     REFUSES_ALL = auto()  # A filter has refused every node.
-    CIRCLE = auto()  # Two services each have a hard affinity to the other, so neither can start.
+    AFFINITY_CYCLE = auto()  # Two services each have a hard affinity to the other, so neither can start.
     UNLABELED = auto()  # Some nodes lack the label of a term's domain.
     OVERRULED = auto()  # A placement has not followed a preference.
     CORRECTED = auto()  # The host corrected a plan that ignored spread preferences or recent failures.
@@ -116,7 +116,7 @@ class PluginNotes:
     ) -> None:
         """Update a plugin's notes from the validated result of one hook call."""
         observed = self._observed[function.plugin]
-        if hook in _UNNOTED and _has_effect(hook, result, view):
+        if hook in _HOOKS_WITHOUT_IDLE_NOTE and _has_effect(hook, result, view):
             observed.effective.add(hook)
         if view is None or hook not in _IDLE:
             return
@@ -173,7 +173,7 @@ class PluginNotes:
 
     def list_effective(self) -> list[tuple[str, str]]:
         """Return (plugin, hook) for each hook that has returned a result with an effect."""
-        hooks = *_IDLE, *_UNNOTED
+        hooks = *_IDLE, *_HOOKS_WITHOUT_IDLE_NOTE
         return [(plugin, hook) for plugin in sorted(self._observed) for hook in hooks if self.has_effect(plugin, hook)]
 
     def find_idle(self, hooks: HookImplementations, strategy: Strategy) -> dict[str, tuple[str, ...]]:
@@ -226,7 +226,7 @@ def _examine_term(observed: _Observations, term: Term, nodes: NodeTable) -> None
         observed.ties.add((term.owner, term.service))
         if (term.service, term.owner) in observed.ties:
             text = f"{term.owner} and {term.service} each need the other, so neither can start; keep one direction"
-            observed.notes.setdefault(_Subject(_Topic.CIRCLE), text)
+            observed.notes.setdefault(_Subject(_Topic.AFFINITY_CYCLE), text)
     if term.domain.startswith("node.labels."):
         _examine_domain(observed, term.domain, nodes)
 

@@ -17,18 +17,18 @@ class ScaleDownNotes:
 
     def __init__(self) -> None:
         #: {(service, node): (service name, the plugins that chose to remove its replicas from that node)}
-        self._thinned: dict[tuple[api.ServiceId, api.NodeId], tuple[str, tuple[str, ...]]] = {}
+        self._removals: dict[tuple[api.ServiceId, api.NodeId], tuple[str, tuple[str, ...]]] = {}
         #: {plugin: name of the first service for which a move has undone the plugin's choice}
         self._undone: dict[str, str] = {}
 
     def on_removal(self, service: api.Service, node: api.NodeId, plugins: Iterable[str]) -> None:
         """Record that these plugins' scale-down hooks chose to remove a replica of the service from the node."""
         if plugins := tuple(plugins):
-            self._thinned[service.id, node] = api.name_of(service), plugins
+            self._removals[service.id, node] = api.name_of(service), plugins
 
     def on_move(self, service: api.ServiceId, target: api.NodeId) -> None:
         """Record whether a move that has started returns a replica to a node where a scale-down removed one."""
-        name, plugins = self._thinned.get((service, target), ("", ()))
+        name, plugins = self._removals.get((service, target), ("", ()))
         for plugin in plugins:
             self._undone.setdefault(plugin, name)
 

@@ -32,7 +32,7 @@ class ClusterTurn(CountingTurn):
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         super().__init__(state, update, placer, ended)
         #: The shapes (ids of jobs with identical needs) that did not fit on the nodes. Cleared when a job stops.
-        self._misfits: set[int] = set()
+        self._unfit_shapes: set[int] = set()
         #: {shape of jobs that would take the nodes of the first reservation: time until that reservation begins}.
         #: Cleared when a job starts or stops, or when that reservation changes.
         self._displacing: dict[int, int] = {}
@@ -66,7 +66,7 @@ class ClusterTurn(CountingTurn):
         return running[count - 1]._end if count > least else start
 
     def _refuses_shape(self, job: TrackedJob) -> bool:
-        if job._shape in self._misfits:
+        if job._shape in self._unfit_shapes:
             return True
         gap = self._displacing.get(job._shape)
         return gap is not None and job._estimate - job._ran > gap and job.reserved is None
@@ -90,11 +90,11 @@ class ClusterTurn(CountingTurn):
             if booking is not None and is_placed is None:
                 self._displacing[job._shape] = booking[0] - self.now
             else:
-                self._misfits.add(job._shape)
+                self._unfit_shapes.add(job._shape)
         return False
 
     def _stop(self, job: TrackedJob) -> None:
-        self._misfits.clear()
+        self._unfit_shapes.clear()
         self._clear_caches()
         super()._stop(job)
 
@@ -169,7 +169,7 @@ class WakingTurn(ClusterTurn):
             releases.append((end, pack_units((cpus, memory, gpus))))
         return sorted(releases)
 
-    def _continue_profile(self) -> bool:
+    def _reuse_profile(self) -> bool:
         return False  # Never reuse the last turn's profile, since the expected ends of boots may have changed.
 
     def _find_start(self, job: TrackedJob, duration: int, profile: AvailabilityProfile) -> int | None:

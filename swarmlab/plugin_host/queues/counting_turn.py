@@ -28,7 +28,7 @@ from swarmlab.plugin_host.queues.job_sizes import to_size
 from swarmlab.plugin_host.queues.queue_state import QueueState
 from swarmlab.plugin_host.queues.tracked_job import TrackedJob, check_job, to_amounts
 
-_LONGEST_TIMER = UNKNOWN_RUN_TIME // 2
+_MAX_TIMER_DELAY = UNKNOWN_RUN_TIME // 2
 #: One year. A time within the first year of the Unix epoch is probably a duration that was passed by mistake.
 _YEAR = 365 * 24 * api.HOUR
 _MIXED = "a turn has both reserve_nodes and reserve or renew_reservations, wanted: one kind of reservations"
@@ -50,9 +50,9 @@ class CountingTurn(Turn):
         #: {job name: (start, end, packed amount)} of the reservations.
         self._bookings: dict[str, tuple[int, int, int]] = {}
         #: `_timers`: {job name: start of its reservation}, for reservations that call the queue at their start.
-        #: `_period_end`: the earliest time that `every` or `at` has requested.
+        #: `_wake_at`: the earliest time that `every` or `at` has requested.
         self._timers: dict[str, int] = {}
-        self._period_end: int | None = None
+        self._wake_at: int | None = None
         self._has_renewed = False
 
     @property
@@ -112,15 +112,15 @@ class CountingTurn(Turn):
             raise ValueError(f"every({duration!r}), wanted: nanoseconds, at least 1 ms, such as 60 * SECOND")
         turns, rest = divmod(self.now, int(duration))
         end = (turns + 1) * int(duration)
-        self._period_end = min(end, self._period_end or end)
+        self._wake_at = min(end, self._wake_at or end)
         return not rest
 
     def at(self, instant: float) -> bool:
         if 0 < instant < _YEAR < self.now // 2:
             raise ValueError(f"at({instant!r}), wanted: an instant, such as turn.now + 60 * SECOND")
-        end = int(min(instant, self.now + _LONGEST_TIMER))
+        end = int(min(instant, self.now + _MAX_TIMER_DELAY))
         if end > self.now:
-            self._period_end = min(end, self._period_end or end)
+            self._wake_at = min(end, self._wake_at or end)
         return end <= self.now
 
     def start(
@@ -251,7 +251,7 @@ class CountingTurn(Turn):
         self._has_renewed = True
         if renewed:
             bookings |= renewed
-            if self._profile is not None or not self._continue_profile():
+            if self._profile is not None or not self._reuse_profile():
                 (self._profile or self._create_profile()).add_all(renewed.values())
 
     def preempt(self, job: QueuedJob) -> None:
@@ -299,16 +299,16 @@ class CountingTurn(Turn):
         if self._profile is not None:
             self._profile.add(self.now, job._end, job._amount)
 
-    def _next_turn(self) -> int | None:
+    def _find_next_timer(self) -> int | None:
         """Return the time of the earliest timer; None if there is none, or if it is 50 years or more away.
 
         Such distant timers belong to reservations behind a job of unknown length.
         """
-        first = self._period_end
+        first = self._wake_at
         for start in self._timers.values():
             if first is None or start < first:
                 first = start
-        return first if first is not None and first - self.now < _LONGEST_TIMER else None
+        return first if first is not None and first - self.now < _MAX_TIMER_DELAY else None
 
     def _runs(self, job: QueuedJob) -> bool:
         return self._state.running.get(check_job(job).name) is job
@@ -364,7 +364,7 @@ class CountingTurn(Turn):
         job._ran, job.started = job.ran, None
         self._state.waiting[job.name] = self._state.running.pop(job.name)
 
-    def _continue_profile(self) -> bool:
+    def _reuse_profile(self) -> bool:
         """Reuse the previous turn's availability profile, and return whether that was possible.
 
         It is possible if, since then, only time has passed and jobs have ended.

@@ -14,7 +14,7 @@ from swarmlab.plugin_host.queues.queue_state import KeptProfile, QueueState
 from swarmlab.plugin_host.queues.tracked_job import TrackedJob
 
 #: Maximum number of ended jobs that are kept for each user.
-HISTORY = 100
+MAX_ENDED_JOBS = 100
 #: Maximum number of consecutive turns that are less than 1 ms apart and have no job changes. More are an error, since
 #: the queue has probably confused the unit of its timers.
 MAX_QUICK_TURNS = 10_000
@@ -74,7 +74,7 @@ class QueueRunner(QueueState):
             self.last_profile = KeptProfile(turn._profile, turn._free, self.times.releases.copy(), turn._bookings)
         if isinstance(turn, ClusterTurn):
             turn._report()
-        return turn._next_turn() if turn._timers or turn._period_end else None
+        return turn._find_next_timer() if turn._timers or turn._wake_at else None
 
     def _apply_held(self, states: Iterable[JobState]) -> None:
         held, dependents = self.times.held, self.times.dependents
@@ -101,7 +101,7 @@ class QueueRunner(QueueState):
         if not state.ran:  # A job that was canceled before it ran says nothing about its user's run times.
             return job
         if job.user not in self.ended:
-            self.ended[job.user] = deque(maxlen=HISTORY)
+            self.ended[job.user] = deque(maxlen=MAX_ENDED_JOBS)
         self.ended[job.user].append(job)
         return job
 

@@ -20,7 +20,7 @@ def catalog():
 
 @pytest.fixture(autouse=True)
 def _no_time_limit(monkeypatch):
-    monkeypatch.setattr(tracing, "LONGEST_TRACE", 600)
+    monkeypatch.setattr(tracing, "MAX_TRACE_SECONDS", 600)
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_
 
 NODES = [a_node(f"n{at}", cpus=4 + at, labels={"rent": str(at)}) for at in range(3)]
 HEAD = "from swarmlab.plugin import *\nSIGN, TABLE, SEEN = 1, {'signs': [1]}, []\n"
-HEAD += "from swarmlab.plugin_host.formulas import tracing\ntracing.LONGEST_TRACE = 600\n"
+HEAD += "from swarmlab.plugin_host.formulas import tracing\ntracing.MAX_TRACE_SECONDS = 600\n"
 
 
 def hook(name, body):

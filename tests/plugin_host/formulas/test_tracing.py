@@ -157,13 +157,13 @@ def test_a_compensated_sum_needs_terms_of_one_type(expression, has_formula):
 
 
 def test_a_slow_trace_is_interrupted_and_tried_again(monkeypatch):
-    monkeypatch.setattr(tracing, "LONGEST_TRACE", 0.01)
+    monkeypatch.setattr(tracing, "MAX_TRACE_SECONDS", 0.01)
     endless = Trial("any(at < 0 for at in range(10**12)) if node.cpus < 0 else 1")
     assert endless.formulas.describe(GROUP, endless.view) == "has no formula: its trace takes longer than 0.01 s"
     trial = Trial("node.cpus")
-    monkeypatch.setattr(tracing, "LONGEST_TRACE", 0)
+    monkeypatch.setattr(tracing, "MAX_TRACE_SECONDS", 0)
     assert trial.evaluate() is None
-    monkeypatch.setattr(tracing, "LONGEST_TRACE", 600)
+    monkeypatch.setattr(tracing, "MAX_TRACE_SECONDS", 600)
     assert trial.evaluate() is not None
 
 
@@ -207,7 +207,7 @@ HEAD = """
 import threading
 from swarmlab.plugin import Strategy, hookimpl
 from swarmlab.plugin_host.formulas import tracing
-tracing.LONGEST_TRACE = 600
+tracing.MAX_TRACE_SECONDS = 600
 """
 FUNCTIONS = {
     "score": "class Mine(Strategy):\n    name = 'mine'\n    def score(self, node): return node.cpus - 99\n",

@@ -17,11 +17,11 @@ _HOST = "swarmlab.plugin_host"
 
 #: {module: {constant: tiny values}}. These select a faster algorithm or bound a cache, and change no decision.
 SHORTCUTS = {
-    "swarmlab.plugin.filling": {"FEW": (1, 3), "DEPTH": (1, 2), "MAX_SORTED": (0, 3)},
+    "swarmlab.plugin.filling": {"MAX_SORTED_KEYS": (1, 3), "BLOCK_SIZE": (1, 2), "MAX_SORTED_NODES": (0, 3)},
     "swarmlab.framework.reductions": {"MAX_LISTED": (0, 3)},
     "swarmlab.framework.store.journal": {"MAX_CHANGES": (1, 7)},
     f"{_HOST}.formulas.cache": {"MAX_FORMULAS": (1, 2)},
-    f"{_HOST}.formulas.symbols": {"LONGEST_RUN": (5, 20)},
+    f"{_HOST}.formulas.symbols": {"MAX_RUN_STEPS": (5, 20)},
     f"{_HOST}.formulas.tracing": {"MAX_RUNS": (1, 3)},
     f"{_HOST}.placement.look_ahead": {"MAX_ENTRIES": (1, 20), "LADDER_STEPS": (2,), "COSTLY_LADDER_STEPS": (2,)},
     f"{_HOST}.plain.node_probe": {"MAX_COLUMNS": (1, 2)},
@@ -63,8 +63,8 @@ SAMPLES = {
 }
 #: These cut a search or a round short. A result may be worse, but it breaks no rule, and claims no false proof.
 CUTS = {
-    "swarmlab.plugin.local_search": {"SETS": (1,)},
-    "swarmlab.plugin.reachable_load": {"PASSES": (1,)},
+    "swarmlab.plugin.local_search": {"MAX_SETS_PER_BATCH": (1,)},
+    "swarmlab.plugin.reachable_load": {"MAX_PASSES": (1,)},
     "swarmlab.scheduling.facts.shared_volumes": {"MAX_MOUNTS": (2,)},
     "swarmlab.scheduling.orchestrator.orchestrator": {"MAX_NEW_TASKS": (1, 3)},
     "swarmlab_strategies.gpu.offers": {"MAX_SHAPES": (1, 2), "MAX_CONSTRAINTS": (1,), "MAX_SAMPLED_NODES": (1,)},
