@@ -211,7 +211,7 @@ class ClusterPlacer(JobPlacer):
     def count_ends(self, job: str, running: list[str], least: int) -> int | None:
         """Return how many jobs of `running`, in order, must end before `job` fits; None if all are not enough.
 
-        The search begins at `least` jobs.
+        The result is at least `least`.
         """
 
     @abstractmethod
@@ -227,7 +227,7 @@ class ClusterPlacer(JobPlacer):
 
     @abstractmethod
     def may_preempt(self, job: str) -> bool:
-        """Return whether the disruption budgets allow the preemption of this job."""
+        """Return whether the limits on preemptions, in total and per job, allow this job to be preempted."""
 
     @abstractmethod
     def report(self, report: TurnReport) -> None:
