@@ -251,6 +251,25 @@ def test_a_container_of_a_user_joins_an_attachable_network_on_a_worker(stack):
     wait_until(lambda: not stack.resolve("app", "n1", "mine"), "its name has gone")
 
 
+def test_a_container_of_a_user_finds_services_on_an_internal_network(stack):
+    docker = partial(stack.cluster.docker, on="n2", check=False)
+    stack.cluster.docker("network", "create", "-d", "overlay", "--attachable", "--internal", "closed")
+    flags = "--name", "inner", "--network", "closed", "--stop-grace-period", "0s"
+    stack.cluster.cli("service", "create", "--wait", *flags, IMAGE, "sleep", "1000")
+    docker("run", "-d", "--name", "guest", "--network", "closed", IMAGE, "sleep", "1000")
+    wait_until(lambda: "Address: 10." in docker("exec", "guest", "nslookup", "-type=a", "inner"), "a service", 15)
+    assert "10.0.0.254" not in docker("exec", "guest", "nslookup", "-type=a", "outside.example")
+    docker("network", "create", "plain")
+    docker("run", "-d", "--name", "neighbor", "--network", "plain", IMAGE, "sleep", "1000")
+    docker("network", "connect", "plain", "guest")
+    wait_until(lambda: "Name:" in docker("exec", "guest", "nslookup", "-type=a", "neighbor"), "the Engine's name", 15)
+    assert "Address: 10." in docker("exec", "guest", "nslookup", "-type=a", "inner")
+    docker("rm", "-f", "guest", "neighbor")
+    docker("network", "rm", "plain")
+    stack.cluster.cli("service", "rm", "inner")
+    wait_until(lambda: "in use" not in stack.cluster.cli("network", "rm", "closed", check=False), "its removal", 15)
+
+
 @pytest.mark.long
 def test_a_service_without_a_task_refuses_also_at_a_port_of_the_host(stack):
     cli, host = stack.cluster.cli, stack.hosts["n1"]

@@ -6,10 +6,7 @@ or disconnected. A stopped container keeps its address.
 """
 
 import asyncio
-import logging
-import os
-from collections.abc import AsyncIterator, Iterable, Mapping
-from pathlib import Path
+from collections.abc import AsyncIterator, Mapping
 from typing import Any
 
 import msgspec
@@ -19,16 +16,12 @@ from swarmlab.control_plane.agent.exec import LogOptions, RuntimeStatus, TaskLog
 from swarmlab.edges.docker import EngineApiError
 from swarmlab.own_cluster.executors.docker.controller import ContainerContext
 from swarmlab.own_cluster.executors.docker.networks import container_addresses, engine_name
-from swarmlab.own_cluster.overlay.state import pool_of
-
-_log = logging.getLogger(__name__)
+from swarmlab.own_cluster.executors.docker.resolv_conf import set_name_server
 
 #: Time for the container to be created, and the seconds between two looks at it before and after its first start.
 CREATE_SECONDS = 10.0
 _POLL_SECONDS = {False: 0.1, True: 1.0}
 _GONE = 404
-#: Marks the line of a container's `resolv.conf` after it.
-_MARK = "# swarmlab: the names of the cluster"
 
 
 class AttachmentController:
@@ -60,8 +53,10 @@ class AttachmentController:
         deadline, started = loop.time() + CREATE_SECONDS, None
         while (inspected := await self._inspect()) is not None or (not self._container and loop.time() < deadline):
             if inspected is not None:
-                if inspected["State"]["Running"] and started != inspected["State"]["StartedAt"]:
-                    started = inspected["State"]["StartedAt"]
+                # The right DNS server depends on the container's networks, and each start rewrites the file.
+                setup = inspected["State"]["StartedAt"], sorted(inspected["NetworkSettings"]["Networks"])
+                if inspected["State"]["Running"] and started != setup:
+                    started = setup
                     set_name_server(inspected, self._node.require_overlays().networks)
                 self._node.on_addresses(self._task.id, container_addresses(inspected, self._task))
             await asyncio.sleep(_POLL_SECONDS[started is not None or loop.time() > deadline])
@@ -112,24 +107,3 @@ class AttachmentController:
         networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
         wanted = (networks.get(engine_name(self._network)) or {}).get("IPAMConfig") or {}
         return bool(wanted.get("IPv4Address") == self._address)
-
-
-def set_name_server(container: Mapping[str, Any], networks: Iterable[api.Network]) -> None:
-    """Make the gateway of one of its overlays the first name server of a container that was created without one.
-
-    An Engine cannot change the name servers of a container, so this changes its `resolv.conf`. The line is taken back
-    if the container is on none of the overlays among `networks`.
-    """
-    attached = (container.get("NetworkSettings") or {}).get("Networks") or {}
-    gateways = [pool_of(one).gateway for one in networks if api.is_own_overlay(one) and engine_name(one) in attached]
-    if not set(gateways).isdisjoint(container["HostConfig"].get("Dns") or ()) or not container.get("ResolvConfPath"):
-        gateways = []
-    try:
-        path = Path(container.get("ResolvConfPath") or os.devnull)
-        before = path.read_text().splitlines()
-        start = before.index(_MARK) if _MARK in before else len(before)
-        lines = [*((_MARK, f"nameserver {gateways[0]}") if gateways else ()), *before[:start], *before[start + 2 :]]
-        if lines != before:
-            path.write_text("\n".join([*lines, ""]))  # In place: the container has this very file.
-    except (OSError, UnicodeError) as error:
-        _log.warning("name_server_not_set container=%s error=%s", container["Id"][:12], error)

@@ -37,6 +37,7 @@ from swarmlab.own_cluster.executors.docker.networks import (
     container_networks,
     overlays_of,
 )
+from swarmlab.own_cluster.executors.docker.resolv_conf import with_resolv_conf
 from swarmlab.own_cluster.executors.node_facts import NodeFacts
 from swarmlab.own_cluster.executors.task_files import FILES_VARIABLE, TaskFiles, task_files
 from swarmlab.own_cluster.executors.template import context
@@ -279,7 +280,7 @@ class DockerController:
     async def _create(self, pull_error: str) -> None:
         facts, task = self._node.facts, await self._with_overlays()
         data = context(self._task, facts.hostname, await self._engine.platform())
-        files = task_files(self._task, self._dependencies, data)
+        files = with_resolv_conf(task_files(self._task, self._dependencies, data), self._task)
         paths = self._node.files.write(self._task.id, files)
         config = container_config(self._task, facts, data, list(zip(files, paths, strict=True)))
         if await self._engine.networks.connects_at_creation(task):

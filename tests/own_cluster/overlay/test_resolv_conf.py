@@ -1,0 +1,52 @@
+"""Which tasks get a `resolv.conf` that bypasses the Engine's DNS server, and what it says."""
+
+from pathlib import PurePosixPath
+
+import pytest
+from msgspec.structs import replace
+from overlay_builders import overlay
+
+from swarmlab import api
+from swarmlab.own_cluster.executors.docker import resolv_conf
+from swarmlab.own_cluster.executors.task_files import TaskFile
+from swarmlab.own_cluster.overlay.host import ResolverConfig
+
+OPEN = overlay("open", "10.70.1.0/24")
+CLOSED = replace(overlay("closed", "10.70.2.0/24"), spec=api.NetworkSpec(internal=True))
+BRIDGE = api.Network(id="local", spec=api.NetworkSpec(internal=True), driver_state=api.Driver(name="bridge"))
+INGRESS = api.Network(id="ingress", spec=api.NetworkSpec(ingress=True))
+
+
+@pytest.fixture(autouse=True)
+def machine(monkeypatch):
+    config = ResolverConfig(("192.0.2.53",), ("lan",), ("rotate",))
+    monkeypatch.setattr(resolv_conf, "read_resolver_config", lambda: config)
+
+
+def a_task(*networks, **container):
+    attachments = tuple(api.NetworkAttachment(network=one, addresses=("10.70.2.9/24",)) for one in networks)
+    return api.Task(spec=api.TaskSpec(container=api.ContainerSpec(image="alpine", **container)), networks=attachments)
+
+
+@pytest.mark.parametrize(
+    ("networks", "dns", "text"),
+    [
+        ((CLOSED,), None, "search lan\noptions rotate\n"),
+        ((INGRESS, CLOSED), api.DNSConfig(search=("a", "b"), options=("ndots:2",)), "search a b\noptions ndots:2\n"),
+        ((CLOSED,), api.DNSConfig(nameservers=("10.70.2.7",), search=(".",)), "nameserver 10.70.2.7\noptions rotate\n"),
+    ],
+)
+def test_a_task_on_internal_overlays_queries_the_gateway_first(networks, dns, text):
+    [file] = resolv_conf.with_resolv_conf((), a_task(*networks, dns_config=dns))
+    assert (str(file.target), file.data.decode()) == ("/etc/resolv.conf", f"nameserver 10.70.2.1\n{text}")
+
+
+@pytest.mark.parametrize("networks", [(), (OPEN,), (CLOSED, OPEN), (CLOSED, BRIDGE)])
+def test_other_tasks_query_the_engine(networks):
+    assert resolv_conf.with_resolv_conf((), a_task(*networks)) == ()
+
+
+def test_a_file_of_the_user_is_kept():
+    config = TaskFile(title="config dns", secret=False, target=PurePosixPath("/etc/resolv.conf"), data=b"")
+    assert resolv_conf.with_resolv_conf((config,), a_task(CLOSED)) == (config,)
+    assert resolv_conf.with_resolv_conf((), a_task(CLOSED, mounts=(api.Mount(target="/etc/resolv.conf"),))) == ()
