@@ -21,6 +21,7 @@ def test_it(request):
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("body", ["hang()", "request.addfinalizer(hang); assert False"])
 def test_a_test_that_swallows_its_timeout_is_ended(tmp_path, body):
     (tmp_path / "test_it.py").write_text(STUBBORN.format(body))

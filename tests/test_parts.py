@@ -124,7 +124,7 @@ def collect(*arguments):
     return Counter(line for line in done.stdout.splitlines() if line.startswith("tests/"))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 def test_the_parts_have_each_case_exactly_once(run):
     """`make coverage` and `make second-python` only run some of them again."""

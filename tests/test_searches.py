@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import hypothesis
+import pytest
 from hypothesis import strategies as st
 
 TESTS = """
@@ -31,6 +32,7 @@ def run(folder: Path, *options: str) -> tuple[list[str], str]:
     return sorted(re.findall(r"^(?:PASSED|FAILED) (\S+)", output, re.MULTILINE)), output
 
 
+@pytest.mark.long
 def test_a_seed_that_failed_runs_always(tmp_path: Path) -> None:
     folder = tmp_path / "tests"
     (folder / "support" / "suite").mkdir(parents=True)

@@ -94,7 +94,16 @@ def test_one_replica_of_a_recreated_partner_joins_its_followers(start, gang):
     assert swarm.running("db")[node] == 1
 
 
-@pytest.mark.parametrize("strategy", ["spread", "binpack", "optimal", "rebalance", "random"])
+@pytest.mark.parametrize(
+    "strategy",
+    [
+        "spread",
+        pytest.param("binpack", marks=pytest.mark.long),
+        pytest.param("optimal", marks=pytest.mark.long),
+        pytest.param("rebalance", marks=pytest.mark.long),
+        pytest.param("random", marks=pytest.mark.long),
+    ],
+)
 @pytest.mark.parametrize("priorities", [(0, 9), (9, 5)])
 @pytest.mark.parametrize("is_drained", [False, True])
 def test_partners_with_different_priorities_get_the_node_with_room_for_both(tmp_path, strategy, priorities, is_drained):

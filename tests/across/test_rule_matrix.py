@@ -100,7 +100,7 @@ def test_a_rule_holds_after_a_peak(rule):
     check_cell(rule, "peak", "binpack", seed=0)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("rule", RULES)
 def test_a_rule_holds_on_full_nodes_and_in_moves(rule):
     check_cell(rule, "full", "spread", seed=1)
@@ -108,7 +108,7 @@ def test_a_rule_holds_on_full_nodes_and_in_moves(rule):
         check_cell(rule, "join", mover, seed)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("strategy", STRATEGIES)
 def test_a_strategy_obeys_preferences_and_scores(strategy):
     check_cell("preference", "deploy", strategy, seed=2)

@@ -78,7 +78,16 @@ class AffinityHarness:
         self.cluster.start_worker(node)
 
 
-@pytest.mark.parametrize("strategy", ["spread", "rebalance", "binpack", "random", "optimal"])
+@pytest.mark.parametrize(
+    "strategy",
+    [
+        "spread",
+        pytest.param("rebalance", marks=pytest.mark.long),
+        pytest.param("binpack", marks=pytest.mark.long),
+        pytest.param("random", marks=pytest.mark.long),
+        pytest.param("optimal", marks=pytest.mark.long),
+    ],
+)
 @pytest.mark.parametrize("model", [CRASHES, REJECTS], ids=["crashes", "rejects"])
 @pytest.mark.parametrize("domain", ["", " domain=engine.labels.zone"])
 def test_a_partner_leaves_the_node_on_which_it_keeps_failing(strategy, model, domain):

@@ -351,7 +351,7 @@ def test_a_job_waits_for_the_output_of_another_only_if_a_service_uses_it(swarm, 
 
 
 @pytest.mark.parametrize("before", ["node ls", "service rm db"])
-@pytest.mark.parametrize("node", ["w1", "w2"])
+@pytest.mark.parametrize("node", ["w1", pytest.param("w2", marks=pytest.mark.long)])
 def test_the_volume_of_a_service_outranks_those_of_other_jobs(crowded, before, node):
     cluster, caches = crowded(VOLUME), "--mount src=a,dst=/a --mount src=b,dst=/b"
     cluster.type(create_job("other", f"{caches} --reserve-cpu 3 --constraint node.hostname=={node}"), before)

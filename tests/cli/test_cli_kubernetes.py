@@ -87,6 +87,7 @@ def test_a_held_pod_preempts_nothing_and_is_reported_without_attach(kubernetes, 
     assert f"'{REMOVE_MARKS}'" in findings["held"]["remedy"]
 
 
+@pytest.mark.long
 def test_commands_use_a_running_attach_and_else_apply_makes_the_moves(kubernetes, swarmlab) -> None:
     kubernetes.create(node("n1"), deployment("web", 2, gated=True))
     with AttachProcess(kubernetes) as attached:

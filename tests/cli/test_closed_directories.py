@@ -123,7 +123,7 @@ def test_an_unrelated_file_of_that_kind_changes_nothing(workload, name, link, tm
     assert after.lines[-1] == before.lines[-1]  # The hash of the decision log.
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "name"),
     [

@@ -23,6 +23,7 @@ async def client(swarm: DockerSite) -> AsyncIterator[aiodocker.Docker]:
         yield client
 
 
+@pytest.mark.long
 async def test_service_from_create_to_delete(client: aiodocker.Docker, swarm: DockerSite) -> None:
     for host in swarm.sockets:
         swarm.shell(f"docker tag {IMAGE} busybox:other", on=host)

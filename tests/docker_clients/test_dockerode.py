@@ -15,6 +15,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.long
 def test_dockerode(swarm: DockerSite, pytestconfig: pytest.Config) -> None:
     found = install_dockerode(pytestconfig.cache.mkdir("docker_clients"))
     command = ("node", "--test", str(Path(__file__).with_name("dockerode.test.js")))

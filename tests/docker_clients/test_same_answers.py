@@ -190,6 +190,7 @@ def _describe(value: Any, place: str, places: dict[str, str]) -> None:
             places[place] = {str: "text", bool: "boolean", int: "number", float: "number"}.get(type(value), "null")
 
 
+@pytest.mark.long
 async def test_same_answers(engine_and_swarmlab: tuple[DockerSite, DockerSite]) -> None:
     recorders = []
     for site in engine_and_swarmlab:

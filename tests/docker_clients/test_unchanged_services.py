@@ -269,8 +269,8 @@ def check_other_clients(creator: str, shapes: list[str], others: list[str]) -> N
         assert sorted(stack.find_replaced()) == sorted(shapes)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("newest_docker")
-@pytest.mark.slow
 def test_docker_keeps_the_tasks_of_swarmlab() -> None:
     check_other_clients("swarmlab", ["mounts"], ["docker", "docker-py"])
 

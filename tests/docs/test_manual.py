@@ -18,11 +18,19 @@ from support.suite.parts import SOLVER_WORDS
 from swarmlab.cli.main import build_call
 
 RUN = [page for page in PAGES if any(isinstance(step, DocCommand) and not step.reason for step in read_page(page))]
+#: Pages with many simulations, which are left to `make long`.
+LONG = {
+    *("cost-functions", "custom-rebalancers", "monitoring", "raw-results", "simulate-your-cluster", "utilization"),
+    *("workloads", "benchmarks", "built-in-strategies", "call-model", "statistics"),
+    *("autoscaling", "batch-jobs", "job-queues", "paper-experiment", "slurm", "start-delays", "tuning"),
+}
 
 
 def to_case(page: Path) -> object:
     """Return a case that may run beside the other pages. So no two pages may publish the same port."""
     marks = [pytest.mark.xdist_group(page.name)]
+    if page.stem in LONG:
+        marks.append(pytest.mark.long)
     steps = [step for step in read_page(page) if not getattr(step, "reason", "")]
     if any(SOLVER_WORDS.search(step.text) or "cost" in step.text for step in steps):
         marks.append(pytest.mark.solver)  # It may use OR-Tools.
@@ -73,6 +81,7 @@ def test_output_that_nothing_would_compare_is_refused(before: str, tmp_path: Pat
 ON_KUBERNETES = [page for page in PAGES if any(getattr(step, "reason", "") == KUBERNETES for step in read_page(page))]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", ON_KUBERNETES, ids=lambda page: page.stem)
 def test_commands_for_kubernetes_work_in_their_order(page, kubernetes, tmp_path, monkeypatch) -> None:
     """The cluster has the nodes of `.ci/kubernetes start`."""

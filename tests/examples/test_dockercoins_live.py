@@ -40,6 +40,7 @@ def is_mining(port: int) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_more_workers_mine_faster(tmp_path: Path) -> None:
     """Plain processes on three nodes, connected by published ports alone."""
     ports = {name: free_port() for name in ("redis", "rng", "hasher", "webui")}
@@ -66,7 +67,7 @@ def count_on_nodes(tasks: list[tuple[str, str]]) -> dict[str, list[int]]:
     return {name: sorted(Counter(own).values()) for name, own in {**nodes, "": [node for _, node in tasks]}.items()}
 
 
-@pytest.mark.parametrize("strategy", ["spread", "binpack"])
+@pytest.mark.parametrize("strategy", ["spread", pytest.param("binpack", marks=pytest.mark.long)])
 def test_the_simulation_places_as_a_cluster_does(tmp_path: Path, strategy: str) -> None:
     ports = tmp_path / "ports.yml"
     ports.write_text(PORTS.format(**{name: free_port() for name in ("redis", "rng", "hasher", "webui")}))

@@ -145,6 +145,7 @@ def renew(plane, hours):
     plane.patch("leases", "swarmlab", {"spec": {"holderIdentity": "a", "renewTime": now}}, "kube-system")
 
 
+@pytest.mark.long
 def test_the_watchdog_opens_gates_only_when_swarmlab_is_gone(kubernetes, tmp_path):
     kubernetes.create_namespace("shop")
     other = {"name": "example.com/quota"}
@@ -261,6 +262,7 @@ def release(plane, app):
     return old
 
 
+@pytest.mark.long
 def test_the_watchdog_ends_what_a_killed_swarmlab_has_left(kubernetes, tmp_path):
     kubernetes.create(node("n1"), deployment("web", gated=True), deployment("worker"))
     [first] = kubernetes.wait_for_pods(1, bool, labelSelector="app=web")

@@ -156,6 +156,7 @@ async def test_an_isolated_worker_keeps_its_tasks_until_it_is_back(
     assert len(here) == REPLICAS
 
 
+@pytest.mark.long
 async def test_all_managers_hold_the_same(apart: FleetHarness) -> None:
     """After all the partitions, object for object."""
     marker = f"6005{os.getpid()}"

@@ -16,6 +16,7 @@ KILLS = 5
 pytestmark = [pytest.mark.timeout(600), pytest.mark.xdist_group("fleet")]
 
 
+@pytest.mark.long
 @pytest.mark.search(1)
 async def test_killed_leaders_restart_no_task_and_lose_no_write(fleet: FleetHarness, seed: int) -> None:
     """SIGKILL under load, again and again. Each writer continues through another manager, and each worker finds one."""

@@ -30,6 +30,7 @@ async def until_role(fleet: FleetHarness, name: str, role: NodeRole) -> None:
     await fleet.until(has_it, f"{name} is a {role.name.lower()}")
 
 
+@pytest.mark.long
 async def test_a_leader_without_disk_space_steps_down(apart: FleetHarness) -> None:
     """It reports the reason, and no acknowledged write is lost. Once there is space, it is a manager again."""
     marker = f"7001{os.getpid()}"

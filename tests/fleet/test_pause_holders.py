@@ -2,9 +2,12 @@
 
 import asyncio
 
+import pytest
+
 HOLDERS = {f"job-{number}" for number in range(20)}
 
 
+@pytest.mark.long
 async def test_simultaneous_holders_survive_an_election(fleet):
     async with fleet.client() as client:
         await asyncio.gather(*map(client.hold_pause, HOLDERS))

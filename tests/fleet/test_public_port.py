@@ -219,6 +219,7 @@ async def test_truncated_streams_and_frames_of_nothing(port: PortHarness) -> Non
     await port.until_descriptors(before + 2)
 
 
+@pytest.mark.long
 async def test_slow_clients_are_ended_and_hold_up_nobody(port: PortHarness) -> None:
     """Connections without a complete handshake are closed after the timeout. Others are served meanwhile."""
     before = port.descriptors()

@@ -105,6 +105,7 @@ def default_prometheus() -> Iterator[Prometheus]:
         process.wait(PATIENCE_SECONDS)
 
 
+@pytest.mark.long
 @pytest.mark.live
 @needs_prometheus
 def test_a_prometheus_with_the_default_retention_keeps_its_history_and_the_runs():

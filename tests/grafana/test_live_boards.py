@@ -143,6 +143,7 @@ def test_a_shadow_leaves_the_returned_node_empty_and_an_ended_cluster_is_not_gre
         eventually(nothing_is_green)
 
 
+@pytest.mark.long
 def test_a_cluster_that_ends_while_prometheus_is_down_is_not_green(tmp_path: Path) -> None:
     start = time.time() - 30
     with (
@@ -250,6 +251,7 @@ NOT_OF_AN_ATTACHED_SWARM = {
 }
 
 
+@pytest.mark.long
 def test_an_attached_swarm_is_on_all_boards_without_an_alert(tmp_path: Path) -> None:
     start = time.time() - 30
     with local_cluster(workers=3) as swarm:
@@ -295,7 +297,7 @@ def test_without_a_cluster_the_boards_name_the_remedy(tmp_path: Path) -> None:
         assert "Open the link that --grafana prints" in sentence
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_the_headline_follows_the_objective_of_a_plugin(tmp_path: Path) -> None:
     hook = "def swarmlab_measure(cluster): return {'idle': (sum(not node.tasks for node in cluster.nodes), 'higher')}"
     (tmp_path / "idle.py").write_text(f"from swarmlab.plugin import hookimpl\n@hookimpl\n{hook}")

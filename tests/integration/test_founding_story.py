@@ -127,6 +127,7 @@ def test_ctrl_c_leaves_no_process(tmp_path: Path) -> None:
     _ctrl_c(tmp_path, "process", lambda _: _processes(MARKER))
 
 
+@pytest.mark.long
 @pytest.mark.docker
 def test_ctrl_c_leaves_no_container(tmp_path: Path, engine_at: str) -> None:
     """`docker ps` shows the tasks. After Ctrl-C no container is left, not even a stopped one."""

@@ -92,6 +92,7 @@ async def _running(client: Client, service_ids: set[str], besides: Collection[st
         await asyncio.sleep(0.05)
 
 
+@pytest.mark.long
 @pytest.mark.search(1)
 @pytest.mark.timeout(1200)
 async def test_kills_lose_nothing_that_was_acknowledged(tmp_path: Path, seed: int) -> None:

@@ -144,6 +144,7 @@ def containers(engine: str, image: str) -> set[str]:
         client.close()
 
 
+@pytest.mark.long
 @pytest.mark.docker
 def test_moby_25353_on_containers(tmp_path: Path, engine_at: str, own_image: str) -> None:
     """Four moves, no other restart, and the same plan, byte for byte, as in a simulation."""

@@ -13,12 +13,9 @@ pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("engines")]
 
 #: The chapters of `make slow`.
 SHORT = (
-    "update_is_not_disturbed",
-    "move_without_room_is_undone",
     "killed_move_is_finished",
     "command_moves_the_surplus",
     "moves_lose_no_request",
-    "a_share_has_one_writer",
 )
 
 

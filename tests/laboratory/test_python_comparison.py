@@ -40,6 +40,7 @@ def run_cell(text):
     return names
 
 
+@pytest.mark.long
 def test_a_plugin_with_state_and_a_measure_gets_the_numbers_of_the_command():
     Path("mine.py").write_text(CELL)
     words = ["ab", "-q", "--jobs=1", "--seeds=3", "--workload", SETTING[0], "--cluster", SETTING[1], "-o", "json"]

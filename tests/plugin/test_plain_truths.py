@@ -52,6 +52,7 @@ WORKLOADS = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.search(3)
 @pytest.mark.parametrize("workload", WORKLOADS)
 @with_tiny(SHORTCUTS)

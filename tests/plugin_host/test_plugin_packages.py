@@ -218,7 +218,7 @@ def test_a_reload_reads_the_data_again_and_a_restart_keeps_the_code():
         assert place() == 0
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("spec", ["./pricing", "pricing.rules.hooks"])
 def test_a_regression_test_takes_the_package_from_the_commit(spec, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))

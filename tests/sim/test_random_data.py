@@ -283,6 +283,7 @@ def test_a_replica_runs_at_its_volume_whenever_that_node_takes_it(seed):
     DataSearch(seed).run()
 
 
+@pytest.mark.long
 @pytest.mark.search(12, quick=0)
 def test_so_it_does_under_any_strategy_with_priorities_and_constraints(seed):
     VariedDataSearch(seed).run()

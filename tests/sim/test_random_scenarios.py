@@ -26,6 +26,7 @@ from swarmlab.sim import (
 from swarmlab.sim.scenarios.scenario import EventEntry
 
 
+@pytest.mark.long
 @pytest.mark.search(2)
 def test_cluster_converges_after_random_faults(seed: int, tmp_path: Path) -> None:
     """Invariants hold at each commit. At the end the cluster has converged, and the scheduler's columns are correct."""

@@ -19,8 +19,8 @@ FILES = sorted(FOLDER.glob("*.yml"))
 STRATEGIES = {path: load_scenario(path).strategies for path in FILES}
 CASES = [(path, strategy) for path in FILES for strategy in STRATEGIES[path]]
 SEEDS = (1, 8123)
-#: The first strategy of a short scenario runs with both seeds. The two longest ones are left to `make long`, and are
-#: not repeated with another hash seed.
+#: The first strategy of a short scenario runs with both seeds. The second seed and the two longest scenarios are left
+#: to `make long`. Those two are not repeated with another hash seed.
 LONG = ("leader-killed-50-times", "leader-forgets-nothing")
 ONCE = (*LONG, "managers-restart", "managers-come-and-go", "leader-cut-off")
 SHORT = [path for path in FILES if path.stem not in LONG]
@@ -59,7 +59,7 @@ def _log(folder: Path, path: Path, strategy: str, seed: int) -> Path:
 
 @pytest.mark.parametrize(
     ("path", "strategy", "seed"),
-    [pytest.param(*run, marks=() if run[0] in SHORT else pytest.mark.long) for run in RUNS],
+    [pytest.param(*run, marks=() if run[0] in SHORT and run[2] == SEEDS[0] else pytest.mark.long) for run in RUNS],
     ids=[f"{path.stem}-{strategy}-{seed}" for path, strategy, seed in RUNS],
 )
 def test_expectations_of_a_scenario_hold(path: Path, strategy: str, seed: int, logs: Path) -> None:
@@ -70,6 +70,7 @@ def test_expectations_of_a_scenario_hold(path: Path, strategy: str, seed: int, l
     assert not wrong_gauges(clusters[0]), _recipe(path, strategy, seed)
 
 
+@pytest.mark.long
 def test_five_hundred_small_services_run_evenly(tmp_path: Path) -> None:
     """The example is a small copy of its source, which has this many services."""
     scenario = yaml.safe_load((FOLDER / "many-small-services.yml").read_text())
@@ -94,6 +95,7 @@ def logs_elsewhere(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", SHORT, ids=[path.stem for path in SHORT])
 def test_decision_log_is_the_same_under_any_hash_seed(path: Path, logs: Path, logs_elsewhere: Path) -> None:
     """Compare the logs of both processes. That of this one usually exists from the test above."""

@@ -22,6 +22,8 @@ WORKLOADS = [
     "services:count=3,replicas=3,cpu=choice:0.5:1:2 | failures:mtbf=4m,mttr=1m,span=4m",
     "poisson:tasks=16,rate=1/s,lifetime=exponential:20s,cpu=choice:1:2:3",
 ]
+#: The strategies whose copies `make slow` compares.
+SHORT = ("spread", "rebalance", "kube", "optimal")
 
 
 def copy_strategy(name, source, target):
@@ -57,7 +59,9 @@ def list_decisions(strategy, workload, parameters):
     return decisions
 
 
-@pytest.mark.parametrize("name", STRATEGIES)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=() if name in SHORT else pytest.mark.long) for name in STRATEGIES]
+)
 def test_a_copy_decides_as_the_original(name, tmp_path):
     copy = copy_strategy(name, SOURCE, tmp_path)
     parameters = {"effort": "0.005"} if name.startswith("optimal") else {}
@@ -96,6 +100,7 @@ for strategy in sys.argv[1:]:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", EDITS)
 def test_an_edit_runs_in_place_and_in_a_copy(name, tmp_path):
     fork = shutil.copytree(SOURCE, tmp_path / "swarmlab_strategies")

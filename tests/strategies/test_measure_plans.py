@@ -19,6 +19,7 @@ def folder(tmp_path, monkeypatch):
     return tmp_path
 
 
+@pytest.mark.long
 def test_packing_lies_between_the_bound_and_binpack(capsys):
     measure_plans.measure_packing(40, apart=True)
     *_, optimal, binpack, bound = map(int, re.findall(r"\d+", capsys.readouterr().out))

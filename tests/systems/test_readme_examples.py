@@ -65,6 +65,7 @@ def local_cluster():
         assert (cluster.wait(PATIENCE_SECONDS), "Traceback" in log.read_text()) == (0, False), log.read_text()
 
 
+@pytest.mark.long
 @on_both
 def test_a_node_returns(system):
     def list_nodes():

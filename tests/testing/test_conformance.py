@@ -50,6 +50,7 @@ def test_every_shipped_strategy_conforms(name: str) -> None:
     assert_conforms(name, cases=3, checks=sorted(CHECKS.keys() - {"hash-seed"}), strict=True)
 
 
+@pytest.mark.long
 def test_no_shipped_strategy_depends_on_the_hash_seed() -> None:
     """The check "hash-seed" for all strategies at once: it would start two processes for each of them."""
     rng = random.Random(0)

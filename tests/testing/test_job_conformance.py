@@ -37,6 +37,7 @@ def queue(tmp_path):
     return write
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", QUEUES)
 def test_the_shipped_queues_end_each_job(name):
     assert job_conformance(name, cases=1, checks=["jobs-end"]).passed

@@ -85,6 +85,7 @@ async def test_attach_stores_the_restricted_workloads_until_their_plugin_is_disa
         await until(lambda: not read_record())
 
 
+@pytest.mark.long
 async def test_a_new_pod_has_what_commands_on_another_machine_have_set(kubernetes, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
 

@@ -118,7 +118,7 @@ def test_the_other_rules_hold_without_gates() -> None:
         assert words in reasons
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 8))])
 @with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_small_clusters_give_up_the_most_nodes_and_these_get_empty(seed: int, size_limits: dict) -> None:
     """The reference tries all sets of nodes, and all targets."""

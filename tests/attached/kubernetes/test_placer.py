@@ -332,7 +332,7 @@ def test_the_room_of_a_pod_that_is_seen_with_its_node_is_never_offered():
     assert "nodeName" not in cluster.pods["ours"]["spec"]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 12))])
 def test_random_orders_never_overfill_a_node_and_leave_no_pod_behind(seed):
     rng = random.Random(seed)
     cluster = PlacerHarness(*nodes(8), strategy=rng.choice(["spread", "binpack"]))

@@ -149,6 +149,7 @@ def test_a_kill_at_any_step_is_repaired() -> None:
     assert len(list(steps_of(lambda step: run_case("nothing", 0, step, step)))) > 15
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", DISTURBANCES)
 def test_a_disturbance_with_a_kill_does_no_harm(name: str) -> None:
     """A sample of the next test."""

@@ -64,6 +64,7 @@ def leave_socket(path: Path) -> None:
     os.mknod(path, stat.S_IFSOCK | 0o600)
 
 
+@pytest.mark.long
 async def test_doctor_cleans_up_after_a_killed_attach_and_still_reports_its_end(tmp_path: Path) -> None:
     leave_socket(tmp_path / ".swarmlab/run/control.sock")
     swarm = SwarmKitModel("a", "b")
@@ -139,6 +140,7 @@ async def test_commands_that_change_objects_name_the_docker_command(tmp_path: Pa
     assert "with the 'docker' command" in err
 
 
+@pytest.mark.long
 async def test_commands_know_the_failed_moves_of_earlier_ones_and_keep_nothing_else(tmp_path: Path) -> None:
     answers = recorded("28.5.2")
     service, file = answers["services"][1][0], tmp_path / f".swarmlab/run/failed-moves-{answers['swarm'][1]['ID']}.json"

@@ -50,7 +50,7 @@ def _images(swarm: SwarmKitModel) -> list[str]:
     return [task["Spec"]["ContainerSpec"]["Image"] for task in running]
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [*range(1), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 3))])
 @pytest.mark.parametrize("delay", [0.05, 2])
 @pytest.mark.parametrize("action", ["rollback", "pause"])
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
@@ -69,7 +69,7 @@ def test_a_broken_update_ends_as_without_a_move(order: str, action: str, delay: 
     assert attached.core.rebalance_status().halted == ""
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [*range(1), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 3))])
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 def test_a_good_update_reaches_all_tasks_and_no_task_goes_back(order: str, seed: int) -> None:
     swarm = _create(seed, order, "rollback", (2, 0, 0))
@@ -254,7 +254,7 @@ def test_an_update_that_fails_after_it_went_on_is_not_made_again_and_again() -> 
     assert (_spec(swarm), _images(swarm)) == (good, ["good"] * 5)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
 def test_an_update_waits_for_a_moving_task_that_needs_minutes(seed: int) -> None:
     """Otherwise Docker may keep that task, and stop the one that runs."""
     swarm = _create(seed, "start-first", "rollback", (2, 0, 0))

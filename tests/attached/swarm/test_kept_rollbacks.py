@@ -68,6 +68,7 @@ def test_a_deployment_at_any_time_of_a_move_can_be_rolled_back(seed: int) -> Non
     assert (shop.images, shop.service["Spec"], has_remains(shop.service)) == (["v1"] * replicas, shop.first, False)
 
 
+@pytest.mark.long
 @pytest.mark.search(24)
 def test_a_restart_at_any_time_of_the_deployment_keeps_its_rollback(seed: int) -> None:
     rng = random.Random(seed)

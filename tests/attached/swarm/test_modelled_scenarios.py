@@ -21,6 +21,7 @@ def test_no_scenario_does_harm(seed: int) -> None:
     assert run.run() == [], "\n".join(run.history.lines)
 
 
+@pytest.mark.long
 @pytest.mark.search(10)
 def test_a_deployment_during_a_pause_needs_no_excuse(seed: int) -> None:
     run = ModelledScenario(seed, pauses=True)
@@ -79,6 +80,7 @@ RULES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", RULES)
 def test_without_a_rule_the_search_fails(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     harm, first, function = RULES[rule]

@@ -305,6 +305,7 @@ def test_which_images_need_a_lookup(fields, is_movable):
     )
 
 
+@pytest.mark.long
 async def test_an_image_is_looked_up_once_its_service_can_move(registries, tmp_path, monkeypatch):
     own, planned = registries[0], asyncio.Event()
     monkeypatch.setattr(SwarmCore, "plan_again", lambda _: planned.set())

@@ -42,7 +42,7 @@ def test_a_node_that_has_just_returned_gets_no_task_either() -> None:
     assert swarm.spread("site")[2] == 1
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [*range(1), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 3))])
 @pytest.mark.parametrize("replicas", [2, 4])
 @pytest.mark.parametrize("policy", [{"Condition": "on-failure", "MaxAttempts": 2}, {"Condition": "any"}])
 def test_replicas_come_back_after_a_late_crash(policy: dict[str, object], replicas: int, seed: int) -> None:
@@ -229,7 +229,7 @@ def test_a_way_out_warns_of_an_update_that_would_sort_the_mounts(volumes: str) -
         assert ("restart all tasks: shop" in str(notes)) == (volumes == "www db")
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_moves_go_on_after_a_new_leader_has_begun_a_second_one(is_killed: bool, seed: int) -> None:
     swarm, attached = _begin_move("start-first", seed)
@@ -243,7 +243,7 @@ def test_moves_go_on_after_a_new_leader_has_begun_a_second_one(is_killed: bool, 
     assert (swarm.spread("site"), attached.fields_of("move-failed")) == ((2, 2), [])
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 12))])
 def test_a_second_move_of_a_new_leader_restarts_no_task_on_the_source(seed: int) -> None:
     swarm, attached = _begin_move("start-first", seed)
     swarm.images["v2"] = ImageModel(start=4)
@@ -284,7 +284,7 @@ def test_two_elections_in_a_move_halt_if_they_cost_a_replica(seed: int) -> None:
     assert bool(attached.core.rebalance_status().halted) == (swarm.fewest["site"] < 4)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [*range(1), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 3))])
 @pytest.mark.parametrize(("before", "after"), [(2, 3), (30, 3), (30, 30)])
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_a_second_task_that_a_new_leader_stops_halts_the_moves(is_killed, before, after, seed) -> None:
@@ -302,7 +302,7 @@ def test_a_second_task_that_a_new_leader_stops_halts_the_moves(is_killed, before
     assert (sum(swarm.spread("site")), swarm.marked) == (4, {})
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 6))])
 @pytest.mark.parametrize("away", [5, 20, 40, 90])
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 def test_the_second_replica_of_a_new_leader_returns_if_it_crashes(order: str, away: int, seed: int) -> None:
@@ -357,7 +357,7 @@ def _move_to_fatal_node(seed: int) -> tuple[SwarmKitModel, AttachedHarness]:
     return swarm, attached
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [*range(1), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4))])
 @pytest.mark.parametrize("seconds", [0, 0.3, 0.8, 5])
 def test_a_login_that_is_renewed_around_a_return_stops_no_healthy_task(seconds: int, seed: int) -> None:
     swarm, attached = _move_to_fatal_node(seed)
@@ -456,7 +456,7 @@ def test_a_task_that_the_owner_removes_is_no_second_move(order: str, seed: int) 
     assert attached.core.rebalance_status().halted == ""
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [*range(1), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4))])
 @pytest.mark.parametrize("seconds", [0.5, 8])
 def test_a_source_that_fails_and_returns_halts_nothing(seconds: float, seed: int) -> None:
     swarm, attached = _begin_move("start-first", seed)
@@ -480,7 +480,7 @@ def test_the_login_is_tested_although_a_rollback_has_deleted_the_previous_spec()
     assert "login was renewed, or the Engine was upgraded" in attached.core.rebalance_status().failures[0].why
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 12))])
 @pytest.mark.parametrize("has_room_again", [False, True])
 def test_an_election_before_the_new_task_has_a_node_halts_if_it_costs_a_replica(has_room_again, seed) -> None:
     swarm, attached = _begin_move("start-first", seed, replicas=3)

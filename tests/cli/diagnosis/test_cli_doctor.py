@@ -155,6 +155,7 @@ def test_docker_engines_with_one_id() -> None:
     assert text.startswith("the Docker Engines of w1, w4 have the same id")
 
 
+@pytest.mark.long
 async def test_the_engine_is_that_of_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """DOCKER_HOST is set in the terminal of the node, and not in that of `doctor`."""
 

@@ -72,6 +72,7 @@ def test_a_strategy_that_packs_is_worse_by_balance(tmp_path: Path, capsys: pytes
     assert _report(files["json"]) == one
 
 
+@pytest.mark.long
 def test_moves_that_balance_the_cluster_are_worth_their_price(capsys: pytest.CaptureFixture[str]) -> None:
     """A node returns empty. The strategy that moves tasks to it is better, and the one that does not is worse."""
     words = ["ab", "--workload", str(SCENARIOS / "rejoin.yml"), "--seeds", "6", "--jobs", "1", "-q"]
@@ -93,7 +94,14 @@ def _days(folder: Path) -> Path:
 PACKING = ["ab", "--cluster", "6x4cpu/8GiB", "--candidate", "binpack", "--metric", "packing", "--jobs", "1", "-q"]
 
 
-@pytest.mark.parametrize("more", ["", " | jitter:1s", " + poisson:rate=1/s,tasks=3"])
+@pytest.mark.parametrize(
+    "more",
+    [
+        "",
+        pytest.param(" | jitter:1s", marks=pytest.mark.long),
+        pytest.param(" + poisson:rate=1/s,tasks=3", marks=pytest.mark.long),
+    ],
+)
 def test_recorded_tasks_give_no_interval(tmp_path: Path, capsys: pytest.CaptureFixture[str], more: str) -> None:
     """Seeds do not show how a result varies from day to day. The verdict about these tasks stays."""
     words = ["--workload", f"{_days(tmp_path)}{more}", "--seeds", "6", "--gate", "packing >= +1%"]

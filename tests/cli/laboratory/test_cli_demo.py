@@ -159,6 +159,7 @@ async def test_the_idle_image_is_made_once_and_runs(engine: ContainerEngine) -> 
     assert len(await engine.list_json("/images/json", reference=[IMAGE])) == 1
 
 
+@pytest.mark.long
 @pytest.mark.docker
 @pytest.mark.skipif(shutil.which("docker") is None, reason="no docker command: it is what the bare runs are made with")
 def test_the_start_bench(engine_at: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:

@@ -32,8 +32,15 @@ def in_an_empty_folder(tmp_path, monkeypatch):
     ("words", "cluster", "picture"),
     [
         (["--workload", REJOIN], "SimCluster", "<iframe"),
-        (["--workload", TASKS, "--cluster", "2x4cpu/16GiB"], "VirtualCluster", "<iframe"),
-        (["--workload", f"{TASKS} | jobs", "--cluster", "1x4cpu/16GiB", "--queue=fcfs"], "PoolCluster", "class=gantt"),
+        pytest.param(
+            ["--workload", TASKS, "--cluster", "2x4cpu/16GiB"], "VirtualCluster", "<iframe", marks=pytest.mark.long
+        ),
+        pytest.param(
+            ["--workload", f"{TASKS} | jobs", "--cluster", "1x4cpu/16GiB", "--queue=fcfs"],
+            "PoolCluster",
+            "class=gantt",
+            marks=pytest.mark.long,
+        ),
     ],
 )
 def test_ab_simulates_each_arm_and_seed_once(words, cluster, picture, monkeypatch):

@@ -39,6 +39,7 @@ def _passed(folder: Path) -> str:
     return done.stdout.splitlines()[-1]
 
 
+@pytest.mark.long
 def test_the_tests_of_new_files_pass_as_they_are(here: Path) -> None:
     """One of each kind in the same folder."""
     kinds = ("strategy", "filter", "score", "rebalance", "scale-down", "affinity", "cost", "observe", "queue")
@@ -47,7 +48,7 @@ def test_the_tests_of_new_files_pass_as_they_are(here: Path) -> None:
     assert _passed(here).startswith(f"{2 * len(kinds) + 1} passed")
 
 
-@pytest.mark.parametrize("kind", ["strategy", "score"])
+@pytest.mark.parametrize("kind", [pytest.param("strategy", marks=pytest.mark.long), "score"])
 def test_the_tests_of_a_new_package_pass_as_they_are(kind: str, here: Path) -> None:
     assert main(["plugin", "new", "demo-two", f"--{kind}", "--package"]) == Exit.OK
     assert _passed(here / "demo-two").startswith("2 passed")

@@ -20,6 +20,7 @@ def list_arms(page: Path) -> list[str]:
     return [panel["strategy"] for panel in json.loads(scene)["panels"]]
 
 
+@pytest.mark.long
 def test_the_page_ends_with_the_placements_of_the_table(tmp_path: Path) -> None:
     words = ["replay", str(RECORDING), "--strategy", "binpack"]
     table = json.loads(run_command([*words, "-o", "json"]).out)
@@ -66,6 +67,7 @@ def test_a_strategy_that_fails_is_not_played_as_its_fallback(tmp_path: Path) -> 
     assert (result.code > 0, "ZeroDivisionError" in result.err, (tmp_path / "page").exists()) == (True, True, False)
 
 
+@pytest.mark.long
 def test_a_truncated_recording_has_a_note(tmp_path: Path) -> None:
     with RecordingFile(tmp_path / "cut.rec") as file:
         for frame in list(frames_of(RECORDING))[:-5]:

@@ -41,6 +41,7 @@ def _words(folder: Path, *more: str) -> list[str]:
     return ["bench", "roadef", "--instance", str(model), "--initial", str(initial), *more]
 
 
+@pytest.mark.long
 def test_one_instance(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """The result is the optimum of the example, in the format of the initial file."""
     output = folder / "new.txt"
@@ -60,6 +61,7 @@ def test_an_output_of_any_name_can_be_the_next_initial_file(folder: Path) -> Non
     assert main([*_words(folder)[:-1], output, "--iterations", "100"]) == 0
 
 
+@pytest.mark.long
 def test_one_instance_as_a_table(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(_words(folder, "--iterations", "20000", "--jobs", "2")) == 0
     lines = dict(line.split(maxsplit=1) for line in capsys.readouterr().out.splitlines())

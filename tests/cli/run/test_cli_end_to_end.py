@@ -227,7 +227,14 @@ configs:
     assert terminal.ok("config", "ls", "-q") == ""
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize(
+    "number",
+    [
+        pytest.param(signal.SIGINT, marks=pytest.mark.long),
+        signal.SIGTERM,
+        pytest.param(signal.SIGHUP, marks=pytest.mark.long),
+    ],
+)
 def test_a_signal_stops_everything(own_terminal: Terminal, number: int) -> None:
     """Also a command that follows the cluster: it ends with an error."""
     terminal = own_terminal
@@ -277,6 +284,7 @@ def test_a_second_cluster_at_the_same_socket_is_refused(terminal: Terminal) -> N
     assert "another server answers there; stop it, or choose another directory with --socket PATH" in answer.err
 
 
+@pytest.mark.long
 def test_a_state_directory_is_kept_and_used_by_one_cluster_alone(
     run_dir: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

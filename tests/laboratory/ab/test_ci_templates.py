@@ -90,7 +90,7 @@ def test_a_corrected_price_passes_with_the_label(forge, host):
 
 
 @pytest.mark.parametrize("host", ["github", "gitlab"])
-@pytest.mark.parametrize("kind", ["strategy", "score"])
+@pytest.mark.parametrize("kind", [pytest.param("strategy", marks=pytest.mark.long), "score"])
 def test_a_later_gain_of_main_is_no_loss_of_the_pull_request(forge, host, kind):
     files = skeleton("mine", kind, package=False)
     base = forge.commit("main", files | {"mine.py": files["mine.py"].replace(*EDITS[kind][0])})
@@ -107,7 +107,7 @@ def test_a_later_gain_of_main_is_no_loss_of_the_pull_request(forge, host, kind):
         assert f"(the merge of {pipeline.head[:12]})" in job.summary
 
 
-@pytest.mark.parametrize("host", ["github", "gitlab"])
+@pytest.mark.parametrize("host", ["github", pytest.param("gitlab", marks=pytest.mark.long)])
 def test_a_regression_fails_after_main_has_moved_the_file(forge, host):
     forge.commit("main", SCORE)
     pipeline = forge.push(BAD)
@@ -118,6 +118,7 @@ def test_a_regression_fails_after_main_has_moved_the_file(forge, host):
     assert failure.text.startswith("worse: ")
 
 
+@pytest.mark.long
 def test_a_merged_regression_is_not_compared_with_itself(forge):
     forge.commit("main", SCORE)
     pipeline = forge.push(BAD)
@@ -125,6 +126,7 @@ def test_a_merged_regression_is_not_compared_with_itself(forge):
     assert run_job(forge, "github", pipeline).verdict == "worse"
 
 
+@pytest.mark.long
 def test_a_merged_results_pipeline_gets_no_credit_for_a_gain_of_main(forge):
     forge.commit("main", SCORE | BAD)
     forge.commit("topic", README)
@@ -135,8 +137,10 @@ def test_a_merged_results_pipeline_gets_no_credit_for_a_gain_of_main(forge):
 @pytest.mark.parametrize(
     ("line", "event", "verdict"),
     [
-        ("baseline-ref: origin/main", "push", "same"),
-        ("arguments: --baseline-ref=refs/remotes/origin/main", "pull_request", "same"),
+        pytest.param("baseline-ref: origin/main", "push", "same", marks=pytest.mark.long),
+        pytest.param(
+            "arguments: --baseline-ref=refs/remotes/origin/main", "pull_request", "same", marks=pytest.mark.long
+        ),
         ("baseline-ref: origin/stable", "pull_request", "worse"),
     ],
 )
@@ -157,6 +161,7 @@ def test_a_checkout_without_history_is_refused(forge):
     assert "wanted: actions/checkout with fetch-depth: 0" in read_comment(forge)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["strategy", "score"])
 def test_a_merge_queue_judges_its_own_commit(forge, kind):
     files = skeleton("mine", kind, package=False)
@@ -169,6 +174,7 @@ def test_a_merge_queue_judges_its_own_commit(forge, kind):
     assert f"Tested {pipeline.merge[:12]} against {pipeline.base[:12]}." in job.summary
 
 
+@pytest.mark.long
 def test_a_new_objective_needs_its_label_only_before_the_merge_queue(forge):
     forge.commit("main", SCORE)
     pipeline = forge.push({"mine.py": BAD["mine.py"].replace("memory:lower", "memory:higher")})
@@ -252,6 +258,7 @@ zones==1.0 \\
 PROJECT = '[project]\nname = "own"\nversion = "1"\ndependencies = ["swarmlab"]\n[tool.setuptools]\npy-modules = ["own"]'
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "encoding", "installed"),
     [

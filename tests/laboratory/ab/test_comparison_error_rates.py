@@ -24,6 +24,7 @@ from swarmlab.laboratory.experiment.runs import Arm, CandidateLimits, Run, RunRe
 ALL_JUDGED = ComparisonRules(measures=parse_measures(METRICS))
 
 
+@pytest.mark.long
 def test_at_most_five_per_cent_of_equal_arms_get_a_false_alarm() -> None:
     """100 A/A comparisons. A false alarm is the verdict "worse", which fails a pipeline."""
     plans = [a_plan(first_seed=1000 * number, rules=ALL_JUDGED) for number in range(100)]
@@ -133,6 +134,7 @@ def test_intervals_cover_a_skewed_effect(backend: DrawingBackend) -> None:
     assert min(covered.values()) >= 0.93
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("effect", "wrong"), [("gain", "worse"), ("loss", "better")])
 def test_a_known_mover_gets_no_opposite_verdict(effect: str, wrong: str) -> None:
     pairs = run_pairs(UNEVEN, CachingBackend(), 4, plugin=MOVERS[effect])

@@ -9,8 +9,8 @@ from support.command_line import run_command
     ("hook", "verdict"),
     [
         ("score(task, node): return -node.count(task.service), -len(node.tasks)", "better"),
-        ("filter(task, node): return node.free_cpus - task.cpus >= 0.5", "same"),
-        ("filter(task, node): return node.free_cpus - task.cpus >= 2", "worse"),
+        pytest.param("filter(task, node): return node.free_cpus - task.cpus >= 0.5", "same", marks=pytest.mark.long),
+        pytest.param("filter(task, node): return node.free_cpus - task.cpus >= 2", "worse", marks=pytest.mark.long),
     ],
     ids=["gain", "small reserve", "waste"],
 )

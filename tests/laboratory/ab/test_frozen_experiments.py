@@ -60,11 +60,13 @@ def flip_signs():
     "lines",
     [
         ("SIGN = -1", ""),
-        ("", "from near import SIGN"),
-        ("sys.path.append('lib'); from far import SIGN", ""),
+        pytest.param(("", "from near import SIGN"), marks=pytest.mark.long),
+        pytest.param(("sys.path.append('lib'); from far import SIGN", ""), marks=pytest.mark.long),
         ("sys.path.append('lib')", "from package import SIGN"),
-        ("sys.path.append('lib')", "SIGN = importlib.import_module('far').SIGN"),
-        ("sys.path.append('lib'); SIGN = importlib.import_module('f' + 'ar').SIGN", ""),
+        pytest.param(("sys.path.append('lib')", "SIGN = importlib.import_module('far').SIGN"), marks=pytest.mark.long),
+        pytest.param(
+            ("sys.path.append('lib'); SIGN = importlib.import_module('f' + 'ar').SIGN", ""), marks=pytest.mark.long
+        ),
         ("sys.path.append('.')", "SIGN = importlib.import_module('ne' + 'ar').SIGN"),
     ],
 )
@@ -118,7 +120,10 @@ def test_a_changed_input_stops_the_experiment(flags, file, line, after_each_run)
     assert (done.code, done.out, f"{file} has changed during the experiment" in done.err) == (7, "", True), done.err
 
 
-@pytest.mark.parametrize("file", ["tasks.csv", "shop.yml", "app.json"])
+@pytest.mark.parametrize(
+    "file",
+    ["tasks.csv", pytest.param("shop.yml", marks=pytest.mark.long), pytest.param("app.json", marks=pytest.mark.long)],
+)
 def test_results_may_lie_in_the_directory_of_the_workload(file, after_each_run):
     Path("site").mkdir()
     after_each_run(Path(file).rename(f"site/{file}").touch)

@@ -52,11 +52,17 @@ def lose(name, *flags):
     ("name", "flags", "reason"),
     [
         ("apart", [], r"Tasks of web are pending under spread \+ apart; .*api.* on 3 nodes"),
-        ("picky", [], r"Tasks of web are pending under spread \+ picky; .*The node has no SSD on 3 nodes"),
-        (
+        pytest.param(
+            "picky",
+            [],
+            r"Tasks of web are pending under spread \+ picky; .*The node has no SSD on 3 nodes",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
             "pile",
             ["--metric=imbalance_cpu"],
             r"after 5s: spread \+ pile puts 2 tasks of web on w2, where spread puts 2 tasks of web on w1 and w3\.",
+            marks=pytest.mark.long,
         ),
         ("restless", [], r"spread \+ restless moves a task of web from w1 to w3, and spread does not\."),
     ],

@@ -190,17 +190,19 @@ def add_plugin(*flags, code=SPARSE):
     ("change", "flags", "code"),
     [
         (("-SIGN", "SIGN"), "--plugin=./tight.py", 1),
-        (("1.0", "-1.0"), "--plugin=./tight.py", 1),
+        pytest.param(("1.0", "-1.0"), "--plugin=./tight.py", 1, marks=pytest.mark.long),
         (("node.free_cpus", "node.free_cpus + 0 / (2 - len(node.tasks))"), "--plugin=./tight.py", 7),
         (("SIGN", "FACTOR"), "--plugin=./tight.py", 0),
         (("> 1", "> 2"), "--plugin=./idle.py", 3),
-        (("Old", "New"), "--plugin=./idle.py", 0),
-        (("Old", "New"), "--plugin=./tight.py --gate=packing>=+5%", 0),
-        (("SIGN", "FACTOR"), "--plugin=./tight.py --gate=packing>=+5%", 1),
-        (("SIGN", "FACTOR"), "--plugin=./tight.py --gate=busy<=+0", 0),
-        (("-SIGN", "SIGN"), "--plugin=./tight.py --metric=busy", 1),
-        (("-SIGN", "SIGN"), "--plugin=./tight.py --metric=imbalance_tasks", 0),
-        (("SIGN", "FACTOR"), "--plugin=./tight.py --skip-estimates --gate=compaction<=+5%", 0),
+        pytest.param(("Old", "New"), "--plugin=./idle.py", 0, marks=pytest.mark.long),
+        pytest.param(("Old", "New"), "--plugin=./tight.py --gate=packing>=+5%", 0, marks=pytest.mark.long),
+        pytest.param(("SIGN", "FACTOR"), "--plugin=./tight.py --gate=packing>=+5%", 1, marks=pytest.mark.long),
+        pytest.param(("SIGN", "FACTOR"), "--plugin=./tight.py --gate=busy<=+0", 0, marks=pytest.mark.long),
+        pytest.param(("-SIGN", "SIGN"), "--plugin=./tight.py --metric=busy", 1, marks=pytest.mark.long),
+        pytest.param(("-SIGN", "SIGN"), "--plugin=./tight.py --metric=imbalance_tasks", 0, marks=pytest.mark.long),
+        pytest.param(
+            ("SIGN", "FACTOR"), "--plugin=./tight.py --skip-estimates --gate=compaction<=+5%", 0, marks=pytest.mark.long
+        ),
     ],
 )
 def test_a_new_plugin_excuses_no_change_of_another(pull_request, change, flags, code):
@@ -277,14 +279,38 @@ PACKER = STACKER.replace("New", "Old").replace("'new'", "'old'\n    aim = 'pack'
     [
         (("-node", "node"), "--baseline=binpack --candidate=./mine.py", 1),
         (("-node", "1 - node"), "--baseline=binpack --candidate=./mine.py", 0),
-        (("+ 0", "+ 1"), "--baseline=./mine.py --candidate=./twin.py --gate=packing>=+5%", 1),
-        (("notes", "words"), "--baseline=./mine.py --candidate=./twin.py --gate=packing>=+5%", 0),
-        (("-node", "node"), "--baseline=binpack --candidate=binpack --candidate=./mine.py", 1),
+        pytest.param(
+            ("+ 0", "+ 1"), "--baseline=./mine.py --candidate=./twin.py --gate=packing>=+5%", 1, marks=pytest.mark.long
+        ),
+        pytest.param(
+            ("notes", "words"),
+            "--baseline=./mine.py --candidate=./twin.py --gate=packing>=+5%",
+            0,
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            ("-node", "node"), "--baseline=binpack --candidate=binpack --candidate=./mine.py", 1, marks=pytest.mark.long
+        ),
         (("-SIGN", "SIGN"), "--baseline=binpack --candidate-plugin=./tight.py", 1),
-        (("-node", "node"), "--baseline=./fresh.py --candidate=./mine.py", 1),
-        (("-node", "node"), "--baseline=./mine.py --candidate=./fresh.py --candidate-set=size=2", 1),
-        (("-node", "1 - node"), "--baseline=./mine.py --candidate=./fresh.py --candidate=./mine.py", 0),
-        (("-node", "size * node"), "--baseline=./mine.py --baseline-set=size=-1 --candidate=./fresh.py", 0),
+        pytest.param(("-node", "node"), "--baseline=./fresh.py --candidate=./mine.py", 1, marks=pytest.mark.long),
+        pytest.param(
+            ("-node", "node"),
+            "--baseline=./mine.py --candidate=./fresh.py --candidate-set=size=2",
+            1,
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            ("-node", "1 - node"),
+            "--baseline=./mine.py --candidate=./fresh.py --candidate=./mine.py",
+            0,
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            ("-node", "size * node"),
+            "--baseline=./mine.py --baseline-set=size=-1 --candidate=./fresh.py",
+            0,
+            marks=pytest.mark.long,
+        ),
     ],
 )
 def test_a_new_plugin_excuses_no_change_that_only_one_arm_runs(pull_request, change, flags, code):
@@ -301,7 +327,7 @@ HOOK_CLASS = HEAD + "class Old:\n    @hookimpl\n    def swarmlab_score(self, nod
 ROW = "import typing\nclass Row(typing.NamedTuple):\n    name: str\nclass Plain:\n    name = 'plain'"
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("files", "flag", "removed"),
     [

@@ -58,6 +58,7 @@ def append(file, text):
     Path(file).write_text(Path(file).read_text() + text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", INPUTS)
 def test_a_reused_run_gives_the_same_files(kind):
     def run():

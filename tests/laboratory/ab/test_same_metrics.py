@@ -43,7 +43,10 @@ def ab(*flags):
 
 @pytest.mark.parametrize(
     ("code", "name", "is_observed"),
-    [(REPOSITORIES["warm"][0]["mine.py"], "pulls", True), (COUNTER, "calls", False)],
+    [
+        (REPOSITORIES["warm"][0]["mine.py"], "pulls", True),
+        pytest.param(COUNTER, "calls", False, marks=pytest.mark.long),
+    ],
     ids=["observer", "score"],
 )
 def test_a_custom_metric_sees_the_state_of_its_plugin(code, name, is_observed):
@@ -76,6 +79,7 @@ def test_a_share_of_the_tasks_is_left_out_while_there_are_none():
     assert (result.metrics["one"], any("has a value in only" in note for note in result.notes)) == (1, True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "flag",
     [
@@ -126,7 +130,15 @@ def test_no_output_flag_changes_the_exit_code_of_a_scenario(strategies, code, fl
 
 
 @pytest.mark.parametrize(
-    "flags", ["--grafana", "--output out", "--log out", "--export openmetrics out", "--placement", "--explain task-1"]
+    "flags",
+    [
+        "--grafana",
+        pytest.param("--output out", marks=pytest.mark.long),
+        pytest.param("--log out", marks=pytest.mark.long),
+        "--export openmetrics out",
+        pytest.param("--placement", marks=pytest.mark.long),
+        pytest.param("--explain task-1", marks=pytest.mark.long),
+    ],
 )
 def test_no_output_flag_changes_the_metrics_of_a_workload(flags):
     Path("mine.py").write_text(CARELESS)

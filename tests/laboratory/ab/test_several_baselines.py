@@ -86,7 +86,7 @@ def test_all_baselines_are_in_curves_and_test_results():
     assert len({case.get("classname") for case in fromstring(junit_report(report)).iter("testcase")}) == 6
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("others", [100, 200])
 def test_without_a_true_difference_from_the_strongest_baseline_verdicts_are_rarely_false(others):
     arms = {"a": (others, 9), "b": (100, 9), "c": (others, 9), "mine": (100, 9)}

@@ -163,6 +163,7 @@ def swarmlab_metrics(options): return {"asked": options["factor"] * %s}
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("state", ["any(ASKED)", "ASKED[0]"])
 def test_a_gain_that_no_copy_can_compute_is_not_trusted(state):
     write(mine=COUNTING % state)
@@ -235,8 +236,8 @@ def test_a_hard_rule_is_not_relaxed_unnoticed_where_the_strategy_follows_it_anyw
     ("old", "new", "basis"),
     [
         ("== '1'", "!= '5'", None),
-        ("else 0", "else 0 * len(node.tasks)", None),
-        ("return float", "return -float", "unjudged change"),
+        pytest.param("else 0", "else 0 * len(node.tasks)", None, marks=pytest.mark.long),
+        pytest.param("return float", "return -float", "unjudged change", marks=pytest.mark.long),
         ("else 0", "else 0  # free", None),
     ],
 )
@@ -352,8 +353,8 @@ LATE_TERM = "def swarmlab_affinity(service): return [apart('late', 'late', hard=
     ("metric", "hook"),
     [
         ("goal_cost", "def swarmlab_cost(node): return len(node.tasks) and STATE['seen']"),
-        ("broken_affinity", LATE_TERM % "not STATE['seen']"),
-        ("hard_violations", LATE_TERM % "STATE['seen']"),
+        pytest.param("broken_affinity", LATE_TERM % "not STATE['seen']", marks=pytest.mark.long),
+        pytest.param("hard_violations", LATE_TERM % "STATE['seen']", marks=pytest.mark.long),
     ],
 )
 def test_a_copy_that_lacks_state_fails_no_run(metric, hook):
@@ -363,6 +364,7 @@ def test_a_copy_that_lacks_state_fails_no_run(metric, hook):
     assert (found["seeds"], len(found["values"][metric])) == (2, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("is_hard", "edit", "flag", "is_unjudged"),
     [

@@ -108,10 +108,10 @@ def test_plain_machines_beside_a_site_are_refused(tmp_path):
     ("change", "caveat"),
     [
         ("\nPreemptType=preempt/qos\nNodeName=b CPUs=1", "the replay ignores"),
-        ("MaxTime=1", "the replay ignores"),
-        ("PriorityTeir=2", "the replay ignores"),
+        pytest.param("MaxTime=1", "the replay ignores", marks=pytest.mark.long),
+        pytest.param("PriorityTeir=2", "the replay ignores", marks=pytest.mark.long),
         ("DefMemPerCPU=9", "no decision changed"),
-        ("\nNodeName=b CPUs=1", ""),
+        pytest.param("\nNodeName=b CPUs=1", "", marks=pytest.mark.long),
     ],
 )
 def test_the_verdict_says_if_a_change_is_not_modelled(tmp_path, change, caveat):

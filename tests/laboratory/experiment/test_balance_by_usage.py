@@ -46,6 +46,7 @@ def test_levelling_overloads_no_node(run, use):
     assert (result.metrics["moves"], result.metrics["overloaded_time"]) == (2, 0)
 
 
+@pytest.mark.long
 @pytest.mark.search(8)
 @with_tiny(SHORTCUTS, SAMPLES)
 def test_a_skipped_search_would_have_found_nothing(run, seed, monkeypatch):
@@ -74,7 +75,9 @@ def test_overload_outweighs_levelling(run):
     assert outcome(run(machines=["a,32,64GiB,", TWO[1]], tasks=["0,8,web,"], usage=["0,web,1.5,"])) == (2, 0)
 
 
-@pytest.mark.parametrize("use", ["0.01,1MiB", "0.2,", ",500MiB"])
+@pytest.mark.parametrize(
+    "use", ["0.01,1MiB", pytest.param("0.2,", marks=pytest.mark.long), pytest.param(",500MiB", marks=pytest.mark.long)]
+)
 def test_quiet_tasks_refill_a_cold_node(run, use):
     tasks, usage = ([row.format(at) for at in range(10)] for row in ("0,1,s{}," + SINGLE, "0,s{}," + use))
     assert outcome(run(machines=TWO, events=LATE, tasks=tasks, usage=usage)) == (4, 0)
@@ -90,8 +93,8 @@ def test_tied_tasks_leave_an_overloaded_node(run):
     ("label", "usage", "cpus", "words"),
     [
         ("", "on", 3, "the label swarmlab.rebalance.allow=one-replica lets it move"),
-        (SINGLE, "off", 3, "--set usage=on"),
-        (SINGLE, "on", 5, "no other node has capacity for its usage"),
+        pytest.param(SINGLE, "off", 3, "--set usage=on", marks=pytest.mark.long),
+        pytest.param(SINGLE, "on", 5, "no other node has capacity for its usage", marks=pytest.mark.long),
     ],
 )
 def test_a_run_says_why_a_node_stays_overloaded(run, label, usage, cpus, words):

@@ -49,6 +49,7 @@ def _project(folder: Path, backend: str) -> Path:
     return folder
 
 
+@pytest.mark.long
 def test_shared_libraries_are_there_for_the_runs_but_not_for_the_build(tmp_path, monkeypatch):
     shared = tmp_path / "shared"
     shared.mkdir()
@@ -58,6 +59,7 @@ def test_shared_libraries_are_there_for_the_runs_but_not_for_the_build(tmp_path,
     subprocess.run([tmp_path / "venv/bin/python", "-c", "import mine"], check=True)
 
 
+@pytest.mark.long
 def test_a_failed_installation_names_its_cause(tmp_path):
     project = _project(tmp_path, "def build_wheel(*_, **__): raise ValueError('invalid license')")
     with pytest.raises(SwarmlabError, match=r"(?s)HEAD cannot be installed:.*ValueError: invalid license"):

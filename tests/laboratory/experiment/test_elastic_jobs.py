@@ -239,7 +239,14 @@ def test_a_written_trace_keeps_the_sizes(tmp_path, name):
     assert limits == {(0, 0, 0), (1, 2, 3 * api.SECOND), (1, 8, 3 * api.SECOND)}
 
 
-@pytest.mark.parametrize("name", ["hesrpt", "equal_shares", "marginal_gain"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "hesrpt",
+        pytest.param("equal_shares", marks=pytest.mark.long),
+        pytest.param("marginal_gain", marks=pytest.mark.long),
+    ],
+)
 def test_the_policies_are_short_pass_the_check_and_are_refused_live(name):
     path = POLICIES / f"{name}.py"
     assert len(path.read_text().splitlines()) <= 25

@@ -180,7 +180,11 @@ def test_artifacts_have_valid_and_different_names(step: ModuleType, tmp_path: Pa
 
 @pytest.mark.parametrize(
     ("candidate", "code"),
-    [("./mine.py:Packed", 1), pytest.param("random", 1, marks=pytest.mark.long), ("./mine.py:Even", 0)],
+    [
+        ("./mine.py:Packed", 1),
+        pytest.param("random", 1, marks=pytest.mark.long),
+        pytest.param("./mine.py:Even", 0, marks=pytest.mark.long),
+    ],
 )
 def test_example_fails_bad_strategies(
     step: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, candidate: str, code: int
@@ -303,8 +307,8 @@ def test_each_use_in_a_job_installs_into_a_new_environment(tmp_path: Path) -> No
     ("committed", "arguments", "missing"),
     [
         (None, "", "file ./mine.py"),
-        (STRATEGIES.replace("Packed", "Other"), "", "mine.py:Packed"),
-        (STRATEGIES, "--plugin ./still.py", "file ./still.py"),
+        pytest.param(STRATEGIES.replace("Packed", "Other"), "", "mine.py:Packed", marks=pytest.mark.long),
+        pytest.param(STRATEGIES, "--plugin ./still.py", "file ./still.py", marks=pytest.mark.long),
         (STRATEGIES, "", ""),
     ],
     ids=["file", "class", "plugin", "nothing"],

@@ -55,7 +55,7 @@ def test_a_plugin_keeps_the_numbers_of_its_own_seed():
     assert simulate(1)[0] == random.Random(7).random()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @for_each_generator
 def test_a_run_that_shares_libraries_draws_what_a_single_run_draws(draw):
     pytest.importorskip("sklearn")

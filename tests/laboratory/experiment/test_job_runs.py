@@ -65,6 +65,7 @@ def whatever_fits(jobs, processors):
     return found
 
 
+@pytest.mark.long
 @pytest.mark.search(4)
 @pytest.mark.parametrize("strategy", ["spread", "binpack", "first-fit", "random", Greedy])
 def test_each_job_starts_whole_as_soon_as_it_fits(seed, strategy, table):

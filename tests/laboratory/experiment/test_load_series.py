@@ -119,6 +119,7 @@ def test_samples_of_the_columns_equal_those_of_views(more, has_shortcut, monkeyp
     assert short.metrics["inflation"] == long.metrics["inflation"]
 
 
+@pytest.mark.long
 @pytest.mark.search(16)
 @pytest.mark.parametrize("strategy", ["spread", "binpack"])
 def test_estimates_leave_out_only_plans_that_hold_all_tasks(strategy, seed, monkeypatch):

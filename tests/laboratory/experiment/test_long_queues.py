@@ -105,6 +105,7 @@ def compare(monkeypatch, planned):
     return check
 
 
+@pytest.mark.long
 @pytest.mark.search(1)
 @pytest.mark.parametrize(
     ("queue", "strategy"),

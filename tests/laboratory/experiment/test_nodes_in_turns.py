@@ -152,6 +152,7 @@ def random_jobs(table, rng, requests):
 MIXED = "3x4cpu/16GiB/gpu=2@rack=r1..r3+2x6cpu/16GiB/gpu=1@rack=r1..r2"
 
 
+@pytest.mark.long
 @pytest.mark.search(3)
 def test_starts_and_reservations_equal_a_plain_search(seed, table):
     """So no node is overbooked, no reservation is broken, and none begins later than it must."""

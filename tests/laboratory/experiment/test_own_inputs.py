@@ -110,15 +110,59 @@ def write_day(file, text):
     ("file", "text", "words", "remedy"),
     [
         ("usage.csv", f"time,who,cpus\n{DAY}09:00,a,1", "service=COLUMN", "?service=who"),
-        ("usage.csv", f"time,name,cpu_x,mem\n{DAY}09:00,a,1,1GiB", "cpu_x is not read", "?cpus=cpu_x:cores"),
-        ("usage.csv", f"time,name,cpu\n{DAY}09:00,a,12.0", "reaches 12 CPUs", "?cpus=cpu:%"),
-        ("usage.csv", f"time,name,mem_mb\n{DAY}09:00,a,9000000", "of memory, but", "?memory=mem_mb:b"),
-        ("usage.csv", f"time,name,cpus\n{DAY}11:00,a,1\n{DAY}11:30,a,2", "misses the time", "?shift=-2h"),
-        ("usage.csv", f"time,name,cpus\n{DAY}07:00,a,1\n{DAY}07:30,a,2", "misses the time", "?shift=2h"),
-        ("usage.csv", f"time,name,cpus\n{DAY}09:00,a,1\n{DAY}09:00,c,2", "b got no usage", "?skip=name:c"),
-        ("usage.csv", f"time,name,cpus\n{DAY}09:00,a,1\nx,b,1\ny,b,1", "2 of 3 rows", "?skip=name:b"),
-        ("usage.csv", f"time,name,cpu,mem\n{DAY}09:00,a,,1GiB", "has no values", "?ignore=cpu"),
-        ("stats.csv", f"time,name,cpus\n{DAY}09:00,a,1", "looks like usage", ""),
+        pytest.param(
+            "usage.csv",
+            f"time,name,cpu_x,mem\n{DAY}09:00,a,1,1GiB",
+            "cpu_x is not read",
+            "?cpus=cpu_x:cores",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            "usage.csv", f"time,name,cpu\n{DAY}09:00,a,12.0", "reaches 12 CPUs", "?cpus=cpu:%", marks=pytest.mark.long
+        ),
+        pytest.param(
+            "usage.csv",
+            f"time,name,mem_mb\n{DAY}09:00,a,9000000",
+            "of memory, but",
+            "?memory=mem_mb:b",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            "usage.csv",
+            f"time,name,cpus\n{DAY}11:00,a,1\n{DAY}11:30,a,2",
+            "misses the time",
+            "?shift=-2h",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            "usage.csv",
+            f"time,name,cpus\n{DAY}07:00,a,1\n{DAY}07:30,a,2",
+            "misses the time",
+            "?shift=2h",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            "usage.csv",
+            f"time,name,cpus\n{DAY}09:00,a,1\n{DAY}09:00,c,2",
+            "b got no usage",
+            "?skip=name:c",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            "usage.csv",
+            f"time,name,cpus\n{DAY}09:00,a,1\nx,b,1\ny,b,1",
+            "2 of 3 rows",
+            "?skip=name:b",
+            marks=pytest.mark.long,
+        ),
+        pytest.param(
+            "usage.csv",
+            f"time,name,cpu,mem\n{DAY}09:00,a,,1GiB",
+            "has no values",
+            "?ignore=cpu",
+            marks=pytest.mark.long,
+        ),
+        pytest.param("stats.csv", f"time,name,cpus\n{DAY}09:00,a,1", "looks like usage", "", marks=pytest.mark.long),
     ],
 )
 def test_a_doubt_ends_with_its_remedy(file, text, words, remedy):
@@ -196,9 +240,9 @@ def test_the_usage_of_nodes_is_that_of_the_instant():
     ("usage", "words"),
     [
         (" + use.csv", "needs 175 % of its CPU, led by shop_web and shop_db."),
-        (" + use.csv", "\nuse.csv: cpu has no unit"),
-        (" + use.csv?ignore=cpu", "since the workload has no usage of CPU"),
-        ("", "since the stack has neither usage nor reservations"),
+        pytest.param(" + use.csv", "\nuse.csv: cpu has no unit", marks=pytest.mark.long),
+        pytest.param(" + use.csv?ignore=cpu", "since the workload has no usage of CPU", marks=pytest.mark.long),
+        pytest.param("", "since the stack has neither usage nor reservations", marks=pytest.mark.long),
     ],
 )
 def test_the_report_says_what_the_verdict_rests_on(capsys, usage, words):

@@ -249,6 +249,7 @@ def test_recording_changes_no_result_and_needs_a_request():
         _ = compare(TASKS, CLUSTER, candidate="binpack", seeds=2, skip_estimates=True).node_periods
 
 
+@pytest.mark.long
 def test_all_ways_give_the_same_tables(monkeypatch):
     wanted = record(TASKS, CLUSTER, strategy="binpack", seed=2)
     monkeypatch.setattr(period_tables, "_BLOCK_ROWS", 4)

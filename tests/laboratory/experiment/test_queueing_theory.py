@@ -103,7 +103,7 @@ def measure(folder, model, tasks):
     return np.mean(rows, axis=0), 3.25 * np.std(rows, axis=0, ddof=1) / math.sqrt(len(rows))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("model", MODELS)
 def test_long_runs_agree_with_the_formulas(tmp_path, model):
     (wait, waiting, by_little), margins = measure(tmp_path, model, 1000)

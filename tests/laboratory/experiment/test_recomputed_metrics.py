@@ -175,6 +175,7 @@ def assert_agreement(reported, recomputed, where):
     assert not differing, f"(reported, recomputed) {where}: {differing}"
 
 
+@pytest.mark.long
 @pytest.mark.search(1)
 @pytest.mark.parametrize("strategy", STRATEGIES)
 def test_services_with_failures_and_sleeping_nodes(strategy, seed):
@@ -184,6 +185,7 @@ def test_services_with_failures_and_sleeping_nodes(strategy, seed):
     run.require("node_lost", "down", "off", "booting")
 
 
+@pytest.mark.long
 @pytest.mark.search(1)
 @pytest.mark.parametrize("strategy", STRATEGIES)
 def test_jobs_with_preemption(strategy, seed):

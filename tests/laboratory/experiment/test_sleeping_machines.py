@@ -83,6 +83,7 @@ def poisson(gap, length, jobs):
     return f"poisson:rate={3600 / gap}/h,tasks={jobs},lifetime=exponential:{length}s"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("queue", ["", "fcfs", "easy"])
 @pytest.mark.parametrize(("gap", "length", "boot", "idle"), [(200, 100, 120, 0), (60, 10, 900, 0), (100, 30, 0, 45)])
 def test_one_machine_equals_the_recursion(queue, gap, length, boot, idle):

@@ -110,11 +110,11 @@ def test_usage_aware_avoids_the_busy_node():
     ("usage", "tasks", "moves"),
     [
         (HOT, FOUR, 1),
-        ("0,a,,,3GiB\n0,c,,,3GiB\n", FOUR, 1),
-        ("20m,a,,1.5,\n20m,c,,1.5,\n", FOUR, 1),
+        pytest.param("0,a,,,3GiB\n0,c,,,3GiB\n", FOUR, 1, marks=pytest.mark.long),
+        pytest.param("20m,a,,1.5,\n20m,c,,1.5,\n", FOUR, 1, marks=pytest.mark.long),
         ("20m,a,,1.5,\n20m,c,,1.5,\n24m,a,,0,\n24m,c,,0,\n", FOUR, 0),
-        ("0,a,,1.9,\n", FOUR, 0),
-        ("0,a,,0.9,\n0,b,,0.88,\n0,c,,0.9,\n", FOUR, 0),
+        pytest.param("0,a,,1.9,\n", FOUR, 0, marks=pytest.mark.long),
+        pytest.param("0,a,,0.9,\n0,b,,0.88,\n0,c,,0.9,\n", FOUR, 0, marks=pytest.mark.long),
         ("0,a,1,1.5,\n0,a,3,1.5,\n", "".join(f"{at},,1,a,0,\n" for at in range(4)), 2),
     ],
     ids=["cpu", "memory", "later", "spike", "one busy task", "no gain", "replicas"],
@@ -167,7 +167,13 @@ def test_less_overload_is_better_but_not_by_placing_fewer_tasks():
     assert (found["verdict"], "unserved_waiting" in found["undone"]) == ("worse", True)
 
 
-@pytest.mark.parametrize("flags", ["--plugin ./mine.py", "--candidate-plugin ./mine.py --metric peak_tasks_of_mine"])
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--plugin ./mine.py",
+        pytest.param("--candidate-plugin ./mine.py --metric peak_tasks_of_mine", marks=pytest.mark.long),
+    ],
+)
 def test_a_measure_judges_both_arms(flags):
     write("0,a,,0,\n")
     plugin("def swarmlab_measure(nodes): return {'peak_tasks_of_mine': (nodes.tasks.max(), 'higher')}")

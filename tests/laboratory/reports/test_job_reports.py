@@ -46,6 +46,7 @@ def test_a_chart_says_what_it_leaves_out(table, monkeypatch):
     assert "mine shows the first 2 of 3 starts. Jobs without GPUs have no box: 1." in text
 
 
+@pytest.mark.long
 def test_the_page_finds_a_job_in_both_arms_and_keeps_names_as_text(table, tmp_path):
     user = "</script><img src=x onerror=alert(1)><!--$^$"
     jobs, file = table(*(line.format(user=user) for line in JOBS)), tmp_path / "report.html"
@@ -71,6 +72,7 @@ def test_the_page_finds_a_job_in_both_arms_and_keeps_names_as_text(table, tmp_pa
         assert legend["x"] + legend["width"] <= 360
 
 
+@pytest.mark.long
 def test_a_gantt_chart_has_dark_labels_on_paper(table, tmp_path):
     read_ink = """canvas => {
         const { data } = canvas.getContext("2d").getImageData(0, 0, 50, canvas.height)

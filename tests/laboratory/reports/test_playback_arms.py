@@ -81,6 +81,7 @@ def test_the_reader_chooses_the_arms_and_keeps_the_time(browser: Any, saved: str
         assert page.locator(".key").all_inner_texts() == ["rebalance 2", "binpack 0"]
 
 
+@pytest.mark.long
 def test_details_and_links_stay_in_their_arm(browser: Any, saved: str) -> None:
     def read_details() -> tuple[str, str]:
         """Return the strategy that the details name, and that of the panel in which their object is marked."""

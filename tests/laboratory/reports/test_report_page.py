@@ -25,6 +25,7 @@ SERVICES = "services:count=3,replicas=3,cpu=choice:1:2 | machines:3x16cpu/64GiB"
 FLAGS = ("-q", "--seeds=6", "--jobs=1", "--no-cache", "--report-only")
 
 
+@pytest.mark.long
 def test_the_table_marks_losses_and_a_narrow_window_has_all_heat_maps(tmp_path: Path) -> None:
     arms = "--candidate=binpack", "--candidate=rebalance"
     files = f"--html={tmp_path}/page.html", f"--json={tmp_path}/json"

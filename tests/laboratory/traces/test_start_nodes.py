@@ -68,6 +68,7 @@ def test_a_name_mentions_its_machine(name, machine):
     assert [*machines, None][match_names([name], machines)[0]] == machine
 
 
+@pytest.mark.long
 def test_the_order_of_the_files_changes_nothing():
     write_logs("node3.txt", "node1.txt", "node2.txt", others={"agent": 0.1})
     found = set()

@@ -17,6 +17,7 @@ from swarmlab.own_cluster.daemon import manager_runner
 MANAGER = api.NodeRole.MANAGER
 
 
+@pytest.mark.long
 async def test_a_write_on_its_way_to_a_stopping_leader_is_returned(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -138,6 +138,7 @@ def executor(request):
     return request.param
 
 
+@pytest.mark.long
 async def test_a_short_job_passes_a_blocked_one_and_does_not_delay_it(executor, tmp_path):
     (tmp_path / "my_easy.py").write_text(MY_EASY)
     async with job_swarm(tmp_path, executor, str(tmp_path / "my_easy.py")) as swarm:

@@ -5,6 +5,7 @@ import os
 import signal
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 from own_cluster.daemon.swarm_harness import SwarmHarness
 from support.command_line import SWARMLAB
@@ -55,6 +56,7 @@ def recorded_run_times(path: Path) -> RunTimeHistory:
     return load_run_times(replayer.current_snapshot())
 
 
+@pytest.mark.long
 async def test_the_next_leader_has_the_run_times_and_a_replay_decides_the_same(tmp_path: Path) -> None:
     path = tmp_path / "ci.rec"
     async with SwarmHarness(tmp_path, "process") as swarm:

@@ -106,6 +106,7 @@ async def test_a_refused_certificate_is_logged_once_in_the_format_of_the_node(tm
     assert (line["level"], line["server"], line["reason"]) == ("warning", "the Docker API", "certificate has expired")
 
 
+@pytest.mark.long
 async def test_a_mounted_socket_outlives_a_restart(tmp_path):
     """A container has the file of the socket, as a hard link does. Requests between two processes wait."""
     make_certificates(tmp_path)

@@ -151,7 +151,7 @@ async def test_another_number_of_managers_is_refused(earlier: Path) -> None:
             raise AssertionError("it is entered")
 
 
-@pytest.mark.parametrize("managers", [1, 3])
+@pytest.mark.parametrize("managers", [1, pytest.param(3, marks=pytest.mark.long)])
 async def test_a_second_cluster_of_an_earlier_version_gets_its_own_directory(earlier: Path, managers: int) -> None:
     """Before there was a marker, 0.1.0 began one beside the first, which then could not start."""
     state_dir = earlier.with_name("kept")

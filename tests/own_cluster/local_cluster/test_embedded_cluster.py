@@ -435,6 +435,7 @@ async def test_a_component_that_fails_ends_the_cluster_with_its_error(
     assert entries(temporary) == []
 
 
+@pytest.mark.long
 async def test_the_first_error_ends_the_cluster_even_if_a_later_event_reports_it(monkeypatch) -> None:
     async def fail_unnoticed() -> None:
         async with (

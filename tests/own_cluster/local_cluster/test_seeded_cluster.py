@@ -18,7 +18,14 @@ async def placed(**settings):
         return cluster.view
 
 
-@pytest.mark.parametrize(("strategy", "managers"), [("spread", 1), ("random", 1), ("spread", 3)])
+@pytest.mark.parametrize(
+    ("strategy", "managers"),
+    [
+        ("spread", 1),
+        pytest.param("random", 1, marks=pytest.mark.long),
+        pytest.param("spread", 3, marks=pytest.mark.long),
+    ],
+)
 async def test_each_slot_gets_the_same_node_again(strategy, managers):
     views = [await placed(seed=1, workers=4, strategy=strategy, managers=managers) for _ in range(2)]
     first, second = ({task.slot: api.node_name(view.node(task.node_id)) for task in view.tasks()} for view in views)

@@ -154,6 +154,7 @@ async def test_locked_managers_wait_for_the_unlock_key(tmp_path: Path) -> None:
             assert cluster.has_leader
 
 
+@pytest.mark.long
 async def test_the_leader_stays_through_a_root_rotation_in_a_busy_process(tmp_path: Path) -> None:
     """Each turn of the loop takes a tick while all managers renew their certificates. No session ends either."""
     socket = tmp_path / "run" / "s.sock"

@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 
+import pytest
 from support.command_line import SWARMLAB, run_command
 from support.live_cluster import live_cluster
 from support.waiting import PATIENCE_SECONDS, wait_until
@@ -24,6 +25,7 @@ def recorded_tasks(path):
     return [task for task in replayer.current_snapshot().tasks() if task.node_id]
 
 
+@pytest.mark.long
 def test_a_replay_decides_as_both_leaders_did(tmp_path):
     """The tasks need all eight GPUs, and fit only if 320 goes beside 650, and 470 beside 470."""
     path = tmp_path / "gpus.rec"

@@ -12,6 +12,7 @@ MISSING = missing_tools("nft", "bridge")
 pytestmark = pytest.mark.skipif(bool(MISSING), reason=f"the kernel's part of overlays needs {MISSING}")
 
 
+@pytest.mark.long
 @pytest.mark.search(2)
 def test_changes_kills_and_damage_end_in_the_wanted_state(seed):
     with NetworkHosts(NetworkHost, "node") as hosts:

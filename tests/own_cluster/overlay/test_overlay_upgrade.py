@@ -75,6 +75,7 @@ def test_an_upgrade_replaces_the_overlay_process_and_loses_no_request(tmp_path):
         assert client.wait(60) == 0, host.tail("client.log")
 
 
+@pytest.mark.long
 def test_a_cluster_in_one_process_has_virtual_addresses_and_leaves_nothing(tmp_path):
     (stack := tmp_path / "s.yml").write_text(STACK)
     with EngineHosts("n1", programs=engine_programs()) as hosts:

@@ -89,6 +89,7 @@ async def program(directory: Path, *arguments: str) -> AsyncIterator[None]:
         await process.wait()
 
 
+@pytest.mark.long
 async def test_a_hundred_downloads_at_once(tmp_path: Path) -> None:
     port, content = free_port(), os.urandom(3 * MEGABYTE)
     (tmp_path / "file").write_bytes(content)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 from msgspec.structs import replace
 from orchestrator_harness import LIVE, OrchestratorHarness, a_spec, image_of
@@ -345,6 +346,7 @@ def test_they_converge_when_commits_take_time_and_fail(
     check_convergence(harness, history, happenings)
 
 
+@pytest.mark.long
 def test_the_same_history_gives_the_same_decisions_whatever_the_hash_seed() -> None:
     """No decision depends on the order of a set. The hash seed of this process is random."""
     script = (

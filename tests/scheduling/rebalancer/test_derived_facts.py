@@ -55,6 +55,7 @@ def compared(monkeypatch):
     return plans
 
 
+@pytest.mark.long
 @pytest.mark.search(4)
 def test_plans_with_random_features(seed, compared):
     story = RandomFeatures("rebalance", seed)

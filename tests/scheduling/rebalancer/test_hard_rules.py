@@ -200,6 +200,7 @@ def test_careless_moves_break_no_hard_rule(seed):
         assert rules.cluster.moves - before == len(plan.moves)
 
 
+@pytest.mark.long
 @pytest.mark.search(8)
 @with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_no_rule_stays_broken_after_an_election(seed):
@@ -213,6 +214,7 @@ def test_no_rule_stays_broken_after_an_election(seed):
         assert rules.find_broken() == []
 
 
+@pytest.mark.long
 @pytest.mark.search(4)
 def test_the_targets_of_a_task_are_those_that_the_planner_accepts(seed):
     proposed, targets = [], {}

@@ -272,6 +272,7 @@ class RandomFeatures:
             pytest.fail("\n".join(lines), pytrace=False)
 
 
+@pytest.mark.long
 @pytest.mark.search(12)
 @pytest.mark.parametrize("strategy", OWN_FEATURES)
 @with_tiny(SHORTCUTS, SAMPLES)

@@ -92,7 +92,10 @@ def test_a_proposer_that_never_finishes_holds_up_no_other():
     assert cluster.counts("web") == [2, 2]
 
 
-@pytest.mark.parametrize("strategy", ["spread", "binpack", "rebalance"])
+@pytest.mark.parametrize(
+    "strategy",
+    [pytest.param("spread", marks=pytest.mark.long), pytest.param("binpack", marks=pytest.mark.long), "rebalance"],
+)
 @pytest.mark.parametrize("at_once", [1, 7])
 def test_old_tasks_move_each_day(strategy, at_once):
     def renew(view, nodes):

@@ -93,6 +93,7 @@ def test_ten_times_faster_cycles_keep_the_budgets(tmp_path: Path, seed: int) -> 
     _play(tmp_path, _random_scenario(random.Random(seed), "100ms"), seed)
 
 
+@pytest.mark.long
 def test_the_watch_sees_moves_and_stops(run_of_seed: Callable[[int], ScenarioRun]) -> None:
     """The runs above contain moves, and stop-first moves that cost a replica."""
     runs = [run_of_seed(seed) for seed in (0, 4, 5)]
@@ -149,6 +150,7 @@ until: 160s
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "strategy",
     [info.name for info in Host.load("spread").strategies() if info.origin == "swarmlab_strategies"],

@@ -147,6 +147,7 @@ def _cycles(folder: Path, every: int, settle: str) -> ScenarioRun:
     )
 
 
+@pytest.mark.long
 def test_karpenter_2909_a_cycle_ten_times_faster_moves_no_more(tmp_path: Path) -> None:
     """The budget belongs to a time window, not to a plan, so more plans do not lead to more moves."""
     slow, fast = _cycles(tmp_path, 200, "10s"), _cycles(tmp_path, 20, "1s")

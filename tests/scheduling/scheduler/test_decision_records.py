@@ -117,6 +117,7 @@ def test_more_tasks_on_one_node_than_a_record_holds() -> None:
     )
 
 
+@pytest.mark.long
 def test_a_record_of_ten_thousand_nodes_takes_no_more_than_8_kb() -> None:
     """Refused nodes are counted by filter; the chosen, the next best and the nearest refused nodes are listed."""
     rng = random.Random(5)

@@ -4,6 +4,8 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from swarmlab.api import Task, TaskState
 from swarmlab.framework.component import Propose
 from swarmlab.plugin_host.host import Host
@@ -27,6 +29,7 @@ def count_calls(work: Callable[[], None]) -> int:
     return count
 
 
+@pytest.mark.long
 def test_moby_30820_each_of_500_one_task_services_costs_the_same_and_is_placed_once() -> None:
     """Meanwhile a task that fits on no node waits; it is checked in each round."""
     stuck = a_service("stuck", cpus=99)

@@ -22,6 +22,7 @@ def sort_all(strategy, group, view):
     return spread_over(group.preferences, view.nodes, view.nodes.tasks_of(group.service), capacity, 1, leaf)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("plugins", [(), (ALL_HOOKS,)], ids=["plain", "all-hooks"])
 @pytest.mark.parametrize("strategy", ["spread", "binpack"])
 def test_one_task_gets_the_node_that_the_general_way_gives(strategy, plugins) -> None:

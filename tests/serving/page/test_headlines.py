@@ -87,6 +87,7 @@ def draw_scenario(rng: random.Random) -> dict[str, Any]:
     }
 
 
+@pytest.mark.long
 @pytest.mark.search(3)
 def test_each_headline_fits_two_lines_of_a_phone(page: Any, tmp_path: Path, seed: int) -> None:
     (tmp_path / "long.yml").write_text(json.dumps(draw_scenario(random.Random(seed))))

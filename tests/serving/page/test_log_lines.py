@@ -51,6 +51,7 @@ def test_log_lines_need_the_key(page: str, path: str, line: str) -> None:
         assert log_of(url, path, **headers) == "Only at the address that 'swarmlab status' shows"
 
 
+@pytest.mark.long
 def test_a_copied_link_does_not_have_the_key(cluster: LiveCluster, page: str) -> None:
     """The tab keeps it. Lines stay text."""
     cluster.ok("service", "create", "--wait", "--name", "noise", "any", "sh", "-c", NOISE)
@@ -66,6 +67,7 @@ def test_a_copied_link_does_not_have_the_key(cluster: LiveCluster, page: str) ->
         assert line == "noise.1 | <img src=x onerror=alert(1)>\N{SYMBOL FOR ESCAPE}" + 4000 * "0"
 
 
+@pytest.mark.long
 def test_details_during_a_pause_in_another_time_zone(cluster: LiveCluster, page: str) -> None:
     """All times of the panel are local, but the log is the user's text. It stays, and also loads, during a pause."""
     cluster.ok("service", "create", "--wait", "--name", "colors", "any", "sh", "-c", COLORS)
@@ -87,6 +89,7 @@ def test_details_during_a_pause_in_another_time_zone(cluster: LiveCluster, page:
         tab.wait_for_selector("#details :text('otter')")
 
 
+@pytest.mark.long
 def test_a_name_leads_to_the_present_node(cluster: LiveCluster, page: str) -> None:
     """A removed node had the same name."""
     cluster.ok("node", "stop", "w2")

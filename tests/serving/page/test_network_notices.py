@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import msgspec
+import pytest
 from live_page import FAULTS, section
 from support.browser import PAGE_OBJECT, open_browser
 from support.overlay_reports import a_carrier, a_service_on, an_overlay
@@ -28,6 +29,7 @@ async def _no_details(*_: object) -> tuple[()]:
     return ()
 
 
+@pytest.mark.long
 def test_troubles_are_shown_until_they_are_mended(tmp_path: Path) -> None:
     """A blocked pair, then an error with markup in it, then only a subnet that is nearly full."""
     network = an_overlay(subnet="10.64.0.0/28")

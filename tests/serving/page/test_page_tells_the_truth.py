@@ -4,6 +4,7 @@ import re
 from pathlib import Path
 from typing import Any
 
+import pytest
 from live_page import ask, open_live_page, section, wanted_tasks
 from support.browser import PAGE_OBJECT, start_browser
 from support.live_cluster import LiveCluster, live_cluster
@@ -70,6 +71,7 @@ def differences(page: Any, cluster: LiveCluster) -> list[tuple[object, object]]:
     return [pair for pair in pairs if pair[0] != pair[1]]
 
 
+@pytest.mark.long
 def test_a_day(tmp_path: Path) -> None:
     """After each step the page agrees with the commands. Who opens it at the end sees the same history."""
     with live_cluster(tmp_path, *FLAGS) as cluster, start_browser() as browser:
@@ -130,6 +132,7 @@ def test_the_panel_of_a_failed_task_tells_the_next_one_apart(tmp_path: Path) -> 
             assert "Why" not in page.locator("#details h4").all_inner_texts()
 
 
+@pytest.mark.long
 def test_the_cluster_ends_and_starts_again(tmp_path: Path) -> None:
     """The page says that it is out of date, and goes on by itself."""
     # Nothing else takes the port at this address while it is free.
@@ -149,6 +152,7 @@ def test_the_cluster_ends_and_starts_again(tmp_path: Path) -> None:
             assert page.is_hidden("[role=alert]")
 
 
+@pytest.mark.long
 def test_a_new_leader_shows_the_same(tmp_path: Path) -> None:
     """Each manager records the commits, so what happened before its lead is there."""
     flags = ("--managers", "3", "--workers", "2", "--executor", "sim", "--metrics", "127.0.0.1:0")

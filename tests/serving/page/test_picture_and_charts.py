@@ -97,6 +97,7 @@ def test_a_workload_with_failures_and_slow_moves(seed: int, browser: Any, tmp_pa
         compare(page, result, tmp_path)
 
 
+@pytest.mark.long
 def test_a_scenario_with_a_crash_loop_and_a_periodic_task(browser: Any, tmp_path: Path) -> None:
     (tmp_path / "scenario.yml").write_text(SCENARIO)
     result = simulate(Run(workload=str(tmp_path / "scenario.yml"), strategy="rebalance", seed=1, scene=True))

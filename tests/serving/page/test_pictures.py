@@ -84,6 +84,7 @@ def test_long_names_are_cut_where_they_are_equal(browser: Any, tmp_path: Path) -
         assert len(set(page.locator(".task b").all_text_contents())) == len(names)
 
 
+@pytest.mark.long
 def test_many_nodes(browser: Any, tmp_path: Path) -> None:
     """A filter leaves the tasks and nodes that match, and is in the address."""
     (tmp_path / "page.html").write_text(page_html(crowded_scene()))

@@ -70,6 +70,7 @@ def test_a_global_task_does_not_restart_elsewhere(browser, tmp_path):
         assert page.inner_text("h2 > span") == "2 of its 3 tasks have restarted on other nodes."
 
 
+@pytest.mark.long
 def test_a_removed_service_has_not_recovered(browser, tmp_path):
     (tmp_path / "removal.yml").write_text(
         "description: A crash loop is removed.\nnodes: [{name: w, count: 2}]\nstrategies: [spread]\nuntil: 2m\n"

@@ -55,6 +55,7 @@ def run_offered(cluster: LiveCluster, place: Any, start: str) -> None:
     cluster.ok(*shlex.split(place.locator(f".command code:has-text('{start}')").inner_text())[1:])
 
 
+@pytest.mark.long
 def test_a_node_is_lost(browser: Any, cluster: LiveCluster) -> None:
     """The pointer asks; tasks restart, wait, or end with their node."""
     create(cluster, "web", "--replicas 8")
@@ -84,6 +85,7 @@ def test_a_loss_ends_the_quorum(browser: Any, cluster: LiveCluster) -> None:
         assert point_at(page, "w2").startswith("If w2 is lost, the quorum is lost, so nothing restarts; 1 of web would")
 
 
+@pytest.mark.long
 def test_a_node_is_drained(browser: Any, cluster: LiveCluster) -> None:
     """The keyboard alone asks, and the address has the question."""
     create(cluster, "web", "--replicas 8")
@@ -109,6 +111,7 @@ def test_a_node_is_drained(browser: Any, cluster: LiveCluster) -> None:
         wait_for_picture(page, cluster, predicted)
 
 
+@pytest.mark.long
 def test_one_more_replica(browser: Any, cluster: LiveCluster) -> None:
     """The fourth task gets the last node; a fifth would wait."""
     create(cluster, "db", "--replicas 3 --reserve-cpu 5")
@@ -122,7 +125,7 @@ def test_one_more_replica(browser: Any, cluster: LiveCluster) -> None:
         wait_until(lambda: page.locator(".node em").all_inner_texts() == 4 * ["full"], lambda: page.inner_text("main"))
 
 
-@pytest.mark.parametrize("mode", ["plan", "auto"])
+@pytest.mark.parametrize("mode", ["plan", pytest.param("auto", marks=pytest.mark.long)])
 def test_moves_wait_for_approval(browser: Any, cluster: LiveCluster, mode: str) -> None:
     """They are those of `rebalance plan`. If the rebalancer works by itself, only services with the label wait."""
     cluster.ok("node", "update", "--availability", "drain", "w2")

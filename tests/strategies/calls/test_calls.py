@@ -241,7 +241,7 @@ def test_the_stored_response_times_are_those_of_ciw(ciw, seed):
     assert played == pytest.approx(CIW_RESPONSE_MS[seed], abs=0.001)
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 12))])
 def test_ciw_gives_the_same_response_time(measure, seed):
     work, placement, rate = draw_chain(random.Random(seed))
     played = CIW_RESPONSE_MS[seed]

@@ -143,6 +143,7 @@ def test_a_drained_node_offers_no_room():
     assert scores[1] < scores[0] < 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("strategy", ["offers", "fgd-evolved"])
 @pytest.mark.search(4)
 @with_tiny(SHORTCUTS, SAMPLES, CUTS)

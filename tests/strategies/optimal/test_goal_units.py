@@ -28,6 +28,7 @@ def place(factor, preferences):
     return prices @ ((table.cpu_total - table.cpu_free) / 1e9) ** 2
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("preferences", [[], ["node.labels.zone"]])
 def test_the_unit_of_a_cost_does_not_matter(preferences):
     assert place(1e18, preferences) == pytest.approx(place(1.0, preferences), rel=0.01)

@@ -81,6 +81,7 @@ def test_placing_equals_brute_force(goal, seed):
     assert proof["outcome"] == "optimal"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("goal", GOALS)
 def test_swaps_alone_reach_brute_force_and_prove_nothing(goal, monkeypatch):
     monkeypatch.setattr(local_search, "MAX_LISTED", 0)

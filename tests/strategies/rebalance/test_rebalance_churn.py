@@ -181,6 +181,7 @@ def test_a_second_run_moves_nothing(seed: int) -> None:
         assert not again.moves, f"seed {seed}, event {event}: the runs do not end"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_a_day_of_churn_needs_few_returns(seed: int) -> None:
     """One move in a hundred is a return, on average. On some days it is one in twenty, so this is no search."""

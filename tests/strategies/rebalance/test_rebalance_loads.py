@@ -203,6 +203,7 @@ def test_unequal_nodes_are_levelled_only_as_far_as_the_imbalance_falls(start: li
     assert moves.imbalance_after < moves.imbalance_before
 
 
+@pytest.mark.long
 @pytest.mark.search(20)
 @with_tiny(SHORTCUTS, SAMPLES)
 def test_unlike_services_get_level_and_stay_where_they_are(seed: int) -> None:

@@ -144,6 +144,7 @@ def test_scontrol_shows_the_site_of_the_file():
     assert (shown.jobs, shown.notes) == (replay(SITE, 0).jobs, replay(SITE, 0).notes)
 
 
+@pytest.mark.long
 def test_a_full_table_of_time_slots_ends_a_pass_of_backfill():
     """A single seed can be 15 % off."""
     real = real_waits(INSTITUTE, "shallow-backfill")

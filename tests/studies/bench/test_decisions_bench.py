@@ -2,11 +2,13 @@
 
 from pathlib import Path
 
+import pytest
 from leftovers import left_behind
 
 from swarmlab.studies.bench.decisions import DecisionsBench, decisions_bench
 
 
+@pytest.mark.long
 async def test_decisions_beside_clients(temporary: Path) -> None:
     """Each arm has its decisions, and the tasks end with the benchmark."""
     bench = DecisionsBench(nodes=5, tasks=20, services=2, rate=50, logs=2, rounds=1, seconds=0.5)

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 from leftovers import left_behind
 
 from swarmlab.studies.bench.live import LiveBench, live_bench
@@ -24,6 +25,7 @@ FIELDS = {
 }
 
 
+@pytest.mark.long
 async def test_all_tasks_run_on_workers_in_separate_processes(temporary: Path) -> None:
     """Three workers in two processes, seven tasks of two services."""
     progress: list[str] = []

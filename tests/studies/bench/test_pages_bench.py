@@ -2,11 +2,13 @@
 
 from pathlib import Path
 
+import pytest
 from leftovers import left_behind
 
 from swarmlab.studies.bench import pages
 
 
+@pytest.mark.long
 async def test_decisions_with_pages_and_without(temporary: Path, monkeypatch) -> None:
     """Pages get news of each decision, and nothing while nothing happens."""
     monkeypatch.setattr(pages, "QUIET_SECONDS", 1.0)

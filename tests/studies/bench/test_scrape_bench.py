@@ -2,11 +2,13 @@
 
 from pathlib import Path
 
+import pytest
 from leftovers import left_behind
 
 from swarmlab.studies.bench.scrape import TEMPORARY_SERVICES, scrape_bench
 
 
+@pytest.mark.long
 async def test_decisions_with_scrapes_and_without(temporary: Path) -> None:
     """Both arms make the same number of decisions. A fast scrape may coincide with none of them."""
     found = await scrape_bench(nodes=5, tasks=20, services=2, seconds=2, every=1)

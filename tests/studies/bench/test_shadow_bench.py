@@ -2,9 +2,12 @@
 
 # Some cases use OR-Tools.
 
+import pytest
+
 from swarmlab.studies.bench.shadow import ShadowBench, shadow_bench
 
 
+@pytest.mark.long
 def test_both_arms_are_measured() -> None:
     """The shadow strategy repeats every decision of its rounds."""
     found = shadow_bench(ShadowBench(nodes=5, decisions=3, tasks=2, rounds=2))

@@ -12,6 +12,7 @@ from swarmlab.cli.main import main
 SMALL = swarmkit_bench.SwarmKitCase(name="small", nodes=20, tasks=100, swarmkit=1000.0, promised=1000.0)
 
 
+@pytest.mark.long
 def test_exit_code_depends_on_the_time_limit(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -74,6 +74,7 @@ def groupings(tasks: Sequence[int]) -> Iterator[list[list[int]]]:
             yield [*rest[:at], [tasks[0], *group], *rest[at + 1 :]]
 
 
+@pytest.mark.long
 def test_no_placement_needs_less_than_the_bound() -> None:
     """All placements of five tasks, also with moves. The tightest of 40 bounds are reached."""
     closest = 0.0

@@ -83,6 +83,7 @@ def test_program_that_breaks_a_rule_gets_no_score(tmp_path: Path, body: str, why
     assert why in str(caught.value)
 
 
+@pytest.mark.long
 def test_command_shows_which_published_scores_are_above_the_bound(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["reproduce", "adrs-prism", "--quiet", "--jobs", "1", "-o", "json"]) == Exit.OK
     rows = {row["program"]: row for row in json.loads(capsys.readouterr().out)}

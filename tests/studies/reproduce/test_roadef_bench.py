@@ -114,6 +114,7 @@ def test_run_with_a_time_limit(folder: Path) -> None:
     assert found.cost == _checked_cost(folder) < found.initial_cost
 
 
+@pytest.mark.long
 def test_best_of_several_seeds_is_returned(folder: Path) -> None:
     alone = [solve_instance(_job(folder, seed=seed, rounds=3000)) for seed in (4, 5)]
     found = solve_with_seeds(_job(folder, seed=4, rounds=3000), 2)
@@ -121,6 +122,7 @@ def test_best_of_several_seeds_is_returned(folder: Path) -> None:
     assert found.iterations == sum(one.iterations for one in alone)
 
 
+@pytest.mark.long
 def test_parallel_jobs_give_the_same_results(folder: Path) -> None:
     jobs = [
         SolverJob(instance=model, initial=initial, rounds=1000, output=None)

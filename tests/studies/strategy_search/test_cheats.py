@@ -117,6 +117,7 @@ for attempt in attempts:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "cheat",
     [

@@ -25,6 +25,7 @@ def test_a_folder_with_files_is_left_alone(tmp_path):
     assert (result.code, result.err) == (5, f"Error: {tmp_path} exists already, wanted: a new or empty directory\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("flags", "model"),
     [("", "gpt-5-mini"), ("--model m --api-base http://localhost/v1", "local/m@http://localhost/v1?api_key_env=")],
@@ -45,6 +46,7 @@ def test_only_the_owner_reads_the_files_with_a_login(tmp_path):
     assert private == [file for file in files if "plum" in file.read_text()] != []
 
 
+@pytest.mark.long
 def test_programs_are_scored_as_each_tool_asks(tmp_path, monkeypatch):
     """The task is the one of `evolve new`, wherever a tool copies or starts the evaluator."""
     folder, workspace = tmp_path / "search", tmp_path / "workspace"

@@ -39,17 +39,9 @@ def task(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, MockM
         yield folder, model
 
 
+@pytest.mark.long
 @pytest.mark.timeout(1200)  # ShinkaEvolve has 677 MB of dependencies.
-@pytest.mark.parametrize(
-    "package",
-    [
-        "openevolve==0.4.1",
-        *(
-            pytest.param(package, marks=pytest.mark.long)
-            for package in ("shinka-evolve==0.0.7", "skydiscover==0.1.0", "gepa==0.1.4")
-        ),
-    ],
-)
+@pytest.mark.parametrize("package", ["openevolve==0.4.1", "shinka-evolve==0.0.7", "skydiscover==0.1.0", "gepa==0.1.4"])
 def test_a_search_finds_the_best_strategy(package, task, tmp_path):
     """Programs that are broken or never end do not stop it."""
     tool = install(package)

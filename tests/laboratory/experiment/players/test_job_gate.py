@@ -20,6 +20,7 @@ def run_rows(folder, rows, queue="fcfs", cluster="1x4cpu/1GiB", plugin=None):
     return simulate(run, queue=plugin)
 
 
+@pytest.mark.long
 @pytest.mark.search(2)
 @pytest.mark.parametrize("queue", ["", "fcfs", "easy++", "conservative", "srtf"])
 def test_no_job_starts_before_those_that_it_needs(seed, queue, tmp_path):

@@ -109,6 +109,7 @@ def assert_equal_to_whole(run, whole_runs):
     assert any(job.start_seconds is not None for job in fast.jobs)
 
 
+@pytest.mark.long
 @pytest.mark.search(1)
 @pytest.mark.parametrize("queue", sorted(QUEUES))
 def test_shipped_queues_decide_and_measure_as_on_the_whole_cluster(seed, queue, tmp_path, whole_runs):
@@ -128,6 +129,7 @@ def test_shipped_queues_decide_and_measure_as_on_the_whole_cluster(seed, queue, 
     assert_equal_to_whole(run, whole_runs)
 
 
+@pytest.mark.long
 @pytest.mark.search(3)
 def test_a_random_queue_in_its_process_decides_as_on_the_whole_cluster(seed, tmp_path, whole_runs, monkeypatch):
     monkeypatch.setattr("swarmlab.laboratory.experiment.players.trace_player.MAX_IDLE_EVENTS", 50)
@@ -162,12 +164,14 @@ def swarmlab_schedule(turn):
 """
 
 
+@pytest.mark.long
 @pytest.mark.search(1)
 def test_a_queue_sees_the_same_node_as_on_the_whole_cluster(seed, tmp_path, whole_runs):
     workload, queue = write_jobs(tmp_path, random.Random(seed)), write_queue(tmp_path, NODE_QUEUE)
     assert_equal_to_whole(Run(workload=workload, cluster=POOL, strategy="spread", queue=queue, seed=seed), whole_runs)
 
 
+@pytest.mark.long
 @pytest.mark.search(4)
 @pytest.mark.parametrize(("nodes", "count"), [(1, 1), (2, 2)], ids=["pool", "nodes"])
 def test_no_queue_overbooks_a_node_or_loses_a_job(seed, nodes, count, tmp_path, monkeypatch):

@@ -111,7 +111,10 @@ def record_placements(placed: list[tuple[str, int, str, str]]) -> Callable[[Comm
 
 
 @pytest.mark.search(1)
-@pytest.mark.parametrize("strategy", ["binpack", "random", "rebalance"])
+@pytest.mark.parametrize(
+    "strategy",
+    ["binpack", pytest.param("random", marks=pytest.mark.long), pytest.param("rebalance", marks=pytest.mark.long)],
+)
 def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """It puts the same tasks on the same nodes in the same order, without messages, sessions and agents."""
     # The delays of a full cluster add up along tasks that wait for each other, until an end falls on the other side of

@@ -56,7 +56,17 @@ def assert_kept(plan: Plan, view: ClusterView) -> None:
             view = view.after(Placement(one.id, np.array([place]), np.array([1])))
 
 
-@pytest.mark.parametrize("strategy", ["kube", "spread", "binpack", "least-allocated", "fgd", "offers"])
+@pytest.mark.parametrize(
+    "strategy",
+    [
+        "kube",
+        pytest.param("spread", marks=pytest.mark.long),
+        pytest.param("binpack", marks=pytest.mark.long),
+        pytest.param("least-allocated", marks=pytest.mark.long),
+        pytest.param("fgd", marks=pytest.mark.long),
+        pytest.param("offers", marks=pytest.mark.long),
+    ],
+)
 def test_plans_on_random_clusters(strategy: str) -> None:
     placed = 0
     for seed in range(15):
@@ -151,6 +161,7 @@ def test_kube_scores_many_pods_of_a_round_as_single_ones() -> None:
                 view = view.after(Placement(one.id, np.array([place]), np.array([1])))
 
 
+@pytest.mark.long
 def test_caches_follow_any_commits() -> None:
     """Pods come, stop and go, and so do services and nodes. Columns that were read at each step equal new ones."""
 

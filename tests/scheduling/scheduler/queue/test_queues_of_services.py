@@ -120,7 +120,7 @@ def crowded(queue="priority", **more):
     return cluster
 
 
-@pytest.mark.parametrize("kills", [0, 1, 2])
+@pytest.mark.parametrize("kills", [pytest.param(0, marks=pytest.mark.long), 1, pytest.param(2, marks=pytest.mark.long)])
 def test_an_urgent_job_displaces_the_fewest_victims_which_later_finish(kills):
     cluster = crowded(managers=3)
     cluster.submit("urgent", 10, cpus=2, priority=9)
@@ -295,6 +295,7 @@ RANDOM_QUEUE = (
 )
 
 
+@pytest.mark.long
 @pytest.mark.search(6)
 @with_tiny(SHORTCUTS, SAMPLES, CUTS)
 def test_no_job_is_lost_or_runs_in_part_whatever_fails(seed, tmp_path):

@@ -96,6 +96,7 @@ def test_live_page(browser: Any, tmp_path: Path, seed: int) -> None:
     assert_no_faults(faults + find_state_faults(feed, back), window)
 
 
+@pytest.mark.long
 @pytest.mark.search(3)
 def test_report(browser: Any, report: Path, seed: int) -> None:
     rng = random.Random(seed)
@@ -130,6 +131,7 @@ def test_report_on_a_laptop(browser: Any, report: Path) -> None:
         assert frame.evaluate("document.documentElement.scrollHeight - innerHeight") == 0
 
 
+@pytest.mark.long
 def test_real_cluster(browser: Any, tmp_path: Path) -> None:
     """Tasks are processes, and the page moves at its own speed."""
     flags = ("--strategy", "spread", "--executor", "process", "--metrics", "127.0.0.1:0")

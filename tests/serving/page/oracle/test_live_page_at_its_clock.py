@@ -11,6 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+import pytest
 from page_faults import find_faults
 from page_reader import ShownArm, read_arms
 from support.browser import open_page, start_browser
@@ -69,6 +70,7 @@ class Operator:
         return find_faults(arm, facts_between(timeline, at - slack, at + SECOND + slack), timeline)
 
 
+@pytest.mark.long
 def test_a_live_cluster_and_its_recording(tmp_path: Path) -> None:
     with live_cluster(tmp_path, *FLAGS) as cluster, start_browser() as browser, open_page(browser) as page:
         wait_until(lambda: cluster.ok("node", "ls").count(" Ready ") == 5, lambda: cluster.ok("node", "ls"), pause=0.1)

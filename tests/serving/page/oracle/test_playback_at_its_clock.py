@@ -70,6 +70,7 @@ def test_scenario(browser: Any, tmp_path: Path, path: Path) -> None:
         check_playback(page, timelines, random.Random(path.stem))
 
 
+@pytest.mark.long
 @pytest.mark.search(3)
 @pytest.mark.usefixtures("in_tmp_path")
 def test_workload(browser: Any, tmp_path: Path, seed: int) -> None:

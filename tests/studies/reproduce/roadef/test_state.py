@@ -42,6 +42,7 @@ class SingleChanges(SearchState):
         return change
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("size", SIZES, ids=str)
 def test_cost_and_feasibility_of_changes_match_the_checker(size: tuple[int, int], seed: int) -> None:
