@@ -107,7 +107,7 @@ def _plugins() -> list[_Row]:
             "raise `--hook-timeout`, or the strategy's `deadline_seconds`",
         ),
         ("plugin memory, on Linux", memory, "in a simulation, set `--memory-limit`"),
-        ("result of a plugin call", _size(process_connection.LARGEST_MESSAGE), ""),
+        ("result of a plugin call", _size(process_connection.MAX_MESSAGE_BYTES), ""),
         ("custom metrics per plugin", f"{measure_names.MAX_MEASURES}", ""),
         ("distinct notes of a queue", f"{hook_calls.MAX_NOTES}", ""),
     ]

@@ -41,7 +41,7 @@ WEIGHTS = {
     "ImageLocality": 1,
 }
 #: The highest possible weighted sum of the scores.
-HIGHEST = kube_scores.MAX_SCORE * sum(WEIGHTS.values())
+MAX_TOTAL_SCORE = kube_scores.MAX_SCORE * sum(WEIGHTS.values())
 #: The first Kubernetes version that scores how a pod changes a node's resource balance, not the resulting balance.
 BALANCE_CHANGE = (1, 36)
 #: The Kubernetes version to assume if neither the parameter `version` nor a node gives one.
@@ -120,7 +120,9 @@ class Kube(Strategy):
             feasible |= ~np.any([each.mask for each in view.refusals(group)], axis=0)
         if not feasible.any():
             return Scores(read_only(np.zeros(len(nodes))))
-        return Scores(read_only(np.where(feasible, _total(self.pod_scores(group, view), feasible), 0) / HIGHEST))
+        return Scores(
+            read_only(np.where(feasible, _total(self.pod_scores(group, view), feasible), 0) / MAX_TOTAL_SCORE)
+        )
 
     def rank(self, group: Group, view: ClusterView) -> Floats:
         """Return each node's rank, lowest first: the negated sum of this strategy's and the score plugins' scores."""
@@ -129,7 +131,7 @@ class Kube(Strategy):
         return -merge_scores(parts, len(view.nodes))
 
     def formula(self) -> str:
-        return f"({' + '.join(f'{weight} x {plugin}' for plugin, weight in WEIGHTS.items())}) / {HIGHEST}"
+        return f"({' + '.join(f'{weight} x {plugin}' for plugin, weight in WEIGHTS.items())}) / {MAX_TOTAL_SCORE}"
 
     def _place_group(self, group: Group, view: ClusterView) -> Placement | None:
         if group.count == 1 and POD in group.labels and (scores := self._next_scores(group, view)) is not None:

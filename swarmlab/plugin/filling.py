@@ -236,7 +236,7 @@ def _select_lowest(key: tuple[Ints | Counts | Floats, ...], places: Ints | None,
         # Most common case: at least `count` nodes share the minimum of the first column.
         if len(key) > 1:
             return _select_lowest(key[1:], _to_node_indices(places, np.flatnonzero(lowest)), count)
-        return _to_node_indices(places, first_places(lowest, count))
+        return _to_node_indices(places, first_true_indices(lowest, count))
     border = nth_lowest(first, count)
     below, at = np.flatnonzero(first < border), _to_node_indices(places, np.flatnonzero(first == border))
     rest = count - len(below)
@@ -244,7 +244,7 @@ def _select_lowest(key: tuple[Ints | Counts | Floats, ...], places: Ints | None,
     return np.sort(np.concatenate((_to_node_indices(places, below), at)))
 
 
-def first_places(mask: Flags, count: int) -> Ints:
+def first_true_indices(mask: Flags, count: int) -> Ints:
     """Return the indices of the first `count` true entries of the mask, or of all true entries if there are fewer."""
     start = int(mask.argmax()) if len(mask) else 0
     # A short slice often has enough, and is much cheaper to scan than the whole mask.

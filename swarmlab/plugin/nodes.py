@@ -357,7 +357,7 @@ WINDOW = api.Duration(5 * api.MINUTE)
 #: Default percentile of measured usage: 0.95.
 PERCENTILE = 0.95
 #: A node's usage is stale if its newest sample is older than this number of sampling intervals.
-INTERVALS = 3
+MAX_SAMPLE_AGE_INTERVALS = 3
 #: Utilization at which plans treat a node as overloaded: 0.95, because tasks never receive a node's full capacity.
 OVERLOADED = 0.95
 #: Where samples come from: `swarmlab_usage`, a simulated workload, swarmlab's workers, or nowhere.

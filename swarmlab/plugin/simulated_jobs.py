@@ -6,9 +6,9 @@ from typing import NamedTuple
 from swarmlab import api
 
 #: Minimum and maximum speed of a job, which keep its end time plausible.
-SLOWEST, FASTEST = 1e-6, 1e6
+MIN_SPEED, MAX_SPEED = 1e-6, 1e6
 #: Maximum start delay of a task, in seconds: one day.
-LONGEST_DELAY = 86_400
+MAX_START_DELAY = 86_400
 
 
 class JobNode(api.Value, frozen=True, kw_only=True):

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.dispatcher import UNMEASURED
 from swarmlab.plugin.decisions import Floats
-from swarmlab.plugin.nodes import INTERVALS, UsageSource
+from swarmlab.plugin.nodes import MAX_SAMPLE_AGE_INTERVALS, UsageSource
 
 #: Age at which samples are dropped.
 RETENTION = api.HOUR
@@ -74,7 +74,7 @@ class UsageHistory:
         """Return the samples of the last `window` for the slot keys `wanted`, as [time, CPU or memory, slot]."""
         samples = self.samples
         past = samples[: bisect_right(samples, now, key=_AT)]
-        if not past or now - past[-1].at > INTERVALS * self.interval:
+        if not past or now - past[-1].at > MAX_SAMPLE_AGE_INTERVALS * self.interval:
             return np.zeros((0, 2, len(wanted)))
         past = past[bisect_right(past, now - window, key=_AT) :] or past[-1:]
         found = np.full((len(past), 2, len(wanted)), np.nan)
@@ -90,7 +90,7 @@ class UsageHistory:
                 found[row] = np.where(is_there, one.amounts.take(places, axis=1), np.nan)
         found[found == UNMEASURED] = np.nan
         # Blank a slot only after several missing samples: a moved task has none for an interval or two.
-        found[:, np.isnan(found[-INTERVALS:]).all(axis=0)] = np.nan
+        found[:, np.isnan(found[-MAX_SAMPLE_AGE_INTERVALS:]).all(axis=0)] = np.nan
         return found
 
 

@@ -30,7 +30,7 @@ from swarmlab.plugin import (
     hookimpl,
     place_in_turn,
 )
-from swarmlab.plugin_host.calls.round_pause import LONGEST_ROUND
+from swarmlab.plugin_host.calls.round_pause import MAX_ROUND_TIME
 from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.rebalancer import room_targets
 from swarmlab.sim import run_scenario
@@ -443,7 +443,7 @@ def test_a_live_round_that_completes_a_slow_correction_needs_no_rest():
     class SlowInB(Tight):
         def place_group(self, group, view):
             if not view.capacity(group)[0]:
-                runner.clock.go_on(LONGEST_ROUND + 1)
+                runner.clock.go_on(MAX_ROUND_TIME + 1)
             return super().place_group(group, view)
 
     runner, web, other = CallRunner(), a_service("web", preferences=[ZONE]), a_service("zed")

@@ -40,7 +40,7 @@ def process():
 
 @pytest.fixture
 def load(tmp_path, monkeypatch):
-    monkeypatch.setattr(scale_down, "LONGEST_ROUND", api.HOUR)  # A live manager would pause on a busy machine.
+    monkeypatch.setattr(scale_down, "MAX_ROUND_TIME", api.HOUR)  # A live manager would pause on a busy machine.
 
     def load_score(result, timeout=api.MINUTE, **options):
         (file := tmp_path / "own.py").write_text(PLUGIN.format(result=result))

@@ -22,7 +22,7 @@ from swarmlab.control_plane.manager import controlapi
 from swarmlab.framework.component.virtual_time import RandomDuration
 from swarmlab.laboratory import run_workload
 from swarmlab.plugin import Group, Limit, PluginError, Scores, Strategy, hookimpl
-from swarmlab.plugin_host.calls.round_pause import REST
+from swarmlab.plugin_host.calls.round_pause import ROUND_PAUSE
 from swarmlab.plugin_host.discovery.loading import Catalog, load_installed, with_offers
 from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.orchestrator.slots import ServiceContext
@@ -453,7 +453,7 @@ def test_a_live_manager_commits_between_slow_calls():
     lab = Lab(slow, watch=runner)
     assert shrink(lab) == {"w2": 4}
     assert [*Counter(versions).values()] == [3] * 4
-    assert np.diff(sorted(times)).tolist() == [3 * 90 * api.MILLISECOND + REST] * 3
+    assert np.diff(sorted(times)).tolist() == [3 * 90 * api.MILLISECOND + ROUND_PAUSE] * 3
 
 
 def test_a_change_of_the_service_does_not_end_the_rest():
@@ -467,7 +467,7 @@ def test_a_change_of_the_service_does_not_end_the_rest():
     lab.put("web", 8, cpus=1)
     lab.scale(web=6, wait=0.1)
     lab.scale(web=5)
-    assert np.diff(times).tolist() == [300 * api.MILLISECOND + REST] * 2
+    assert np.diff(times).tolist() == [300 * api.MILLISECOND + ROUND_PAUSE] * 2
 
 
 def test_many_short_scale_downs_add_up_to_a_rest():
@@ -481,7 +481,7 @@ def test_many_short_scale_downs_add_up_to_a_rest():
     for name in names:
         lab.put(name, 2, wait=3)
     lab.scale(**dict.fromkeys(names, 1))
-    assert np.diff(times).tolist() == [0, 150 * api.MILLISECOND + REST, 0]
+    assert np.diff(times).tolist() == [0, 150 * api.MILLISECOND + ROUND_PAUSE, 0]
 
 
 def test_a_live_cluster_keeps_no_record_of_the_choices():

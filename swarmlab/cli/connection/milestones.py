@@ -10,7 +10,7 @@ from time import monotonic_ns
 
 from swarmlab import api
 from swarmlab.api.defaults import REPLACES, monitor_time, start_timeout
-from swarmlab.scheduling.facts.service_health import LOOP, newest_first, place_of
+from swarmlab.scheduling.facts.service_health import MIN_CRASH_LOOP_ENDS, newest_first, place_of
 
 #: {milestone: how long it may last, in nanoseconds}
 Milestones = Mapping[Hashable, int]
@@ -66,7 +66,7 @@ def list_milestones(tasks: Sequence[api.Task]) -> dict[Hashable, int]:
             # Its start may take time, but its states are no progress: each run lets a poll catch other ones.
             duration = _find_duration(task) if state in _STARTING else 0
             found[task.service_id] = max(duration, found.get(task.service_id, 0))
-        elif task.id in reruns or (is_wanted and failures >= LOOP):
+        elif task.id in reruns or (is_wanted and failures >= MIN_CRASH_LOOP_ENDS):
             continue
         elif is_wanted or state <= api.TaskState.RUNNING:
             found[step, failures, state, is_wanted] = _find_duration(task)

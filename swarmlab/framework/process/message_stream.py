@@ -12,7 +12,7 @@ from swarmlab.framework.process.message_socket import LENGTH, OversizedMessage, 
 from swarmlab.framework.process.owned_process import OwnedProcess, Program
 
 #: Most bytes of a message in `exchange_messages`: code of a strategy must not fill the memory of the manager.
-LARGEST_MESSAGE = 1 << 24
+MAX_MESSAGE_BYTES = 1 << 24
 #: Time from the end of the connection of a process to its own end.
 _EXIT_SECONDS = 10.0
 
@@ -147,12 +147,12 @@ async def exchange_messages(program: Program, messages: AsyncGenerator[bytes] | 
     """Run a program, send it encoded messages, and yield its own. It ends with the iteration.
 
     Raises:
-        StateError: It cannot be started, ends before the messages do, or sends more than `LARGEST_MESSAGE` at once.
+        StateError: It cannot be started, ends before the messages do, or sends more than `MAX_MESSAGE_BYTES` at once.
     """
     async with RunningProgram(program) as process:
         feeding = asyncio.create_task(_feed(process.messages, messages))
         try:
-            while (message := await process.messages.receive(LARGEST_MESSAGE)) is not None:
+            while (message := await process.messages.receive(MAX_MESSAGE_BYTES)) is not None:
                 yield message
             code = await process.wait()
             if code or not feeding.done():

@@ -121,7 +121,7 @@ async def change_connection(client: Client, request: DockerRequest) -> DockerAns
         body["EndpointConfig"] = await attach_endpoint(client, network, body.get("EndpointConfig"))
     await request.engine.request("POST", f"/networks/{quote(there, safe='')}/{action}", request.version, body=body)
     if container is not None:
-        from swarmlab.own_cluster.executors.docker.attachment import set_name_server  # A slow import.
+        from swarmlab.own_cluster.executors.docker.resolv_conf import set_name_server  # A slow import.
 
         set_name_server(await request.engine.request("GET", path, request.version), networks)
     return DockerAnswer()

@@ -6,9 +6,9 @@ from swarmlab import api
 from swarmlab.plugin.groups import Group
 
 #: Time after a round's first placement at which the round stops placing further tasks.
-LONGEST_ROUND = api.Duration(200 * api.MILLISECOND)
+MAX_ROUND_TIME = api.Duration(200 * api.MILLISECOND)
 #: Time that is reserved for the manager's other work after a round was stopped.
-REST = api.Duration(150 * api.MILLISECOND)
+ROUND_PAUSE = api.Duration(150 * api.MILLISECOND)
 
 
 class RoundPause:
@@ -33,11 +33,11 @@ class RoundPause:
     def on_placement(self) -> None:
         """Start the time limit, unless an earlier placement has already started it."""
         if self._end is None:
-            self._end = api.after(self._clock(), LONGEST_ROUND)
+            self._end = api.after(self._clock(), MAX_ROUND_TIME)
 
     def find_rest(self) -> api.Duration:
         """Return the time from the beginning of the round until the next one may begin."""
-        return api.Duration(self._clock() - self._begin + REST)
+        return api.Duration(self._clock() - self._begin + ROUND_PAUSE)
 
     def stops(self, group: Group) -> bool:
         """Return whether time is up, so that the group's remaining tasks are deferred to the next round."""
@@ -45,7 +45,7 @@ class RoundPause:
             return False
         if group.id in self.failover:
             own, first = self._shares.setdefault(group.id, now), next(iter(self._shares.values()))
-            has_time = now <= min(own + LONGEST_ROUND // len(self.failover), first + LONGEST_ROUND)
+            has_time = now <= min(own + MAX_ROUND_TIME // len(self.failover), first + MAX_ROUND_TIME)
             if has_time and group.priority >= max(self._stopped_priorities, default=group.priority):
                 return False
             self._stopped_priorities.add(group.priority)

@@ -33,7 +33,7 @@ from swarmlab.plugin.decisions import (
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, Sample, Samples
 from swarmlab.plugin.power import NodePower, PowerPlan
-from swarmlab.plugin.simulated_jobs import FASTEST, LONGEST_DELAY, SLOWEST
+from swarmlab.plugin.simulated_jobs import MAX_SPEED, MAX_START_DELAY, MIN_SPEED
 from swarmlab.plugin.sorting_strategy import SORTS_ONCE, SortingStrategy
 from swarmlab.plugin.strategy import AIMS, API, POD_SPREADINGS, Strategy
 from swarmlab.plugin.views import ClusterView
@@ -55,7 +55,7 @@ _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _NUMBER = (int, float)
 _FLOAT64 = np.dtype(np.float64)
 #: Scores are clipped to plus or minus this value, so that infinite scores cannot add up to NaN.
-LARGEST_SCORE = 1e100
+MAX_SCORE = 1e100
 #: {decision method of a strategy: its arguments in the vectorized API}
 _METHODS = {
     "score": ("group", "nodes", "view"),
@@ -240,14 +240,14 @@ def validate_gang(given: object, _: int, __: str) -> str:
 def validate_speed(given: Any, _: int, __: str) -> float:
     """Return a result of `swarmlab_speed` as a float if it is in the allowed range. Raises InvalidResult."""
     if not _is_speed(given):
-        raise InvalidResult(f"gave {given!r:.60}, wanted a number from {SLOWEST:f} to {FASTEST:,.0f}")
+        raise InvalidResult(f"gave {given!r:.60}, wanted a number from {MIN_SPEED:f} to {MAX_SPEED:,.0f}")
     return float(given)
 
 
 def validate_start_delay(given: Any, _: int, __: str) -> float:
     """Return a result of `swarmlab_start_delay` as seconds if it is in the allowed range. Raises InvalidResult."""
-    if not isinstance(given, Real) or isinstance(given, bool) or not 0 <= float(given) <= LONGEST_DELAY:
-        raise InvalidResult(f"gave {given!r:.60}, wanted a number of seconds from 0 to {LONGEST_DELAY:,}")
+    if not isinstance(given, Real) or isinstance(given, bool) or not 0 <= float(given) <= MAX_START_DELAY:
+        raise InvalidResult(f"gave {given!r:.60}, wanted a number of seconds from 0 to {MAX_START_DELAY:,}")
     return float(given)
 
 
@@ -276,7 +276,7 @@ def validate_scores(given: object, n: int, plugin: str, subject: str = "node") -
         wanted = "a number" if given.decides else "0.0 to 1.0"
         raise InvalidResult(f"its score of {subject} {at} of {n} is {values[at]}, wanted {wanted}")
     # A copy, since the author may write the next result into the same array.
-    values = values.clip(-LARGEST_SCORE, LARGEST_SCORE) if max(most, -least) > LARGEST_SCORE else values.copy()
+    values = values.clip(-MAX_SCORE, MAX_SCORE) if max(most, -least) > MAX_SCORE else values.copy()
     return Scores(read_only(values), float(given.weight), plugin, "", bool(given.decides))
 
 
@@ -570,7 +570,7 @@ def format_version(version: tuple[int, int]) -> str:
 
 def _is_speed(value: object) -> bool:
     """Return whether a value is a valid result of `swarmlab_speed`."""
-    return isinstance(value, Real) and not isinstance(value, bool) and SLOWEST <= float(value) <= FASTEST
+    return isinstance(value, Real) and not isinstance(value, bool) and MIN_SPEED <= float(value) <= MAX_SPEED
 
 
 def _is_metric(name: object, value: object) -> bool:

@@ -27,7 +27,7 @@ from swarmlab.plugin_host.hooks.shortcuts import (
     places_in_order,
     sorts_once,
 )
-from swarmlab.plugin_host.hooks.validation import LARGEST_SCORE, validate_refusals, validate_scores
+from swarmlab.plugin_host.hooks.validation import MAX_SCORE, validate_refusals, validate_scores
 from swarmlab.plugin_host.placement.ladders import compute_ladder
 from swarmlab.plugin_host.plain.plain_calls import ResultLadder
 
@@ -228,4 +228,4 @@ class GroupLadders:
         levels = self._levels + np.arange(height)[:, None]
         height, width = ladder.rows.shape
         rows = ladder.rows.take(np.minimum(levels, height - 1) * width + np.arange(width))
-        return np.where(levels <= self._depths, ladder.weight * rows.clip(-LARGEST_SCORE, LARGEST_SCORE), np.nan)
+        return np.where(levels <= self._depths, ladder.weight * rows.clip(-MAX_SCORE, MAX_SCORE), np.nan)

@@ -33,7 +33,7 @@ from swarmlab.plugin_host.discovery.loading import load_installed
 from swarmlab.plugin_host.processes.confinement import confine, keep_apart, prepare_confinement
 from swarmlab.plugin_host.processes.plugin_server import PluginServer
 from swarmlab.plugin_host.processes.plugin_wire import (
-    LARGEST_REQUEST,
+    MAX_REQUEST_BYTES,
     ForkRequest,
     LibraryImports,
     WaitRequest,
@@ -63,7 +63,7 @@ def _fork_on_requests(control: socket.socket) -> None:
     processes: dict[int, float] = {}
     while True:
         try:
-            data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 3)
+            data, descriptors, _, _ = socket.recv_fds(control, MAX_REQUEST_BYTES, 3)
         except ConnectionResetError:  # The owner was interrupted before it read the ready byte that `_preload` sent.
             break
         if not data:

@@ -42,7 +42,7 @@ _NUMBERS, _TEXTS = 1, 2
 #: The `Call.target` of calls to the plugin server itself, such as those that load and create plugins.
 SERVER = 0
 #: Maximum size in bytes of a request to the fork server.
-LARGEST_REQUEST = 1 << 16
+MAX_REQUEST_BYTES = 1 << 16
 #: Exceptions of a plugin that keep their class across the connection, since swarmlab handles them.
 HANDLED_ERRORS = (MemoryError, api.MetricUnavailable, api.NotFound)
 #: Name of the call that runs `PoolLoop.advance` for a queue.

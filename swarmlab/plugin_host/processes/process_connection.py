@@ -45,7 +45,7 @@ EXIT_CODE_SECONDS = 0.1
 #: Seconds after a deadline until the process ends itself, if no manager is left to end it.
 GRACE_SECONDS = 10.0
 #: Maximum size of a message in bytes, so that a plugin process cannot exhaust the manager's memory.
-LARGEST_MESSAGE = 1 << 28
+MAX_MESSAGE_BYTES = 1 << 28
 #: Source of unique numbers that identify strategies, plugins and connections.
 NUMBERS = itertools.count(SERVER + 1)
 
@@ -210,10 +210,10 @@ class ProcessConnection(PluginConnection):
 
     def read(self) -> bytes:
         try:
-            message = self._messages.receive(self._time_left, LARGEST_MESSAGE)
+            message = self._messages.receive(self._time_left, MAX_MESSAGE_BYTES)
         except OversizedMessage as error:
             raise InvalidMessage(
-                f"sent a result of {error.size:,} bytes, wanted: at most {LARGEST_MESSAGE:,}"
+                f"sent a result of {error.size:,} bytes, wanted: at most {MAX_MESSAGE_BYTES:,}"
             ) from None
         self._is_busy = False
         if message is None:

@@ -13,7 +13,7 @@ from swarmlab.scheduling.allocator.addresses import NoAddress
 from swarmlab.scheduling.allocator.allocator import Allocator
 from swarmlab.scheduling.allocator.endpoints import DYNAMIC_PORTS, future_networks
 from swarmlab.scheduling.allocator.networks import (
-    LONGEST_PREFIX,
+    MAX_PREFIX_LENGTH,
     NODE_LOCAL_DRIVERS,
     PREDEFINED,
     PREDEFINED_LABEL,
@@ -26,7 +26,7 @@ from swarmlab.scheduling.allocator.networks import (
 
 __all__ = [
     "DYNAMIC_PORTS",
-    "LONGEST_PREFIX",
+    "MAX_PREFIX_LENGTH",
     "NODE_LOCAL_DRIVERS",
     "PREDEFINED",
     "PREDEFINED_LABEL",

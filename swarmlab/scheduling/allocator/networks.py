@@ -172,7 +172,7 @@ VXLAN_IDS = range(4096, 1 << 24)
 
 
 #: {IP version: the longest prefix that leaves addresses for a gateway, a load balancer and a task}
-LONGEST_PREFIX = {4: 29, 6: 125}
+MAX_PREFIX_LENGTH = {4: 29, 6: 125}
 
 
 class NoSubnet(api.Precondition):
@@ -287,7 +287,7 @@ class SubnetAllocator:
         return api.IPAMOptions(driver=api.Driver("default", options), configs=tuple(completed))
 
     def _check(self, subnet: IPNetwork, mine: Iterable[IPNetwork]) -> None:
-        longest = LONGEST_PREFIX[subnet.version]
+        longest = MAX_PREFIX_LENGTH[subnet.version]
         if subnet.prefixlen > longest:
             raise NoSubnet(f"subnet {subnet} is too small, wanted: /{longest} or shorter")
         for other in mine:

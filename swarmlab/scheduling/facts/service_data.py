@@ -255,7 +255,7 @@ class ServiceData:
         return find_common_volume(self.sources)
 
     @cached_property
-    def may_meet(self) -> bool:
+    def may_share_volume(self) -> bool:
         """Whether two replicas would share one volume if they were placed on the same node."""
         replicas = self._spec.replicated.replicas if self._spec.replicated is not None else 0
         return bool(self.common_volume) and (replicas > 1 or len(self.common_nodes) > 1)

@@ -10,11 +10,11 @@ from swarmlab.formats.kubernetes.store_labels import WORKLOAD
 from swarmlab.scheduling.facts.job_labels import has_slot_number
 
 #: Time that a new task may take to start. A missing task is reported after it, or as soon as a task of its slot fails.
-START = 60 * api.SECOND
+START_TIMEOUT = 60 * api.SECOND
 #: Only task failures within this time count toward a crash loop.
-RECENT = 5 * 60 * api.SECOND
+CRASH_LOOP_WINDOW = 5 * 60 * api.SECOND
 #: A slot is in a crash loop once this many of its tasks have ended recently.
-LOOP = 2
+MIN_CRASH_LOOP_ENDS = 2
 #: The error of a simulated task whose machine has lost its power.
 MACHINE_STOPPED = "the machine stopped"
 _FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
@@ -198,11 +198,11 @@ def _task_problems(
     looping = [found for found in own if found and _ends_repeatedly(found, now, _FAILED)]
     broken = [found for place, found in wanted.items() if place not in running and _has_failed(found)]
     broken = broken if len(running) < total or mode.is_job else []
-    late = now - (service.meta.updated_at or service.meta.created_at or now) > START and not mode.is_job
+    late = now - (service.meta.updated_at or service.meta.created_at or now) > START_TIMEOUT and not mode.is_job
     missing = [
         found
         for place, found in wanted.items()
-        if place not in running and now - (found[0].meta.created_at or now) > START
+        if place not in running and now - (found[0].meta.created_at or now) > START_TIMEOUT
     ]
     remedy = f"'swarmlab service logs {name}' and 'swarmlab service ps {name}' show the cause"
     if looping or broken:
@@ -261,14 +261,18 @@ def _has_failed(tasks: Sequence[api.Task]) -> bool:
 
 
 def _ends_repeatedly(tasks: Sequence[api.Task], now: api.Instant, states: Collection[api.TaskState]) -> bool:
-    """Return whether `LOOP` tasks of the slot recently ended in one of `states`, and it has not recovered since."""
-    ended = [task for task in tasks if task.status.state in states and now - (task.status.timestamp or now) <= RECENT]
+    """Return whether the slot is in a crash loop: its tasks recently kept ending in one of `states`."""
+    ended = [
+        task
+        for task in tasks
+        if task.status.state in states and now - (task.status.timestamp or now) <= CRASH_LOOP_WINDOW
+    ]
     newest = tasks[0]
     if newest.status.state is api.TaskState.COMPLETE:
         return False
-    stable = newest.status.state is api.TaskState.RUNNING and now - (newest.status.timestamp or now) > START
+    stable = newest.status.state is api.TaskState.RUNNING and now - (newest.status.timestamp or now) > START_TIMEOUT
     same = [task for task in ended if task.spec_version == newest.spec_version]
-    return len(same) >= LOOP and not stable
+    return len(same) >= MIN_CRASH_LOOP_ENDS and not stable
 
 
 def _end(task: api.Task) -> str:

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from swarmlab import api
 from swarmlab.framework.store import Committed
 from swarmlab.scheduling.facts.service_health import (
+    CRASH_LOOP_WINDOW,
     FAILED_UPDATES,
-    RECENT,
-    START,
+    START_TIMEOUT,
     ServiceProblem,
     died_with_node,
     find_problems,
@@ -89,7 +89,7 @@ class TroubleTracker:
                     if has_ended or task.service_id in self.present:
                         changed[task.service_id] = None
                     elif task.status.state < api.TaskState.RUNNING:
-                        self._look(task.service_id, api.after(now, START))
+                        self._look(task.service_id, api.after(now, START_TIMEOUT))
                 case api.Service() as service:
                     # Its update may have failed, or the service is gone.
                     self._look(service.id, now)
@@ -156,7 +156,7 @@ class TroubleTracker:
         }
         others = [task for task in wanted if place_of(task) not in running]
         changes = [service.meta.updated_at, *(task.meta.created_at for task in others)]
-        if not others or all(now - at > START for at in changes if at is not None):
+        if not others or all(now - at > START_TIMEOUT for at in changes if at is not None):
             return ()
         total = service.spec.replicated.replicas if service.spec.replicated else len(set(map(place_of, wanted)))
         detail = f"{len(running)} of {total} tasks running; the others have not started yet"
@@ -208,5 +208,8 @@ def _find_deadline(service: api.Service, tasks: Sequence[api.Task], now: api.Ins
     """Return the next instant at which `find_problems` may have another result, although nothing has changed."""
     reports = [task.status.timestamp for task in tasks]
     starts = [service.meta.updated_at or service.meta.created_at, *(task.meta.created_at for task in tasks), *reports]
-    limits = [*(at + START for at in starts if at is not None), *(at + RECENT for at in reports if at is not None)]
+    limits = [
+        *(at + START_TIMEOUT for at in starts if at is not None),
+        *(at + CRASH_LOOP_WINDOW for at in reports if at is not None),
+    ]
     return min((limit + 1 for limit in limits if limit >= now), default=None)

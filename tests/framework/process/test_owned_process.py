@@ -179,7 +179,7 @@ async def test_a_program_cannot_fill_the_memory_of_its_owner(echo, monkeypatch):
     async def words():
         yield encode_message(b"long")
 
-    monkeypatch.setattr("swarmlab.framework.process.message_stream.LARGEST_MESSAGE", 3)
+    monkeypatch.setattr("swarmlab.framework.process.message_stream.MAX_MESSAGE_BYTES", 3)
     with pytest.raises(StateError, match="a message of 4 bytes is too large"):
         await anext(exchange_messages(echo, words()))
 

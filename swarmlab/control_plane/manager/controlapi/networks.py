@@ -14,7 +14,7 @@ from swarmlab.control_plane.manager.controlapi.lookup import (
 )
 from swarmlab.framework.store import ReferencesNetwork, Snapshot
 from swarmlab.scheduling.allocator import (
-    LONGEST_PREFIX,
+    MAX_PREFIX_LENGTH,
     NODE_LOCAL_DRIVERS,
     PREDEFINED,
     PREDEFINED_LABEL,
@@ -190,9 +190,9 @@ def _check_ipam(ipam: api.IPAMOptions | None, *, needs_addresses: bool) -> None:
 def _check_pool(config: api.IPAMConfig, *, needs_addresses: bool) -> None:
     """Check that the parts of the pool are valid addresses within its subnet."""
     subnet = _network("subnet", config.subnet) if config.subnet else None
-    if subnet is not None and needs_addresses and subnet.prefixlen > LONGEST_PREFIX[subnet.version]:
+    if subnet is not None and needs_addresses and subnet.prefixlen > MAX_PREFIX_LENGTH[subnet.version]:
         raise api.InvalidSpec(
-            f"ipam configuration: subnet {config.subnet} is too small, wanted: /{LONGEST_PREFIX[subnet.version]} or "
+            f"ipam configuration: subnet {config.subnet} is too small, wanted: /{MAX_PREFIX_LENGTH[subnet.version]} or "
             "shorter, with room for a gateway, services and tasks"
         )
     within = _network("ip range", config.range) if config.range else None

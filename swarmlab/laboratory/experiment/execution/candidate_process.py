@@ -36,7 +36,7 @@ from swarmlab.plugin_host.processes.checkout import Checkout
 from swarmlab.plugin_host.processes.confinement import check_confinement
 from swarmlab.plugin_host.processes.debuggers import without_debugger
 from swarmlab.plugin_host.processes.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
-from swarmlab.plugin_host.processes.plugin_wire import LARGEST_REQUEST, ForkRequest, LibraryImports, WaitRequest
+from swarmlab.plugin_host.processes.plugin_wire import MAX_REQUEST_BYTES, ForkRequest, LibraryImports, WaitRequest
 from swarmlab.plugin_host.processes.process_exit import EXIT_SECONDS
 
 #: Environment variables that a confined process gets.
@@ -89,7 +89,7 @@ class ForkServer:
             with theirs:
                 descriptors = [theirs.fileno(), *(one.fileno() for one in connections)]
                 socket.send_fds(self._process.connection, [msgspec.json.encode(message)], descriptors)
-            answer = ours.recv(LARGEST_REQUEST)
+            answer = ours.recv(MAX_REQUEST_BYTES)
         if not answer:
             raise ConnectionResetError(None, "the process that starts plugins has ended")
         return msgspec.json.decode(answer, type=int | None)

@@ -51,11 +51,11 @@ class ViolationMeter(Meter):
         for change in event.changes if self._has_rules else ():
             new = change.object
             if change.kind is api.ChangeKind.CREATED and type(new) is api.Task and is_move(new):
-                from swarmlab.scheduling.rebalancer.guards.rules import LONGEST_PARTING  # Most runs can save this.
+                from swarmlab.scheduling.rebalancer.guards.rules import MAX_SEPARATION  # Most runs can save this.
 
                 old = event.view.task(predecessor_of(new))
                 assert old is not None, "a move begins with a running task"
-                self._moves.append(_RecentMove(old, new.id, api.after(self._cluster.events.now, LONGEST_PARTING)))
+                self._moves.append(_RecentMove(old, new.id, api.after(self._cluster.events.now, MAX_SEPARATION)))
 
     def sample(self, view: SchedulerView | None) -> dict[str, float]:
         if view is not None:

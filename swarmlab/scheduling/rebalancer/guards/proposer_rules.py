@@ -140,7 +140,7 @@ class ProposerRules(SlotRules):
         plan.
         """
         found: dict[api.ServiceId, EqualTargets | None] = {}
-        for stored in filter(None, map(self._snapshot.task, tasks if view.has_quiet_rules else ())):
+        for stored in filter(None, map(self._snapshot.task, tasks if view.calls_no_plugins else ())):
             service = stored.service_id
             if service not in found and stored.id in self._interchangeable[service] and (task := view.task(stored.id)):
                 # With affinity terms, the strategy's score may be called.

@@ -104,7 +104,7 @@ _JOB_REMEDY = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 LONG_WAIT = api.Duration(10 * api.SECOND)
 
 #: Automatic plans refuse moves whose `delay` or `monitor` would separate tasks from their affinity partners this long.
-LONGEST_PARTING = api.Duration(10 * api.MINUTE)
+MAX_SEPARATION = api.Duration(10 * api.MINUTE)
 
 RESTING = api.Reason("recent", "its service waits for the delay or monitor of an earlier move")
 IN_TURN = api.Reason("recent", "it is the only replica, and waits while nodes are restarting in turn")
@@ -324,10 +324,10 @@ class SlotRules(MoveRules):
         if service is None or self._is_requested or not (most := move_parallelism(service, self._snapshot)):
             return None
         update = api.update_config(service.spec)
-        if earlier // most * max(update.delay, update.monitor or 0) < LONGEST_PARTING:
+        if earlier // most * max(update.delay, update.monitor or 0) < MAX_SEPARATION:
             return None
         text = "its delay or monitor could part tied tasks for {}; more parallelism or 'rebalance apply' moves it"
-        return api.Reason("policy", text, (format_duration(LONGEST_PARTING),))
+        return api.Reason("policy", text, (format_duration(MAX_SEPARATION),))
 
     def _find_local_data(self, service: ServiceView) -> api.Reason | None:
         """Return the refusal for a task of the service that has a node-local volume; None if no task has one."""

@@ -24,7 +24,7 @@ from swarmlab.plugin import (
     format_term,
     read_only,
 )
-from swarmlab.scheduling.facts.service_health import LOOP
+from swarmlab.scheduling.facts.service_health import MIN_CRASH_LOOP_ENDS
 from swarmlab.scheduling.facts.task_states import SlotKey, created_at, tasks_at
 from swarmlab.scheduling.moves import predecessor_of
 from swarmlab.scheduling.scheduler.columns.demand import list_stopping
@@ -119,7 +119,7 @@ def _find_abandoned_place(task: api.Task, view: SchedulerView) -> int | None:
     failed = [each.node_id for each in earlier if each.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED)]
     if not failed or failed[-1] == earlier[-1].node_id:
         return None
-    return view.nodes.index(failed[-1]) if failed.count(failed[-1]) >= LOOP else None
+    return view.nodes.index(failed[-1]) if failed.count(failed[-1]) >= MIN_CRASH_LOOP_ENDS else None
 
 
 def weigh_replicas(service: api.ServiceId, nodes: Mapping[int, api.NodeId], view: SchedulerView) -> dict[int, int]:

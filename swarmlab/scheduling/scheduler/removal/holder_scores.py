@@ -17,7 +17,7 @@ from swarmlab import api
 from swarmlab.plugin import Floats, Group, Scores
 from swarmlab.plugin_host.calls.result_forms import fill_undefined, raise_apart
 from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
-from swarmlab.plugin_host.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin_host.hooks.validation import MAX_SCORE
 from swarmlab.plugin_host.host import Host
 from swarmlab.plugin_host.placement.ladders import score_node
 from swarmlab.scheduling.scheduler.views.view import SchedulerView
@@ -124,4 +124,4 @@ def _to_values(results: Sequence[tuple[float, ...]], nodes: Sequence[int], size:
     numbers = dict(zip(rows, raise_apart(firsts) if any(row[1:] for row in rows) else firsts, strict=True))
     values = np.full(size, np.nan)
     values[nodes] = [numbers[padded[each]] if each else np.nan for each in results]
-    return fill_undefined(values).clip(-LARGEST_SCORE, LARGEST_SCORE)
+    return fill_undefined(values).clip(-MAX_SCORE, MAX_SCORE)

@@ -22,7 +22,7 @@ from swarmlab.plugin.placing import rank_nodes
 from swarmlab.plugin.running_problem import count_followers
 from swarmlab.plugin_host.hooks.hook_implementations import HookFunction
 from swarmlab.plugin_host.hooks.shortcuts import find_changing
-from swarmlab.plugin_host.hooks.validation import LARGEST_SCORE
+from swarmlab.plugin_host.hooks.validation import MAX_SCORE
 from swarmlab.plugin_host.host import Host
 from swarmlab.plugin_host.placement.ladders import compute_ladder
 from swarmlab.plugin_host.placement.look_ahead import MAX_ENTRIES
@@ -48,7 +48,7 @@ class _ScoreLadders(NamedTuple):
             if ladder.rows is not None and ladder.decides:
                 values = np.zeros(len(replicas))
                 values[holders] = ladder.rows[(replicas - self.base - 1)[holders], holders]
-                parts.append(Scores(values.clip(-LARGEST_SCORE, LARGEST_SCORE), ladder.weight, plugin, decides=True))
+                parts.append(Scores(values.clip(-MAX_SCORE, MAX_SCORE), ladder.weight, plugin, decides=True))
         return None if any(np.isnan(part.values).any() for part in parts) else parts
 
 

@@ -8,7 +8,7 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import Flags, Group, Ints
 from swarmlab.plugin_host.calls.circuit_breaker import DeadlineRunner
-from swarmlab.plugin_host.calls.round_pause import LONGEST_ROUND, REST
+from swarmlab.plugin_host.calls.round_pause import MAX_ROUND_TIME, ROUND_PAUSE
 from swarmlab.plugin_host.host import Host
 from swarmlab.scheduling.orchestrator.removal_order import (
     ReplicaScores,
@@ -131,11 +131,11 @@ class _TimeLimit:
 
     def is_exceeded(self) -> bool:
         """Return whether the manager must commit the removals so far, and do its other work."""
-        return self._clock is not None and self._clock.now() - self._began > LONGEST_ROUND
+        return self._clock is not None and self._clock.now() - self._began > MAX_ROUND_TIME
 
 
 class RemovalPace:
-    """Makes a live manager pause scale-downs once they have used `LONGEST_ROUND` of time, summed over all services."""
+    """Makes a live manager pause scale-downs once they have used `MAX_ROUND_TIME` of time, summed over all services."""
 
     def __init__(self) -> None:
         self.rest_ends = api.Instant(0)
@@ -148,8 +148,8 @@ class RemovalPace:
         yield
         taken = 0 if clock is None else clock.now() - began
         self._spent += taken
-        if self._spent > LONGEST_ROUND:
-            self.rest_ends, self._spent = api.Instant(now + taken + REST), 0
+        if self._spent > MAX_ROUND_TIME:
+            self.rest_ends, self._spent = api.Instant(now + taken + ROUND_PAUSE), 0
 
 
 # Names for the log

@@ -46,7 +46,7 @@ def offer_by_volumes(step: RoundStep, view: SchedulerView) -> VolumeOffers:
         if returning := step.returns.get(batch.names[0]):
             others = ~view.table.base.to_flags([returning.home.node])
             closed[batch.id] = [Refusals(read_only(others), f"without its {returning.home.text}", plugin=DATA)]
-        elif (data := ServiceData.of_task(view.snapshot, batch.tasks[0])) and data.may_meet:
+        elif (data := ServiceData.of_task(view.snapshot, batch.tasks[0])) and data.may_share_volume:
             origin = ApartBatch(batch.id, f"volume {name_on_node(data.common_volume, data.name)} of another replica")
             # A view caches results by group id, and they differ with this restriction, so use another id.
             batch = replace(batch, id=f"{batch.id}/apart", is_apart=True)

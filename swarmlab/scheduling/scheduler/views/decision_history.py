@@ -24,7 +24,7 @@ from swarmlab.plugin import (
     rank_nodes,
     spread_keys,
 )
-from swarmlab.plugin.filling import first_places
+from swarmlab.plugin.filling import first_true_indices
 from swarmlab.plugin_host.host import Host
 from swarmlab.plugin_host.stepwise_view import StepwiseView
 from swarmlab.scheduling.scheduler.columns.demand import group_prefix
@@ -402,7 +402,7 @@ def _find_best_nodes(left: Flags, keys: Sequence[Ints | Counts | Floats], count:
     """Return the indexes of up to `count` nodes of the mask `left` with the lowest keys, best first, ties by index."""
     for number, key in enumerate(keys):
         lowest = left & (key == key.item(key.argmin()))
-        first = first_places(lowest, count)
+        first = first_true_indices(lowest, count)
         if len(first) == count:
             # The most common case: enough nodes tie for the first place.
             if number == len(keys) - 1:
@@ -420,7 +420,7 @@ def _find_best_nodes(left: Flags, keys: Sequence[Ints | Counts | Floats], count:
                 return np.concatenate((below, rest))
             places = near
         return _in_order(places, keys[number:])[:count]
-    return first_places(left, count)
+    return first_true_indices(left, count)
 
 
 def _in_order(few: Ints, keys: Sequence[Ints | Counts | Floats]) -> Ints:

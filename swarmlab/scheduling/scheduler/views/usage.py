@@ -23,7 +23,7 @@ from swarmlab.plugin import (
     Usage,
     read_only,
 )
-from swarmlab.plugin.nodes import INTERVALS
+from swarmlab.plugin.nodes import MAX_SAMPLE_AGE_INTERVALS
 from swarmlab.plugin_host.usage_history import UsageHistory, slot_key
 from swarmlab.scheduling.facts.task_states import reservations
 from swarmlab.scheduling.scheduler.columns.demand import occupies_node
@@ -309,7 +309,7 @@ def _places_by_name(table: NodeTable) -> dict[str, int]:
 
 
 def _oldest_valid_time(samples: Samples, now: api.Instant) -> api.Instant:
-    return api.after(now, -INTERVALS * samples.interval)
+    return api.after(now, -MAX_SAMPLE_AGE_INTERVALS * samples.interval)
 
 
 def _percentile(amounts: list[UsageAmount], percentile: float) -> UsageAmount:

@@ -170,7 +170,7 @@ class PlacementRules(StoreReads):
         return bool(hooks.filters or hooks.limits)
 
     @property
-    def has_quiet_rules(self) -> bool:
+    def calls_no_plugins(self) -> bool:
         """Whether a capacity query calls no plugin, and so has no side effects and may be skipped or repeated."""
         host = self._root.host
         has_hooks = self.has_refusing_plugins or host.hooks.scorers or host.hooks.gangs
