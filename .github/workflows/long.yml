@@ -16,12 +16,13 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          - long SHARD=1/6
-          - long SHARD=2/6
-          - long SHARD=3/6
-          - long SHARD=4/6
-          - long SHARD=5/6
-          - long SHARD=6/6
+          - long SHARD=1/7
+          - long SHARD=2/7
+          - long SHARD=3/7
+          - long SHARD=4/7
+          - long SHARD=5/7
+          - long SHARD=6/7
+          - long SHARD=7/7
           - second-python TARGETS=solver-long
           - interop
           - fleet
