@@ -232,7 +232,10 @@ class LocalSearch:
         return len(state.nodes) > self.LARGE and bool(state.node_costs().max() <= 4 * state.problem.price)
 
     def anneal(self, steps: float) -> Iterator[None]:
-        """Run simulated annealing for `steps`: accept random swaps with ever smaller losses (Kirkpatrick, 1983)."""
+        """Run simulated annealing for a budget of `steps`: accept random swaps with ever smaller losses.
+
+        Source: Kirkpatrick et al., 1983.
+        """
         state, rng, end = self.state, self._rng, self.steps - steps
         prices = self._price(self._sample_swaps(*self._draw_nodes(MIN_SAMPLE, rng), rng))[1]
         changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < self._tier_weight / 2)])
@@ -400,8 +403,8 @@ class LocalSearch:
     def repair(self, patience: float) -> Generator[None, None, bool]:
         """Swap tasks until no node is overfull, and return whether that succeeded.
 
-        The phase fails when the budget runs out, or after more than `patience` steps that reduce the overload by less
-        than 5%.
+        The phase fails when the budget runs out, or after more than `patience` consecutive steps that together reduce
+        the overload by less than 5%.
         """
         state, rng, weights = self.state, self._rng, np.ones_like(self.state.free)
         least, idle, need, others = math.inf, 0, state.need / self._unit, self.open.nonzero()[0]
@@ -596,5 +599,5 @@ def _draw(values: Ints, size: int, rng: Random) -> Ints:
 
 
 def _draw_uniform(rng: Random, size: int) -> Floats:
-    """Return `size` random numbers in [0, 1). NumPy's generators are avoided, since versions may differ."""
+    """Return `size` random numbers in [0, 1). The output of NumPy's generators may change between its versions."""
     return np.frombuffer(rng.randbytes(4 * size), "<u4").astype(np.float64) / (1 << 32)

@@ -68,8 +68,8 @@ class TiedTasks:
     def _list_with_spare_partners(self, node: int, group: int) -> Iterator[tuple[int, ...]]:
         """Yield sets of one task of the group and spare affinity partners, which no task on their own node needs.
 
-        The first set has all such partners. Each further set omits one partner, so that the set can move to that
-        partner's node.
+        The first set has at most one such partner for each of the group's rules. Each further set omits one partner, so
+        that the set can move to that partner's node.
         """
         state, partners = self._state, set[int]()
         for rule in (state.problem.rules[at] for at in self._choices[-1].get(group, ())):

@@ -112,7 +112,10 @@ def _suggest_for_filter(
 
 
 def _suggest_reservations(short: Sequence[Refusals], view: SchedulerView, alone: Ints) -> Iterator[str]:
-    """Yield suggestions to reduce reservations: for each resource, to the most that a node lacking only it has free."""
+    """Yield suggestions to reduce the task's reservations so that it fits on one of the nodes `alone`.
+
+    For each resource, the suggested amount is the largest free amount among the nodes that lack only that resource.
+    """
     lacking = np.sum([refusal.mask[alone].astype(np.int64) for refusal in short], axis=0)
     for refusal in short:
         single = alone[refusal.mask[alone] & (lacking == 1)]

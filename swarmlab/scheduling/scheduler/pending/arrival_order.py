@@ -55,7 +55,7 @@ def _count_room(batch: TaskBatch, view: SchedulerView) -> int:
 
 def order_by_arrival(batches: Iterable[TaskBatch], view: SchedulerView) -> list[TaskBatch]:
     """Split the batches by arrival time as far as their tasks may fit, and sort the parts by their oldest task."""
-    # Filters may be random, so fix the order.
+    # Splitting calls filters, which may draw random numbers, so split the batches in a fixed order.
     oldest_first = sorted(batches, key=lambda batch: age_key(batch.tasks[0]))
     parts = [part for batch in oldest_first for part in split_by_arrival(batch, view)]
     return sorted(parts, key=lambda part: age_key(part.tasks[0]))

@@ -85,5 +85,5 @@ def _is_undecided(task: api.Task, view: SchedulerView, *, are_all_refused: bool)
         return False
     if task.status.state is api.TaskState.NEW:
         return True
-    # Wait for another global task only if ours are not new, or two new global tasks would wait for each other.
+    # Only global tasks that were refused before wait for another global task. Two new ones would wait for each other.
     return are_all_refused if task.node_id else is_failover(task, view.snapshot)

@@ -106,7 +106,8 @@ def _add_awaited(batch: TaskBatch, group: Group, view: SchedulerView, awaited: l
             awaited.append(AwaitedTask(batch, task, [*refusals, *faulty]))
             view = view.after(Placement(group.id, np.array([place]), np.ones(1, np.int64)))
         elif faulty:
-            awaited.append(AwaitedTask(batch, task, faulty))  # Or the followers' affinity would draw it back there.
+            # Exclude the nodes on which the task keeps failing, or its followers' affinity would draw it back to them.
+            awaited.append(AwaitedTask(batch, task, faulty))
     return view
 
 

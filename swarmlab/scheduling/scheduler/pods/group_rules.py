@@ -39,7 +39,10 @@ class GroupRules:
         return False
 
     def limits(self, room: Ints, table: BranchNodeTable, *, with_spread: bool) -> Sequence[DomainLimit]:
-        """Return the per-domain limits that follow from the tasks' rules about each other, narrowest domains first."""
+        """Return the per-domain limits that follow from the tasks' rules about each other.
+
+        The narrowest domains come first, so that wider domains distribute only the capacity that remains.
+        """
         return ()
 
     def spreads_by_default(self, group: Group) -> bool:

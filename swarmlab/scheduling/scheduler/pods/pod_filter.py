@@ -72,7 +72,10 @@ class BoundSpread(NamedTuple):
         return counter.running(self.services) * self.counted
 
     def allowed(self, there: Ints) -> int:
-        """Return the most pods that a domain may have: the minimum plus `maxSkew`. `there`: pods by domain."""
+        """Return the most pods that a domain may have: those of the emptiest domain, plus `maxSkew`.
+
+        `there` has the pods of each domain. With fewer domains than `minDomains`, the emptiest counts as 0.
+        """
         least = int(there[self.domains].min()) if len(self.domains) >= max(self.term.min_domains, 1) else 0
         return least + self.term.max_skew
 

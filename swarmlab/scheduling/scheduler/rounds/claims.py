@@ -120,7 +120,8 @@ class Claims:
     def _may_borrow(self, task: api.Task, claim: Claim) -> bool:
         """Return whether a global task may use the capacity that is reserved for a waiting replica.
 
-        It may not if the node is large enough for the replica and its current global tasks, but not with this task.
+        The claim must be borrowable, and the task must not become the reason why the replica waits. It would if the
+        node is large enough for the replica and the node's current global tasks, but not for this task as well.
         """
         if not (task.node_id and claim.is_borrowable):
             return False
@@ -138,8 +139,8 @@ class Claims:
 def to_held_group(view: SchedulerView, group: Group) -> Group:
     """Return a placeholder group that reserves the CPU and memory of a pending task.
 
-    It belongs to the task's service only if anti-affinity needs that: otherwise it would attract the tasks that have
-    affinity to the service.
+    The placeholder belongs to the task's service only if an anti-affinity term applies to that service, because a
+    member of the service also attracts the tasks that have affinity to it.
     """
     amounts = Reservation(nano_cpus=group.reservation.nano_cpus, memory_bytes=group.reservation.memory_bytes)
     service = group.service if _has_rivals(view, group) else api.ServiceId("")

@@ -27,7 +27,7 @@ def find_excluded(
     `tasks` has (task, node index) pairs. No further node is excluded if the rules leave the service no node at all.
     """
     if not view.needs_filters(group):
-        # Without an arrival time, filters always run.
+        # Clear the arrival time, so that plugin filters run although the tasks fit nowhere.
         group = replace(group, id=f"full:{group.id}", arrived=api.Instant(0))
     refused, earlier, further = _find_refused(group, view), set(), set()
     if view.refuse_failed(group):

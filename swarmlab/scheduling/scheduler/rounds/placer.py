@@ -283,7 +283,7 @@ class StepPlacer:
 
     def _prepare_pause(self, stage: Stage, batches: Mapping[str, TaskBatch]) -> RoundPause | None:
         """Return the time limit for planning the batches, or None. Batches of failover tasks are registered with it."""
-        # If postponed, they could lose their nodes.
+        # Never postpone the tasks of these stages: tasks of later steps would take their nodes.
         if self.pause is None or stage in (Stage.VACATED, Stage.SMALLER_RIVALS):
             return None
         if stage is not Stage.IN_PLACE:

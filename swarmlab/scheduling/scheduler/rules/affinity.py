@@ -152,7 +152,7 @@ def find_broken_node(counts: Ints, group: Group, terms: Sequence[ResolvedTerm], 
 
 
 def _unmet(counts: Ints, resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Ints:
-    """Return how many of the `counts` tasks on each node violate one choice of a term."""
+    """Return how many of the `counts` tasks on each node violate the term, ignoring its fallback choices."""
     term = resolved.term
     if not term.is_about_tasks:
         return np.where(node_term_mask(term, table), 0, counts)
@@ -173,7 +173,7 @@ def _unmet(counts: Ints, resolved: ResolvedTerm, group: Group, table: BranchNode
 
 
 def placement_mask(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Flags:
-    """Return for each node whether one more task of the group would satisfy one choice of a term."""
+    """Return for each node whether one more task of the group would satisfy the term, ignoring its fallback choices."""
     term = resolved.term
     if not term.is_about_tasks:
         return node_term_mask(term, table)
@@ -193,7 +193,7 @@ def node_term_mask(term: Term, table: BranchNodeTable) -> Flags:
 
 
 def keep_mask(resolved: ResolvedTerm, table: BranchNodeTable) -> Flags:
-    """Return for each node whether the tasks of the term's owner that are already there satisfy one choice of it."""
+    """Return for each node whether the owner's tasks already there satisfy the term, ignoring its fallback choices."""
     term = resolved.term
     if not term.is_about_tasks:
         return node_term_mask(term, table)
@@ -391,7 +391,10 @@ def _by_rank(room: Ints, resolved: ResolvedTerm, group: Group, table: BranchNode
 
 
 def _in_one_domain(room: Ints, resolved: ResolvedTerm, table: BranchNodeTable) -> Ints:
-    """Keep the capacity `room` only in the largest domain, if none of the tasks that must be together is placed."""
+    """Return `room`, zeroed outside the domain with the most free capacity, for tasks that must share one domain.
+
+    Once one of those tasks is placed, `room` is returned unchanged.
+    """
     there, codes = tasks_per_domain(resolved.aims, resolved.term, table)
     if there.any() or not room.any():
         return room

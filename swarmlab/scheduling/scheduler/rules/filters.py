@@ -139,8 +139,8 @@ def needs_only_resources(group: Group) -> bool:
 def resource_capacity(group: Group, table: BranchNodeTable) -> Ints:
     """Return how many tasks of the group fit on each node, by resources, readiness, constraints and platforms.
 
-    Host ports, overlay reachability, volumes and Kubernetes rules are not checked. `max_replicas` caps the result, but
-    the tasks that are already on a node do not count toward it.
+    For a group with host ports, overlay networks, cluster volumes or Kubernetes rules, the result may be too high.
+    `max_replicas` caps the result, but the tasks that are already on a node are not always subtracted.
     """
     room, most = _common_refusals(group, table).capacity, min(group.count, group.max_replicas or group.count)
     if most > 1:

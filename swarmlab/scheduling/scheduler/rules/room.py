@@ -63,8 +63,8 @@ def _to_shape(needs: tuple[tuple[api.ResourceRequirements | None, api.Placement 
 class ShapeRefusals(dict[TaskShape, bool]):
     """{shape: whether the nodes of one branch lack the capacity for it}, computed on first access.
 
-    If the strategy `is_stateless`, a job is refused as soon as one of its groups does not fit. Otherwise all groups
-    must not fit, because a failed attempt to place the other groups would change the strategy's state.
+    If the strategy `is_stateless`, a job is refused as soon as one of its groups does not fit. Otherwise a job is
+    refused only if none of its groups fits, because an attempt to place the others would change the strategy's state.
     """
 
     def __init__(self, table: BranchNodeTable, *, is_stateless: bool) -> None:

@@ -91,7 +91,7 @@ class BranchNotes[View: NumberedBranch]:
         self._base: View | None = None
 
     def on_step(self, step: BranchStep[View], to: View) -> None:
-        """Register a new branch. If it continues the latest branch, the placement before is final, and is recorded.
+        """Register a new branch. If it continues the latest branch, record the placement that led to that branch.
 
         Consecutive placements of one group are not recorded: a strategy that fills a group task by task is only trying
         them out.

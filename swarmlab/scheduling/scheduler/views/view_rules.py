@@ -410,7 +410,7 @@ class PlacementRules(StoreReads):
     def node_capacity(self, group: Group) -> Ints:
         refused = filters.refusals(group, self.table)
         refused += self._filter(group)
-        # That filter picks among the nodes that all other rules allow, so apply all.
+        # The default-spread filter picks among the nodes that all other rules allow, so use the refusals of all rules.
         if self.rules(group).has_last_refusals:
             refused = [*self.refusals(group)]
         room = self._limit_by_rules(filters.capacity(group, self.table, refused), group, with_spread=False)
@@ -502,7 +502,7 @@ class PlacementRules(StoreReads):
         )
 
     def hard_choices(self, service: api.ServiceId, text: str = "") -> list[ResolvedTerm]:
-        """Return the alternatives ("A else B") of the service's hard terms; with `text`, only those of that term."""
+        """Return the service's hard terms, with each "A else B" split into A and B. `text` selects a single term."""
         chosen = (each for each in self.hard_terms(service) if not text or text == format_term(each.term))
         return [choice for each in chosen for choice in each.choices or (each,)]
 
