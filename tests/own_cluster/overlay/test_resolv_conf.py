@@ -8,6 +8,7 @@ from overlay_builders import overlay
 
 from swarmlab import api
 from swarmlab.own_cluster.executors.docker import resolv_conf
+from swarmlab.own_cluster.executors.docker.networks import engine_name
 from swarmlab.own_cluster.executors.task_files import TaskFile
 from swarmlab.own_cluster.overlay.host import ResolverConfig
 
@@ -33,7 +34,7 @@ def a_task(*networks, **container):
     [
         ((CLOSED,), None, "search lan\noptions rotate\n"),
         ((INGRESS, CLOSED), api.DNSConfig(search=("a", "b"), options=("ndots:2",)), "search a b\noptions ndots:2\n"),
-        ((CLOSED,), api.DNSConfig(nameservers=("10.70.2.7",), search=(".",)), "nameserver 10.70.2.7\noptions rotate\n"),
+        ((CLOSED,), api.DNSConfig(search=(".",)), "options rotate\n"),
     ],
 )
 def test_a_task_on_internal_overlays_queries_the_gateway_first(networks, dns, text):
@@ -50,3 +51,31 @@ def test_a_file_of_the_user_is_kept():
     config = TaskFile(title="config dns", secret=False, target=PurePosixPath("/etc/resolv.conf"), data=b"")
     assert resolv_conf.with_resolv_conf((config,), a_task(CLOSED)) == (config,)
     assert resolv_conf.with_resolv_conf((), a_task(CLOSED, mounts=(api.Mount(target="/etc/resolv.conf"),))) == ()
+
+
+def test_a_task_with_its_own_servers_queries_the_engine():
+    assert resolv_conf.with_resolv_conf((), a_task(CLOSED, dns_config=api.DNSConfig(nameservers=("10.70.2.7",)))) == ()
+
+
+@pytest.mark.parametrize(
+    ("networks", "servers", "mount", "first"),
+    [
+        ((CLOSED,), ["10.70.2.1"], "/data", "10.70.2.1"),
+        ((CLOSED,), ["10.70.2.1"], "/etc/resolv.conf", "127.0.0.11"),
+        ((CLOSED, BRIDGE), ["10.70.2.1"], "/data", "127.0.0.11"),
+        ((OPEN,), ["10.70.1.1"], "/data", "127.0.0.11"),
+        ((OPEN,), [], "/data", "10.70.1.1"),
+        ((OPEN,), [], "/etc/resolv.conf", "127.0.0.11"),
+    ],
+)
+def test_the_first_server_of_a_container_of_a_user(networks, servers, mount, first, tmp_path):
+    file = tmp_path / "resolv.conf"
+    file.write_text("nameserver 127.0.0.11\n")
+    container = {
+        "ResolvConfPath": str(file),
+        "HostConfig": {"Dns": servers},
+        "Mounts": [{"Destination": mount}],
+        "NetworkSettings": {"Networks": {engine_name(one): {} for one in networks}},
+    }
+    resolv_conf.set_name_server(container, [OPEN, CLOSED])
+    assert file.read_text().split("nameserver")[1].strip() == first

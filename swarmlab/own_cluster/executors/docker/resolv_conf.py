@@ -25,13 +25,18 @@ _MARK = "# swarmlab: the names of the cluster"
 
 
 def with_resolv_conf(files: Sequence[TaskFile], task: api.Task) -> Sequence[TaskFile]:
-    """Return the task's files, with a `resolv.conf` if all its networks are internal overlays and it mounts none."""
+    """Return the task's files, with a `resolv.conf` if all its networks are internal overlays.
+
+    A task that mounts its own file keeps that file. A task with its own DNS servers keeps the Engine's server, which
+    queries them in order: musl would query all at once, and take an NXDOMAIN for a service name.
+    """
     spec, overlays = container_of(task), overlays_of(task)
     targets = [*(file.target for file in files), *(PurePosixPath(mount.target) for mount in spec.mounts)]
-    if _TARGET in targets or not _are_all_internal(overlays, len(container_networks(task))):
+    own = spec.dns_config or api.DNSConfig()
+    if _TARGET in targets or own.nameservers or not _are_all_internal(overlays, len(container_networks(task))):
         return files
-    own, machine = spec.dns_config or api.DNSConfig(), read_resolver_config()
-    lines = [f"nameserver {address}" for address in (pool_of(overlays[0]).gateway, *own.nameservers)]
+    machine = read_resolver_config()
+    lines = [f"nameserver {pool_of(overlays[0]).gateway}"]
     if search := [domain for domain in own.search or machine.search if domain != "."]:
         lines.append(f"search {' '.join(search)}")
     if options := own.options or machine.options:
@@ -46,6 +51,8 @@ def set_name_server(container: Mapping[str, Any], networks: Iterable[api.Network
     An Engine cannot change the DNS servers of a container, so this edits the container's `resolv.conf`. The line is
     removed if the container is on none of the overlays among `networks`.
     """
+    if any(PurePosixPath(mount["Destination"]) == _TARGET for mount in container.get("Mounts") or ()):
+        return  # `ResolvConfPath` is then the user's file, which may be that of the host.
     attached = (container.get("NetworkSettings") or {}).get("Networks") or {}
     overlays = [one for one in networks if api.is_own_overlay(one) and engine_name(one) in attached]
     gateways = [pool_of(one).gateway for one in overlays]
