@@ -99,7 +99,10 @@ class NetworkCarriers:
 
     @property
     def has_overlays(self) -> bool:
-        """Whether swarmlab's own nodes support overlays. Drained or lost nodes count only without other Engines."""
+        """Whether swarmlab's own nodes support overlays.
+
+        Drained or lost nodes count only if no remaining node can carry a single-machine network of containers.
+        """
         return self._nodes[_ACTIVE] > 0 or (
             self._nodes[api.OWN_OVERLAY] > 0 and set(self._machines()) <= {PROCESS_NETWORK}
         )

@@ -140,7 +140,10 @@ class ReplicaData(api.Value, frozen=True):
 
 
 def _has_written(task: api.Task) -> bool:
-    """Return whether the task has started, and so may have written data. A move's task counts only while it runs."""
+    """Return whether the task has started, and so may have written data.
+
+    The new task of a move counts only while it runs, so that a failed move does not change the data node.
+    """
     status = task.status
     if is_move(task) or status.state is api.TaskState.RUNNING:
         return status.state is api.TaskState.RUNNING

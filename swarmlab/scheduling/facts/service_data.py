@@ -240,7 +240,7 @@ class ServiceData:
         return None
 
     def is_misplaced(self, task: api.Task) -> bool:
-        """Return whether the task runs away from its data, because the operator has since named another data node."""
+        """Return whether the operator has named another node for the task's data since the task got its node."""
         if not self.sources or not task.node_id:
             return False
         record = load_replica_data(self._view, self._service, task.slot)

@@ -116,7 +116,10 @@ class DataKeeper:
         return items
 
     def _sweep(self, now: api.Instant) -> Iterator[ProposalItem[SlotKey | None]]:
-        """Update the ids of rejoined nodes, mark the records of removed services, and delete the oldest of those."""
+        """Yield changes that update the ids of rejoined nodes, and mark the data records of removed services.
+
+        Of the marked records, only the `MAX_REMOVED` most recently removed are kept.
+        """
         if not self._needs_sweep:
             return
         self._needs_sweep = False

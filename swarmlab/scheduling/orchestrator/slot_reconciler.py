@@ -258,7 +258,7 @@ class _SlotAnalysis:
             actions.append(api.Create(task))
             records.append(_restart_record(self._key, replaced, task, context.view))
         if not self._surplus and not any(may_be_running(context.view, task) for task in self._gone):
-            # Start held tasks only if nothing is being shut down here. Otherwise a later pass starts them.
+            # Tasks that are shut down here must stop before a held task starts in their place, in a later pass.
             actions += [
                 api.Update(with_desired_state(task, context.goal))
                 for task in self._kept

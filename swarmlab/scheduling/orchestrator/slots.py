@@ -157,13 +157,13 @@ def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> ap
     if any(is_move(each) and is_stop_first(each) for each in slot):
         timeout += MOVE_TIMEOUT + api.stop_grace_period(task.spec)
     elif REPLACES in task.annotations.labels:
-        # They kept running at first, so count from their shutdown.
+        # The old tasks kept running while this task was prepared, so the timeout counts from their shutdown.
         since = max(created, *(other.meta.updated_at or created for other in stopping))
     return max(earliest, api.after(since, api.Duration(timeout)))
 
 
 def find_delay_end(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> api.Instant:
-    """Return when the restart delay of a READY task ends: its `not_before`, or else computed from the slot."""
+    """Return when the restart delay of a task with desired state READY ends: `not_before`, or else computed."""
     if task.not_before is not None:
         return task.not_before
     before = newest_task([other for other in slot if other.id != task.id])

@@ -168,7 +168,7 @@ class _SpareSearch:
         return obstacles
 
     def _sort(self, candidates: Sequence[api.Node]) -> list[api.NodeId]:
-        """Return the candidates in the order to try them: paused nodes first, then by size, then by load.
+        """Return the candidates in the order to try them: paused nodes, then the smallest, then the least loaded.
 
         The last open node of each zone comes at the very end.
         """

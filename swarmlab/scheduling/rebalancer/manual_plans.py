@@ -98,7 +98,9 @@ class ManualPlans(Struct, eq=False):
         return to_api_plan(plan._replace(notes=notes))
 
     def validate_order(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> VettedPlan:
-        """Make the ordered plan again, and return it if it may begin now and equals the plan that was shown.
+        """Make the ordered plan again, and return it if it may begin now.
+
+        If the order has a check index or lists its moves, the new plan must have the same moves.
 
         Raises:
             OutOfSequence: The cluster now leads to another plan. The message lists the differences.

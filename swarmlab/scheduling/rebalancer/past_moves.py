@@ -79,7 +79,7 @@ class PastMoves:
                 self._term.save(partial(RebalancerState.with_turn, node=node.id, now=at, returns=False))
 
     def _undo_moves(self, change: api.Change, node: api.Node) -> None:
-        """If the node has just lost its tasks, lift the cool-down and `no-return` of moves to and from it."""
+        """If the node has just lost its tasks, mark moves to it as undone, and lift `no-return` to it."""
         before, present = (node, None) if change.kind == api.ChangeKind.REMOVED else (change.old, node)
         if api.hosts_tasks(present) or not isinstance(before, api.Node) or not api.hosts_tasks(before):
             return

@@ -305,7 +305,7 @@ class StateWriter:
 
     def __init__(self, term: int = 0) -> None:
         self._pending: list[tuple[Callable[[RebalancerState], RebalancerState], Callable[[], None]]] = []
-        #: The payload of each proposal is the number of `_pending` changes that it contains.
+        #: Each proposal item is tagged with the number of `_pending` changes that it contains.
         self.proposals: ProposalQueue[int] = ProposalQueue(f"{term}.")
 
     def enqueue(

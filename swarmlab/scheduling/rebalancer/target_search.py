@@ -115,7 +115,7 @@ class TargetSearch:
     def _pack(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice | None:
         """Search depth first for targets of all moves, fullest node first; None if the search fails.
 
-        Tasks with the least feasible capacity are placed first.
+        Tasks with the least feasible capacity are placed first, but all tasks with a hard affinity come last.
         """
         self.hints = propose_targets(self._view, moves, emptied)[1]
         options = cache(lambda service: int(self._view.move_capacity(self._group_of(service))[~emptied].sum()))
@@ -142,7 +142,7 @@ class TargetSearch:
         """Yield the move with each feasible target, best first, with the cluster after it.
 
         The best target has the lowest value in `ranks`, if given; or the best spread, with `spreads`; or else it is the
-        fullest.
+        fullest. Without `spreads`, the task's node in `hints` comes first. At most `MAX_TARGETS` are tried.
         """
         self.steps += 1
         group, replaced = self._group_of(move.service), view.with_replaced(move.task)

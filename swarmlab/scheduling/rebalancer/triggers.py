@@ -144,7 +144,7 @@ class NodeArrivals:
         return {node: api.after(since, self._wait_of(node)) for node, (since, _) in sorted(self._arrived.items())}
 
     def released_at(self, node: api.NodeId) -> api.Instant | None:
-        """Return when a flapping node counts as stable again if it stays schedulable; None while it is down."""
+        """Return when a flapping node counts as stable again if it stays schedulable; None while it is not."""
         return self._flapping.get(node)
 
     @property

@@ -61,9 +61,9 @@ def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId, order: 
 
 
 def find_displaced(view: Snapshot, node_id: api.NodeId) -> set[api.ServiceId]:
-    """Return the services with local data on the node whose failed task would restart elsewhere if it were paused.
+    """Return the services that a pause of the node could separate from their local data.
 
-    Only services count whose task Docker would otherwise restart on the same node.
+    Docker would normally restart their failed task on this node, but on another node during the pause.
     """
     node = view.node(node_id)
     if node is None or not api.node_takes_tasks(node):

@@ -114,7 +114,7 @@ def find_spoiling_moves(
 def sort_together(view: SchedulerView, moves: Sequence[Move]) -> list[Move]:
     """Return the moves reordered so that possible affinity partners (same source and target) are adjacent.
 
-    A budget that runs out then splits at most one such group.
+    A budget that runs out then tends to end between two such groups, not within several.
     """
     sets: dict[object, list[Move]] = {}
     for move in moves:

@@ -29,7 +29,9 @@ class PreferenceGuard:
         return filter_of(group, self._view.table.base) if is_guarded else None
 
     def refusals(self, group: Group) -> list[Refusals]:
-        """Return filters for the nodes that meet a preference less than the group's fullest nodes, to steer strategies.
+        """Return filters that exclude the nodes which meet a pod preference less, so that strategies choose others.
+
+        The reference is the best of the nodes that have the most pods of the group.
 
         Spread preferences are left out, since they change with each move. Only `check` covers them.
         """

@@ -100,7 +100,7 @@ _LABELS = {
 }
 _JOB_REMEDY = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 
-#: An automatic plan waits at most so long for the `delay` or `monitor` of one service while others could move.
+#: An automatic plan waits at most this long for the `delay` or `monitor` of one service while others could move.
 LONG_WAIT = api.Duration(10 * api.SECOND)
 
 #: Automatic plans refuse moves whose `delay` or `monitor` would separate tasks from their affinity partners this long.
