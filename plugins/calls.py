@@ -231,7 +231,7 @@ class Calls:
         self._metrics: dict[str, Any] = {}
         #: The names of all services seen so far, including those that have ended.
         self._seen = set[str]()
-        #: The keys of `CallModel.callees` whose called service has existed at some time, and the keys whose has not.
+        #: Keys of `CallModel.callees`: those whose called service has existed at some time, and all other keys.
         self._found, self._missing = set[tuple[str, str]](), list[tuple[str, str]]()
         #: {service id: the instant from which the model includes the service even if it has no task}
         self._deadlines: dict[str, int] = {}

@@ -19,7 +19,7 @@ typical tasks could still fill, and a task goes where it destroys the least wort
 | worth | the part of a gap that the best packing of all typical shares would use (`price_room`) |
 | shape | typical tasks with one width and similar needs of CPU and memory, merged into their mean |
 | offer | the worth that tasks of one shape could fill on one node, until its devices, CPU or memory run out |
-| price | the share of a shape in the demand, times a power of its scarcity: all worth / the sum of its offers |
+| price | a shape's fraction of the demand, times a power of its scarcity: all worth / the sum of its offers |
 
 `TypicalDemand` holds the tables that depend only on the typical tasks. `NodeOffers` holds the tables of the nodes.
 

@@ -136,7 +136,7 @@ class PodScores:
         self._fit[node], self._balance[node] = self._levels[level][:, node]
 
     def _score_resources(self, placed: int) -> Ints:
-        """Return the resource fit and balance scores of each node, as if it already had `placed` tasks of the group."""
+        """Return the resource fit and balance scores of each node, as if it had `placed` more tasks of the group."""
         assumed = self._assumed_requested + placed * self._placed_need + self._assumed_need
         fit = self._fit_function(assumed, self._allocatable)
         before, after = (self._requested + number * self._need for number in (placed, placed + 1))

@@ -195,7 +195,7 @@ class BatchProblem:
         }
 
     def _select_places(self) -> None:
-        """Sort the feasible nodes into classes of interchangeable nodes, and keep at most one per task of each."""
+        """Group the feasible nodes into interchangeable classes. Keep no more nodes of a class than there are tasks."""
         usable = np.flatnonzero(self._room.any(axis=0)) if len(self.groups) else np.array([], np.int64)
         features = [self._tasks, *self._own.values(), *self._room, *self._faulty, *self._scores, *self._free]
         features += [spread.domains for spread in self._objective.label_spreads]

@@ -136,7 +136,7 @@ class RoomProblem:
         return free_resources(nodes, kind)
 
     def _capacity(self, group: Group) -> Ints:
-        """Return how many more tasks of the service fit on each node now."""
+        """Return how many more tasks of the service fit on each node now, at most `MAX_SIMULTANEOUS_MOVES`."""
         return self._view.capacity(self._view.group_of(group.service, MAX_SIMULTANEOUS_MOVES))
 
     def _cells(self, rows: Iterable[int]) -> Iterator[tuple[int, int]]:

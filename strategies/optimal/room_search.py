@@ -198,7 +198,7 @@ class RoomSearch:
     def _departures(
         self, waiting: WaitingTask, place: int, here: Mapping[ServiceId, Sequence[TaskView]], size: int
     ) -> Iterator[list[TaskView]]:
-        """Yield sets of `size` tasks on the node whose reservations cover the shortfall, smallest services first."""
+        """Yield sets of `size` tasks on the node whose reservations cover the shortfall, smallest tasks first."""
         lacking = {
             kind: need - int(free[place])
             for kind, _, free, need in resource_columns(waiting.group, waiting.branch.nodes)

@@ -6,7 +6,7 @@ from typing import Any
 from swarmlab.plugin import MINUTE, UNKNOWN_RUN_TIME, Option, Turn, hookimpl
 
 #: Corrections in minutes. When a job outlives its estimate, the new estimate is the first prediction plus the smallest
-#: of these that exceeds the job's run time so far.
+#: correction with which the sum exceeds the job's run time so far.
 STEPS = (0, 1, 5, 15, 30, 60, 120, 300, 600, 1200, 3000, 6000)
 
 

@@ -252,7 +252,7 @@ class ServicePlan:
         return False
 
     def _level_by_steps(self, branch: ClusterView, high: Ints) -> bool:
-        """Even out the service one move at a time, never to a node that a precedence score ranks lower.
+        """Even out the service one move at a time, never to a worse node by the scores that take precedence.
 
         Return whether any task moves.
         """

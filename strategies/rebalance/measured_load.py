@@ -47,7 +47,8 @@ WARM, NEARLY_FULL = 0.7, 0.9
 HOT_WEIGHT, WARM_WEIGHT, FULL_WEIGHT = 0.5, 0.5, 100.0
 #: Hysteresis: load that arrives on a node counts 25 % extra, at most 3 % of the node, so that noise moves nothing back.
 CAUTION, MAX_CAUTION = 0.25, 0.03
-#: Lower limit of a node's target utilization. Without it, tiny differences in an idle cluster would make nodes cold.
+#: Lower limit of the fair utilization that a node is compared with to decide whether it is cold (underused). Without
+#: it, tiny differences in an idle cluster would make nodes cold.
 MIN_FAIR_SHARE = 0.1
 #: If a refilled node stays below STARVED of its fair usage, the search aims for FED. Otherwise the node might get only
 #: idle tasks.
@@ -141,7 +142,7 @@ class MeasuredLoad(NodeLoadModel):
         #: there.
         self.is_unknown: Flags = (view.nodes.guests > 0) & ~measured & room.has_samples
         self._start, self._total, self._slack = used.clip(0), room.total, slack
-        #: The baseline usage of each node: the part that does not come from movable, measured tasks.
+        #: The baseline usage of each node: that of global services, and any usage that no measured task explains.
         self._idle = np.vstack((self._start - own, np.zeros(len(usable))))
         #: The quantities that get targets, by row: total CPU and memory usage, CPU and memory usage without global
         #: services, and the task count.

@@ -217,7 +217,7 @@ class RestoringPlan:
 
 
 def _spread(group: Group, view: ClusterView, room: Ints) -> Ints:
-    """Return the group's new task count per node, spread evenly within `room`. The emptier node wins a tie."""
+    """Return the tasks to add per node, spread evenly within `room`. The node with fewer other tasks wins a tie."""
     nodes = view.nodes
     own = nodes.tasks_of(group.service)
     key = nodes.guests - own

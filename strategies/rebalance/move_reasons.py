@@ -12,7 +12,7 @@ from .resource_kinds import free_resources, needed_resources, total_resources
 
 
 class MoveReasons:
-    """Words the reason for each balancing move. The loads that it quotes are those before any of these moves."""
+    """Builds the reason for each balancing move. The loads that it quotes are those before any of these moves."""
 
     def __init__(self, nodes: NodeTable, memory: MemoryLoad, measured: MeasuredLoad | None) -> None:
         self._measured = measured

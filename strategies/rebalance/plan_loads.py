@@ -58,7 +58,7 @@ class PlanLoads:
 
     @cached_property
     def usable(self) -> Flags:
-        """A mask of the ready nodes that could run some replicated service, ignoring free capacity and move rules."""
+        """A mask of the ready nodes, not on hold, that could run some replicated service if they had free capacity."""
         view = self._view
         usable = view.nodes.ready & ~view.nodes.on_hold
         found: Flags = np.zeros(len(usable), np.bool_)

@@ -91,7 +91,7 @@ class ServiceSkew:
         return widest
 
     def changes(self, numbers: Ints, source: int) -> tuple[Ints, Flags]:
-        """For a move from `source` to each node, return the change in unevenness, and whether no level gets worse."""
+        """For a move from `source` to each node, return the change in unevenness, and whether no tree layer worsens."""
         total = np.zeros(len(numbers), np.int64)
         not_worse = np.ones(len(numbers), np.bool_)
         for each in self._layers:

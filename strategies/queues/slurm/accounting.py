@@ -69,7 +69,7 @@ class SlurmQos(LimitOwner):
         self.unmodelled += [f"Flags={flag}" for flag in flags if flag.lower() not in _QOS_FLAGS]
 
     def resolve_percentages(self, totals: Mapping[str, float]) -> None:
-        """Convert the percentage limits of a Relative QOS to amounts. Drop limits on resources without a total."""
+        """Convert a Relative QOS's percentages to amounts. Drop run-minute limits, and limits without a known total."""
         for column, tres in [key for key in self.limits if key[1]]:
             if LIMITS[column][1] == "TRES" and tres in totals:
                 # Round up to at least 1, because a limit of 0 is not enforced here.

@@ -46,8 +46,8 @@ class SlurmJobTable:
         self._priority = MultifactorPriority(config, accounting)
         self.queue: list[SlurmJob] = []
         self._pass: list[SlurmJob] = []
-        #: Only the first jobs of an array are in `queue`, since no pass gets beyond them. `_listed` is {array: its jobs
-        #: in `queue`}, and `_unlisted` is {array: {each further job: when it became eligible}}.
+        #: Only the first jobs of an array are in `queue`, since no pass gets beyond them. `_listed` is {array: number
+        #: of its jobs in `queue`}, and `_unlisted` is {array: {each further job: when it became eligible}}.
         self._listed = Counter[str]()
         self._unlisted: dict[str, OrderedDict[QueuedJob, int]] = defaultdict(OrderedDict)
         self._not_accruing: dict[QueuedJob, None] = {}
