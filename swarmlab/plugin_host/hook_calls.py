@@ -81,8 +81,8 @@ from swarmlab.plugin_host.queues.job_placer import JobPlacer, TurnUpdate
 
 #: Maximum number of notes that a queue may add, and maximum characters per note.
 MAX_NOTES, MAX_NOTE_LENGTH = 100, 2000
-#: Minimum and maximum delay until a filter that depends on time is called again. The delay is 1/20 of the time that the
-#: task has been pending. After `MAX_RETRY_DELAY` of waiting, no more retries are requested.
+#: A filter that depends on time is called again after 1/20 of the time that the task has been pending, but at least
+#: `MIN_RETRY_DELAY`. Once the task has been pending for `MAX_RETRY_DELAY`, no more retries are requested.
 MIN_RETRY_DELAY, MAX_RETRY_DELAY = 5 * api.SECOND, 24 * api.HOUR
 #: Markers that replace the hook name in `missing_hooks`. `_LACKING`: the leader had no copy of the plugin, or a
 #: different version. `_UNLOADED`: the plugin's rules were required, but its code was not loaded.
@@ -208,7 +208,10 @@ class HookCalls:
 
     @property
     def missing_hooks(self) -> tuple[tuple[str, str], ...]:
-        """(plugin, hook, scope or marker) for each hook that is blocked or not loaded, to replay a decision with."""
+        """The hooks that are blocked or not loaded, as the `left_out` with which `preset_state` replays a decision.
+
+        Each entry is a pair: the plugin, and either a hook, a key from `to_scope`, `_LACKING` or `_UNLOADED`.
+        """
         lacking = [(plugin, _LACKING) for plugin in self.lacking_rules]
         unloaded = [(plugin, _UNLOADED) for plugin in self._find_unloaded_rules()]
         blocked = sorted({*self.caller.blocked_hooks, *self.caller.list_failed_rules()})
@@ -240,7 +243,10 @@ class HookCalls:
         return dict(sorted(states.items()))
 
     def _find_hard_errors(self, hook: str, service: str) -> dict[str, str]:
-        """Return {plugin: error} of the hook's failed calls for the service, except those with only soft terms."""
+        """Return {plugin: error} of the hook's failed calls for the service.
+
+        A failed affinity call is left out if its plugin declares `has_only_soft_terms` and has returned no hard term.
+        """
         errors = {}
         for plugin, error in self.caller.find_errors(hook, service).items():
             if hook != "swarmlab_affinity" or plugin in self._falsely_soft:

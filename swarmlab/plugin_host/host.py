@@ -423,7 +423,7 @@ class Host(HookCalls):
         return Plan(), chosen
 
     def place_alone(self, strategy: Strategy, group: Group, view: StepwiseView) -> Sequence[Placement]:
-        """Place a single task on the first node of the strategy's `order`, without calling `place`.
+        """Place one task without calling `place`: the strategy's `order` chooses among the best feasible nodes.
 
         The result equals that of `place` if the strategy `follows_order` and no affinity term involves the task.
         """

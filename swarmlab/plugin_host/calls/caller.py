@@ -68,7 +68,7 @@ class PluginCaller:
         self.calls = 0
         self.deadlines = deadlines
         self.limits = limits
-        #: Callback that receives the arguments and the result of each successful call, for tracing.
+        #: Callback that receives the arguments and the result of each successful call. It only observes.
         self.on_call: CallCallback | None = None
         #: Called with the duration of each call, if there are deadlines: plugin, hook, duration.
         self.on_duration: DurationCallback | None = None

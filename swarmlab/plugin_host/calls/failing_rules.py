@@ -74,7 +74,10 @@ class RuleBackOff:
             self._lost, self._pause_ends = 0, api.after(now, RULE_PAUSE)
 
     def _extend(self, failed: CircuitBreaker, failing: Collection[CircuitBreaker], now: api.Instant) -> None:
-        """Restart the back-off of each breaker in `failing` that has the same plugin and hook as `failed`."""
+        """Restart the back-off of each breaker in `failing` that has the same plugin and hook as `failed`.
+
+        Breakers with only a single timeout are left out, unless `failed` also has only a single timeout.
+        """
         began = api.after(now, -round(self._lost))
         extended = [each for each in failing if (each.plugin, each.hook) == (failed.plugin, failed.hook)]
         if not failed.is_single_timeout:

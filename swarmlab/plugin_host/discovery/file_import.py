@@ -54,8 +54,6 @@ class FileImport:
 
     `shares`: if the directory is on `sys.path`, let Python import its modules, so that a notebook sees the same
     modules.
-
-    `shares`: if the folder is on `sys.path`, leave its modules to Python, so that a notebook has the same ones.
     """
 
     def __init__(self, path: str, *, shares: bool = True) -> None:

@@ -45,7 +45,9 @@ def _to_spec(given: PathArgument) -> str:
 
 
 def to_strategy(given: object, argument: str = "strategy", method: str = "score") -> str | type[Strategy]:
-    """Convert an argument to a strategy name, file or validated class. A function is wrapped as its `method`.
+    """Convert an argument to a strategy name, file or validated class.
+
+    A function becomes a new strategy class, in which it implements the method that `method` names.
 
     Raises:
         InvalidSpec: It is no `StrategyArgument`.

@@ -270,7 +270,7 @@ class PluginRegistry:
 
     @property
     def real_inputs(self) -> list[tuple[str, str]]:
-        """(strategy or plugin name, note) for each use of a clock or random generator that simulations don't seed."""
+        """(strategy or plugin name, note) for code that reads the real clock or an unseeded random generator."""
         subjects = (*self.hooks.plugins.items(), *((one.name, type(one)) for one, _ in self.started_strategies))
         return [(name, text) for name, subject in subjects for text in find_real_inputs(subject)]
 

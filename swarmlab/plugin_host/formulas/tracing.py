@@ -216,7 +216,7 @@ class _Trace:
 
     @contextmanager
     def _watching(self, on_error: Callable[[BaseException, str], None]) -> Iterator[None]:
-        """Pass each exception to `on_error`, even if the function catches it, and abort it at the deadline."""
+        """Pass each exception, even a caught one, to `on_error`, and abort the traced function at the deadline."""
 
         def watch(frame: FrameType, event: str, details: Any) -> Any:
             if frame.f_code not in self._codes:

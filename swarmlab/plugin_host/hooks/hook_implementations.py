@@ -376,7 +376,7 @@ def check_missing_prefix(strategy: str, name: str, plugins: Mapping[str, Any]) -
 
 
 def check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
-    """Raise PluginError for a simulation-only plugin on a live cluster, or for a queue that scores itself.
+    """Raise PluginError for a simulation-only plugin on a live cluster, or a queue with a model or metrics.
 
     A queue is the subject of the evaluation, so it must not also define job speeds, start delays or metrics.
     """

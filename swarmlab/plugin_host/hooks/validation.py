@@ -523,9 +523,9 @@ def validate_options(given: Mapping[str, Any], known: Mapping[str, Any], plugins
 
 
 def check_api(written_for: Any, origin: str, what: str, here: tuple[int, int] = API, *, at: Any = None) -> None:
-    """A plugin that was written for an older minor version works.
+    """Raise PluginError if code that declares the plugin API version `written_for` cannot run with version `here`.
 
-    One written for an older minor version can.
+    Code for the same major version and the same or an older minor version can run.
 
     `at` is the class or function that declares the version, for the error message.
     """

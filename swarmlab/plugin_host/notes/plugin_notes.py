@@ -210,7 +210,10 @@ class PluginNotes:
 
 
 def _examine_refusals(observed: _Observations, refusals: Iterable[Refusals], group: Group, nodes: NodeTable) -> None:
-    """Note the first group for which a filter rejects all ready nodes; drop the note once it allows one."""
+    """Note the first group for which a filter rejects all ready nodes.
+
+    The note is dropped once the filter allows a node for that same group.
+    """
     ready = nodes.ready
     if not np.count_nonzero(ready):
         return

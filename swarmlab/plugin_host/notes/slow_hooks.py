@@ -11,7 +11,7 @@ SLOW_SECONDS, SLOW_SHARE = 2.0, 1 / 3
 
 
 class SlowHooks:
-    """Measures the wall-clock time of filters and scores, and stores why each has no fast path.
+    """Measures the wall-clock time of the users' filters and scores, and stores why each has no fast path.
 
     No scheduling decision depends on it.
     """

@@ -35,7 +35,7 @@ def _with_members[C: type](**members: Callable[[Any], object]) -> Callable[[C], 
 
 
 def _lacking[C: type](why: str, *names: str) -> Callable[[C], C]:
-    """Return a class decorator that makes the attributes `names` raise an error that they are unknown for `why`."""
+    """Return a class decorator after which reading an attribute of `names` raises "NAME is unknown for WHY"."""
 
     def to_member(name: str) -> Callable[[Any], NoReturn]:
         return lambda _: _refuse(name, why)
@@ -86,7 +86,7 @@ def _read_volumes(task: Any) -> tuple[()]:
 
 
 def _report(task: Any, member: str, why: str) -> None:
-    """Raise an error for an attribute that a new task lacks; if the task already has a node, only add a note.
+    """Raise an error for an attribute that a new task lacks; for a real task with a node, only add a note.
 
     A rule about running tasks also sees newly placed ones in `node.tasks`, and must not fail because of them.
     """

@@ -163,7 +163,7 @@ class PluginServer(ManagerConnection):
 
     def run(self) -> None:
         """Answer calls until the manager ends. Then release the plugins, and leave the rest to Python's exit."""
-        # Otherwise the user has disabled it, or set a remote debugger.
+        # If PYTHONBREAKPOINT is set, the user has disabled `breakpoint()` or chosen a remote debugger.
         if os.environ.get("PYTHONBREAKPOINT", "") == "":
             sys.breakpointhook = _refuse_breakpoint
         sys.stdin = _EmptyInput(sys.stdin.buffer)
@@ -430,7 +430,7 @@ class _EmptyInput(io.TextIOWrapper):
 
 
 def _check_object(found: Any, result: Any, hook: str) -> Any:
-    """Convert a plugin's result for sending. Raises InvalidResult for a dict or struct that is not a `result`.
+    """Convert a plugin's result for sending. Raises InvalidResult for a dict or struct not of type `result`.
 
     Such a value would be sent as {field: value}, and the manager would decode it as the expected type with defaults.
     """

@@ -120,7 +120,10 @@ class QueueNodes:
         return self._rooms[demand]
 
     def unreserved_room(self, job: TrackedJob) -> Ints:
-        """Return how many of the job's tasks fit on each node now; 0 on nodes that are reserved for other jobs."""
+        """Return how many of the job's tasks fit on each node now.
+
+        The count is 0 on a node where another job's reservation begins before this job would end.
+        """
         room, total = self.room(self.demand_of(job).largest)
         mask = self.open_nodes(job, None) if total else None
         return room if mask is None else room * mask
