@@ -82,8 +82,8 @@ from swarmlab.plugin_host.queues.job_placer import JobPlacer, TurnUpdate
 #: Maximum number of notes that a queue may add, and maximum characters per note.
 MAX_NOTES, MAX_NOTE_LENGTH = 100, 2000
 #: A filter that depends on time is called again after 1/20 of the time that the task has been pending, but at least
-#: `MIN_RETRY_DELAY`. Once the task has been pending for `MAX_RETRY_DELAY`, no more retries are requested.
-MIN_RETRY_DELAY, MAX_RETRY_DELAY = 5 * api.SECOND, 24 * api.HOUR
+#: `MIN_RETRY_DELAY`. Once the task has been pending for `MAX_RETRIED_WAIT`, no more retries are requested.
+MIN_RETRY_DELAY, MAX_RETRIED_WAIT = 5 * api.SECOND, 24 * api.HOUR
 #: Markers that replace the hook name in `missing_hooks`. `_LACKING`: the leader had no copy of the plugin, or a
 #: different version. `_UNLOADED`: the plugin's rules were required, but its code was not loaded.
 _LACKING, _UNLOADED = "lacking", "unloaded"
@@ -298,7 +298,7 @@ class HookCalls:
         if (
             group.arrived
             and any(each.is_timed for each in found)
-            and (waited := view.now - group.arrived) < MAX_RETRY_DELAY
+            and (waited := view.now - group.arrived) < MAX_RETRIED_WAIT
         ):
             self._request_round(view.now + max(MIN_RETRY_DELAY, waited // 20))
         return found

@@ -29,9 +29,9 @@ from swarmlab.plugin_host.host_view import HostView
 from swarmlab.plugin_host.processes.plugin_wire import BRANCHES, RULES, PluginConnection, members_of, types_of
 from swarmlab.plugin_host.queues.job_placer import ClusterPlacer
 
-#: `tasks_of` switches from one request per service to one bulk read for all services after more than `MAX_SINGLE_READS`
+#: `tasks_of` switches from one request per service to one bulk read for all services after more than `MIN_SINGLE_READS`
 #: requests, once these have cost as much as the bulk read. One request costs as much as `TASKS_PER_READ` tasks in bulk.
-MAX_SINGLE_READS, TASKS_PER_READ = 3, 200
+MIN_SINGLE_READS, TASKS_PER_READ = 3, 200
 #: The first version of the plugin API whose managers have task tables.
 _TASK_TABLE_API = (1, 8)
 #: Argument types that cache keys compare by value. All other arguments are compared by identity.
@@ -153,7 +153,7 @@ class RemoteNodeTable(_TableMembers):  # type: ignore[misc]
             return super().tasks_of(service)
         known = self._own.setdefault("counts", {})
         if (key := str(to_argument(service))) not in known:
-            is_loop = len(known) > MAX_SINGLE_READS and len(known) * TASKS_PER_READ > self.tasks.sum()
+            is_loop = len(known) > MIN_SINGLE_READS and len(known) * TASKS_PER_READ > self.tasks.sum()
             if is_loop and (counts := self._list_task_counts().get(key)):
                 column = np.zeros(len(self), np.int32)
                 column[[*counts]] = [*counts.values()]

@@ -2,7 +2,7 @@
 
 A search with `@with_tiny(TABLE, ...)` examines each seed twice: as it is, and with values that the seed draws from
 these tables. It names the tables under which its assertions must hold. Add each new threshold here. Those that only
-a child process reads cannot be set: `cpsat.TANGENTS`, and `MAX_SINGLE_READS` of `remote_objects`.
+a child process reads cannot be set: `cpsat.TANGENTS`, and `MIN_SINGLE_READS` of `remote_objects`.
 """
 
 import importlib
