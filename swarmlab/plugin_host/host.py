@@ -389,7 +389,10 @@ class Host(HookCalls):
     def _by_strategy(
         self, groups: Sequence[Group], priorities: Mapping[str, int] | None = None
     ) -> list[tuple[Strategy, list[Group]]]:
-        """Return the groups by strategy, in the order in which they are placed."""
+        """Return (strategy, groups) pairs in placement order, highest priority first.
+
+        A strategy gets one pair for each priority. Its adjacent pairs are merged if it has `plans_priorities`.
+        """
         if len(groups) == 1:
             return [(self.registry.select(groups[0]).strategy, [*groups])]
         parts: dict[tuple[int, Strategy], list[Group]] = {}

@@ -56,8 +56,9 @@ class FormulaCache:
         self._formulas: dict[Hashable, Formula] = {}
         self._bytes = 0
         self._facts: tuple[Fact, ...] = ()
-        #: The version of the function's outside values, and the options, with which all cached formulas were traced.
+        #: Version of the function's outside values, such as globals, when the cached formulas were traced.
         self._version: object = None
+        #: `view.options` when the cached formulas were traced.
         self._options: Mapping[str, Any] = {}
         #: The argument `activity` at the time when `_version` was last read.
         self._activity = object()

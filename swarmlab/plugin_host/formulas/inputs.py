@@ -23,7 +23,8 @@ def read_fact(fact: Fact, group: Group, view: StepwiseView) -> Hashable:
         case "service":
             return list_service_names(group)
         case "service is":
-            # A comparison that fails records the name as a service or as a task kind, so the key includes which.
+            # If `task.service == name` is false, `name` is recorded for the warning about unknown names: as a service
+            # if the group has one, else as a task kind. So the two cases need different keys.
             return fact.argument in list_service_names(group), bool(group.service)
         case "image":
             return group.image

@@ -192,7 +192,11 @@ class TargetSearch:
 
 
 def _find_spread_keys(view: SchedulerView, group: Group, emptied: Flags) -> Iterator[Ints | Floats]:
-    """Yield sort keys of the nodes, lower is better, most important first: preferences, task count, plugin scores."""
+    """Yield the nodes' sort keys, most important first; lower is better.
+
+    The keys are: pod preferences, spread preferences, scores that take precedence, the number of the service's tasks
+    on the node, and the total score.
+    """
     if (pod := filter_of(group, view.table.base)) is not None:
         yield from (each.costs for each in preference_costs(pod, group.service, view.table))
     counts = np.where(emptied, 0, view.nodes.tasks_of(group.service)).astype(np.int64)

@@ -177,7 +177,9 @@ class StepPlacer:
                 if shortage:  # Its gang may fit now that replicas can share nodes.
                     again.append(batch)
                 continue
-            # A failed gang is planned again as a whole. If 5 replicas find 3 nodes, 3 get separate nodes and 2 share.
+            # With a `shortage`, the whole batch was left out, as when its gang did not fit. Then only the replicas that
+            # find no separate node may share one: of 5 replicas on 3 nodes, 2 may. Without a shortage, the batch has
+            # only such replicas.
             apart, rest = batch.split(view.total_room(group) if shortage else 0)
             rest = replace(rest, id=origins[batch.id].usual_id, is_apart=False)
             waiting = [TaskBatch.of(rest.id, [task]) for task in rest.tasks if task.id in displaced]
