@@ -92,6 +92,8 @@ async def serve(path: str) -> None:
             answers["/nodes"] = json.dumps(swarm["nodes"]).encode()
             returned.set()
             return web.Response()
+        if "/images/" in request.path:
+            return web.json_response({"Config": {}})  # An image without volumes, which the Engine has.
         if name == "/events":
             stream = web.StreamResponse()
             await stream.prepare(request)
