@@ -76,7 +76,7 @@ def large_swarm() -> dict[str, Any]:
             tasks.append(task | {"Slot": slot, "NodeID": next(places)["ID"]})
     version = {"ApiVersion": "1.51", "MinAPIVersion": "1.24"}
     kinds = {"nodes": nodes, "services": services, "tasks": tasks}
-    return {name: found[name] for name in ("networks", "swarm")} | kinds | {"version": version}
+    return {name: found[name] for name in ("networks", "swarm")} | kinds | {"version": version, "configs": []}
 
 
 async def serve(path: str) -> None:
@@ -94,6 +94,10 @@ async def serve(path: str) -> None:
             return web.Response()
         if "/images/" in request.path:
             return web.json_response({"Config": {}})  # An image without volumes, which the Engine has.
+        if "/configs/" in request.path:  # `attach` creates and updates one config, for its state.
+            config = {"ID": "state", "Version": {"Index": 1}, "Spec": await request.json()}
+            answers["/configs"] = json.dumps([config]).encode()
+            return web.json_response({"ID": "state"})
         if name == "/events":
             stream = web.StreamResponse()
             await stream.prepare(request)
@@ -137,8 +141,9 @@ async def measure(folder: Path) -> None:
             raise TimeoutError("the returned node is not seen")
         print(f"returned node: seen after {time.monotonic() - start:.2f} s")
     start, before = time.monotonic(), resource.getrusage(resource.RUSAGE_CHILDREN)
+    words = ("rebalance", "plan", "--allow", "unpinned-image")  # The recorded services have no digests.
     plan = await asyncio.create_subprocess_exec(
-        *SWARMLAB, "rebalance", "plan", env=environment, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
+        *SWARMLAB, *words, env=environment, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
     )
     out, err = await plan.communicate()
     if plan.returncode:

@@ -58,7 +58,8 @@ def delay_second_host(hosts):
 
 
 def write_stack(path, placement, rate):
-    mounts = sorted(one for one in {sys.base_prefix, str(PROGRAM), "/lib", "/lib64"} if Path(one).exists())
+    python = str(Path(sys.base_prefix).resolve())  # `COMMAND` has no links either.
+    mounts = sorted(one for one in {python, str(PROGRAM), "/lib", "/lib64"} if Path(one).exists())
     services = {}
     for (name, (work, callee)), nodes in zip(CHAIN.items(), placement, strict=True):
         labels = {"work_ms": work, "requests": rate * (name == "web"), **({f"talks.{callee}": rate} if callee else {})}
