@@ -128,9 +128,9 @@ class RemoteTaskTable(_TaskMembers):  # type: ignore[misc]
     """Proxy for the task table `name` of a view in the manager. Its cache is separate from those of other tables."""
 
     def __init__(self, view: RemoteView, name: str) -> None:
+        super().__init__(view._server, view.number, None, view)
         if view._server.manager_api < _TASK_TABLE_API:
             raise RuntimeError(f"view.{name} needs a newer manager; restart the daemon to finish its upgrade")
-        super().__init__(view._server, view.number, None, view)
         self._table_name = name
         self._own = self._shared = view._own.setdefault(name, {})
 

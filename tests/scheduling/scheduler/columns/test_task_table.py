@@ -13,7 +13,7 @@ from support.suite.size_limits import SHORTCUTS, with_tiny
 
 from swarmlab import api
 from swarmlab.api import MINUTE, SECOND, Node, Service, Task, TaskState
-from swarmlab.plugin import Move, Placement, Trigger
+from swarmlab.plugin import API, Move, Placement, Trigger
 from swarmlab.plugin_host.host import Host
 from swarmlab.plugin_host.processes.plugin_process import PluginProcess
 from swarmlab.plugin_host.processes.remote_objects import RemoteView
@@ -160,7 +160,7 @@ def test_the_usage_from_followed_rows_equals_that_from_new_ones(seed):
 @pytest.mark.parametrize("mistake", [iter, lambda table: table[np.array([True])]], ids=["loop", "mask"])
 def test_the_error_for_a_row_names_the_columns_and_the_objects(mistake):
     local = SchedulerHarness([a_node("n")], [running("web")]).seen().tasks
-    remote = RemoteView(SimpleNamespace(released=[]), 1).tasks
+    remote = RemoteView(SimpleNamespace(released=[], manager_api=API), 1).tasks
     for table in local, remote:
         with pytest.raises(TypeError, match=r"view\.tasks\.age\[mask\], or view\.all_tasks\(\)"):
             mistake(table)
