@@ -69,8 +69,7 @@ export class MapLayout {
     const hasGroups = groups.length > 1;
     const blocks = groups.map((group) => group.map((node) => [node]));
     const byNode = arrange(blocks, room, hasGroups);
-    const { stepX, stepY, cells } =
-      byNode.stepX < MIN_NODE_STEP && hasGroups ? arrange([groups], room, true) : byNode;
+    const { stepX, stepY, cells } = byNode.stepX < MIN_NODE_STEP && hasGroups ? arrange([groups], room, true) : byNode;
     const narrowSpace = stepX > 5 ? 1.5 : 0.5;
     const space = stepX > 10 ? 2.5 : narrowSpace;
     this.#stepX = stepX;

@@ -157,8 +157,7 @@ export class MapPicture {
       const to = this.#cellOf(stop.node);
       const progress = progressOf(stop);
       if (to && stop.at >= since.at) arrivals.set(to, (arrivals.get(to) ?? 0) + 1);
-      if (from && to && progress < 1 && flights.length < MAX_FLIGHTS)
-        flights.push({ from, to, share: ease(progress) });
+      if (from && to && progress < 1 && flights.length < MAX_FLIGHTS) flights.push({ from, to, share: ease(progress) });
     }
     return { arrivals, flights };
   }

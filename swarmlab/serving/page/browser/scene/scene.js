@@ -68,8 +68,7 @@ export class Scene {
     const panels = unpackPanels(packed);
     this.isLive = isLive;
     this.isKubernetes = packed.kubernetes;
-    this.isMap =
-      needsMap || packed.nodes.length > MAX_CRATES || panels.some((panel) => panel.start.length > MAX_TASKS);
+    this.isMap = needsMap || packed.nodes.length > MAX_CRATES || panels.some((panel) => panel.start.length > MAX_TASKS);
     /** Unix time of second 0; 0 in a simulation. */
     this.began = packed.began;
     /** The last second of a run that is played only in part. */
@@ -93,8 +92,7 @@ export class Scene {
   /** Return whether the scene has to be read again, as a map. */
   hasOutgrownCrates() {
     const hasLargeArm = this.arms.some(
-      (arm) =>
-        !arm.hasPiles || (this.isLive ? arm.size : arm.largestSize) > MAX_TASKS || arm.tracks.size > MAX_TRACKS,
+      (arm) => !arm.hasPiles || (this.isLive ? arm.size : arm.largestSize) > MAX_TASKS || arm.tracks.size > MAX_TRACKS,
     );
     return !this.isMap && (this.nodes.length > MAX_CRATES || hasLargeArm);
   }
