@@ -149,7 +149,7 @@ def test_real_cluster(browser: Any, tmp_path: Path) -> None:
 
         run("service create --wait --name web --replicas 4 alpine sleep 1000", lambda tasks: count_running(tasks) == 4)
         run("node drain w4", lambda tasks: count_running(tasks) == 4 and "w4" not in str(tasks))
-        run("service update --force --update-parallelism 4 web", lambda tasks: count_running(tasks) == 4)
+        run("service update --wait --force --update-parallelism 4 web", lambda tasks: count_running(tasks) == 4)
         run("service scale web=2", lambda tasks: len(tasks) == 2)
         page.keyboard.press("PageDown")
         before = page.locator(".task[data-kind=runs]:visible").count()
