@@ -75,8 +75,10 @@ class SlotChange(api.Value, frozen=True, kw_only=True):
     #: None: it waits for a node.
     to: api.NodeId | None = None
     why: str = ""
-    #: The reason of its wait was found at this time, and is not kept up to date.
+    #: The reason of its wait is not kept up to date.
     is_dated: bool = False
+    #: The second at which a dated reason was found; None: at this change.
+    found_at: float | None = None
     #: Whether the rebalancer moved it.
     moved: bool = False
     #: As in `SlotPlace`.

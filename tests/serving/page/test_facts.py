@@ -288,6 +288,14 @@ def test_a_reason_that_the_simulator_keeps_has_its_time(page: Any, tmp_path: Pat
     page.get_by_text(f"As of 0:50, {reason}.").wait_for(timeout=5000)
 
 
+def test_a_reason_keeps_its_time_when_the_node_of_the_lost_task_returns(page: Any, tmp_path: Path) -> None:
+    """Two replicas are lost, each with its node. The node of the later one returns, and the earlier one takes it."""
+    events = [(60, "stop", "a"), (100, "stop", "b"), (200, "start", "b")]
+    show(page, tmp_path, record_workload(tmp_path, "ab", events, [10, 20]))
+    reason = "no suitable node (2 nodes not available for new tasks)"
+    assert read(page, 250, ".note span") == [f"1 task of service web is pending: as of 1:55, {reason}"]
+
+
 def test_a_service_that_cannot_be_placed_is_a_trouble_after_a_minute(tmp_path: Path) -> None:
     (tmp_path / "huge.yml").write_text(
         "nodes: [{name: w, count: 1}]\nstrategies: [spread]\nuntil: 5m\n"

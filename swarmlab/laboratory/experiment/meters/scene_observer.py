@@ -179,7 +179,7 @@ class _WorkloadRecording:
         is_cut = self._cut is not None and self._cut <= run_end
         last = api.Instant(self._cut - api.MILLISECOND) if self._cut is not None and is_cut else run_end
         scene = recorder.scene("", last)
-        panel = cut_after(scene.panels[0], scene.end)
+        panel = _date_reasons(cut_after(scene.panels[0], scene.end))
         slots = _short_names(panel.changes)
         merged = _merge_instants(panel)
         has_reasons = len(merged) <= _MAX_REASONS
@@ -187,19 +187,30 @@ class _WorkloadRecording:
             replace(change, slot=slots[change.slot], why=change.why if has_reasons or not change.to else "")
             for change in merged
         ]
-        panel = _date_reasons(replace(panel, changes=changes, until=end / api.SECOND))
+        panel = replace(panel, changes=changes, until=end / api.SECOND)
         return replace(scene, panels=(panel,), run_end=end / api.SECOND if is_cut else None)
 
 
 def _date_reasons(panel: StrategyPanel) -> StrategyPanel:
     """Mark the reasons that may be out of date: for speed, a pending task of a workload keeps its first one.
 
+    A pending slot also changes with its other tasks, as when the node of a lost task returns. Its reason then keeps its
+    date. Call this before `_merge_instants`, which hides that a new task has got the same reason.
+
     A trouble begins later than the wait, so it leaves the reason to the task.
     """
-    changes = [
-        change if change.to or change.gone or change.why in DERIVED_REASONS else replace(change, is_dated=True)
-        for change in panel.changes
-    ]
+    changes = []
+    #: {pending slot: the change that brought its present reason}
+    origins: dict[str, SlotChange] = {}
+    for change in panel.changes:
+        if change.to or change.gone or change.why in DERIVED_REASONS:
+            origins.pop(change.slot, None)
+            changes.append(change)
+        elif (origin := origins.get(change.slot)) is not None and origin.why == change.why:
+            changes.append(replace(change, is_dated=True, found_at=origin.at))
+        else:
+            origins[change.slot] = change
+            changes.append(replace(change, is_dated=True))
     troubles = [replace(trouble, say=_PENDING_REASON.sub("", trouble.say)) for trouble in panel.troubles]
     return replace(panel, changes=changes, troubles=troubles)
 

@@ -73,7 +73,7 @@ export const serviceOf = (slot) => slot.slice(0, slot.lastIndexOf("."));
 /** @type {(change: SlotChange, position: number) => Condition} */
 const toCondition = (change, position) => {
   const { at, state = "", why = "", is_dated = false, cpus = 0, memory = 0, held = "", others = [] } = change;
-  return { at, position, state, why, foundAt: is_dated ? at : null, cpus, memory, held, others };
+  return { at, position, state, why, foundAt: is_dated ? (change.found_at ?? at) : null, cpus, memory, held, others };
 };
 
 /**

@@ -50,6 +50,7 @@ export interface SlotChange {
   to?: string | undefined;
   why?: string;
   is_dated?: boolean;
+  found_at?: number;
   moved?: boolean;
   state?: SlotState;
   cpus?: number;
