@@ -124,7 +124,7 @@ def _is_true_state(state: str, node: TrueNode) -> bool:
 
 
 def _reservation_faults(arm: ShownArm, facts: TrueFacts, name: str, shown: ShownNode) -> Iterator[str]:
-    """A node reserves for each of its squares, and perhaps for the second task of a slot."""
+    """A node reserves for each of its squares and leftovers, and perhaps for the second task of a slot."""
     capacity = facts.nodes[name].capacity
     most = facts.reserved.get(name, [])
     least = [
@@ -132,6 +132,7 @@ def _reservation_faults(arm: ShownArm, facts: TrueFacts, name: str, shown: Shown
         for slot, place in pair_slots(facts.slots, arm.tasks)[0]
         if place and place in slot.places and place.node == name
     ]
+    least += facts.leftovers.get(name, [])
     for index, resource in enumerate(Resources._fields):
         low, high = (100 * sum(one[index] for one in some) / (capacity[index] or 1) for some in (least, most))
         if not low - 0.501 <= shown.percents[index] <= high + 0.501:

@@ -108,6 +108,8 @@ class TrueFacts:
     #: {service: the state of its last update}
     updates: Mapping[str, str] = field(default_factory=dict)
     has_leader: bool = True
+    #: {node: those of its reservations whose tasks serve no slot, but whose end it has not reported yet}
+    leftovers: Mapping[str, list[Resources]] = field(default_factory=dict)
 
 
 def facts_between(timeline: Sequence[TrueFacts], first: int, last: int) -> Sequence[TrueFacts]:

@@ -81,7 +81,7 @@ class _WorkloadRun:
         self._stopped_at: dict[str, int] = {}
         #: {node: the tasks that it had accepted when it stopped}
         self._interrupted: dict[str, list[_Task]] = {}
-        #: {node: the reservations of the tasks that were lost with it}. They hold until it reports again.
+        #: {node: the reservations of the replicas that were to stop during its outage}. They hold until it reports.
         self._unreported: dict[str, list[Resources]] = defaultdict(list)
         self._failures: dict[str, tuple[tuple[str, str], ...]] = {}
         self._reservations = {kind["name"]: Resources(kind["cpus"], kind["memory"]) for kind in trace["kinds"]}
@@ -155,7 +155,7 @@ class _WorkloadRun:
     def _displace(self, tasks: list[_Task], failed_on: str = "", lost_on: str = "") -> None:
         """The lifetime of a replica goes on. Any other task runs again for the rest of it."""
         for task in tasks:
-            if lost_on:
+            if lost_on and task.is_replica:
                 self._unreported[lost_on].append(task.reservation)
             if task.has_ended:
                 self._tasks.remove(task)
@@ -225,10 +225,17 @@ class _WorkloadRun:
                 self._nodes[node] = replace(self._nodes[node], moves_begun=self._nodes[node].moves_begun + 1)
             case "moved":
                 service, node = self._moves.pop(line["new_task"])
-                self._place(self._find_task(service, self._names[line["from"]]), node)
+                source = self._names[line["from"]]
+                self._place(self._find_task(service, source), node)
+                self._shut_down(service, source)
                 self._nodes[node] = replace(self._nodes[node], moves_done=self._nodes[node].moves_done + 1)
-            case "move-failed" | "move-cancelled":
-                self._moves.pop(line["new_task"], None)
+            case "move-failed" | "move-cancelled" if line["new_task"] in self._moves:
+                self._shut_down(*self._moves.pop(line["new_task"]))
+
+    def _shut_down(self, service: str, node: str) -> None:
+        """Stop the task that a move leaves over. That takes no time, unless its node cannot report the end."""
+        if node in self._interrupted:
+            self._unreported[node].append(self._reservations[service])
 
     def _to_facts(self) -> TrueFacts:
         slots, reserved = [], defaultdict(list)
@@ -245,7 +252,8 @@ class _WorkloadRun:
             reserved[task.node].append(task.reservation)
         for service, node in self._moves.values():
             reserved[node].append(self._reservations[service])
-        for node, reservations in self._unreported.items():
-            reserved[node] += reservations if self._nodes[node].status == "ready" else []
+        leftovers = {node: [*some] for node, some in self._unreported.items() if self._nodes[node].status == "ready"}
+        for node, reservations in leftovers.items():
+            reserved[node] += reservations
         nodes, failures = dict(self._nodes), dict(self._failures)
-        return TrueFacts(self._now, self._strategy, nodes, tuple(slots), dict(reserved), failures)
+        return TrueFacts(self._now, self._strategy, nodes, tuple(slots), dict(reserved), failures, leftovers=leftovers)
