@@ -208,9 +208,11 @@ class _WorkloadRun:
                     for _ in range(tasks):
                         self._place(self._find_task(line["service"], ""), self._names[node])
             case "pending":
-                for task in self._tasks_on(""):
-                    if task.service == line["service"] and task.found_at is None:
-                        task.reason, task.found_at = to_reason(line["shortages"]), self._now
+                # A line is about one group of tasks. An older task of the service may stay without a reason.
+                pending = (task for task in self._tasks_on("") if task.service == line["service"])
+                unexplained = [task for task in pending if task.found_at is None]
+                for task in unexplained[-line["tasks"] :]:
+                    task.reason, task.found_at = to_reason(line["shortages"]), self._now
             case "move-placed" if not line["task"]:  # A replica that failed just after a move returns.
                 task = self._find_task(line["service"], "")
                 task.is_held = False
