@@ -79,3 +79,22 @@ def test_the_first_server_of_a_container_of_a_user(networks, servers, mount, fir
     }
     resolv_conf.set_name_server(container, [OPEN, CLOSED])
     assert file.read_text().split("nameserver")[1].strip() == first
+
+
+def test_a_container_that_has_never_started_has_no_file_to_edit(caplog):
+    networks = {"Networks": {engine_name(CLOSED): {}}}
+    resolv_conf.set_name_server(
+        {"Id": "new", "ResolvConfPath": "", "HostConfig": {}, "NetworkSettings": networks}, [CLOSED]
+    )
+    assert caplog.records == []
+
+
+@pytest.mark.parametrize("settings", [None, {"Networks": None}])
+def test_the_line_is_removed_from_a_container_without_networks(settings, tmp_path):
+    file = tmp_path / "resolv.conf"
+    file.write_text("nameserver 127.0.0.11\n")
+    container = {"ResolvConfPath": str(file), "HostConfig": {}, "Mounts": None}
+    resolv_conf.set_name_server(container | {"NetworkSettings": {"Networks": {engine_name(OPEN): {}}}}, [OPEN])
+    assert "10.70.1.1" in file.read_text()
+    resolv_conf.set_name_server(container | {"NetworkSettings": settings}, [OPEN])
+    assert file.read_text() == "nameserver 127.0.0.11\n"

@@ -296,6 +296,13 @@ def test_a_reason_keeps_its_time_when_the_node_of_the_lost_task_returns(page: An
     assert read(page, 250, ".note span") == [f"1 task of service web is pending: as of 1:55, {reason}"]
 
 
+def test_another_reason_of_a_pending_slot_has_its_own_time() -> None:
+    reasons = {10: "no node is ready", 20: "no node is ready", 30: "all nodes are full", 40: "all nodes are full"}
+    changes = [SlotChange(at=at, slot="db.1", why=why) for at, why in reasons.items()]
+    dated = scene_observer._date_reasons(replace(PANEL, changes=changes)).changes
+    assert [change.found_at for change in dated] == [None, 10, None, 30]
+
+
 def test_a_service_that_cannot_be_placed_is_a_trouble_after_a_minute(tmp_path: Path) -> None:
     (tmp_path / "huge.yml").write_text(
         "nodes: [{name: w, count: 1}]\nstrategies: [spread]\nuntil: 5m\n"

@@ -5,7 +5,6 @@ network. Examples are Docker 26.0 and Debian 12's 20.10, since their fix of CVE-
 """
 
 import logging
-import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -51,6 +50,8 @@ def set_name_server(container: Mapping[str, Any], networks: Iterable[api.Network
     An Engine cannot change the DNS servers of a container, so this edits the container's `resolv.conf`. The line is
     removed if the container is on none of the overlays among `networks`.
     """
+    if not container.get("ResolvConfPath"):
+        return  # The Engine creates the file at the first start.
     if any(PurePosixPath(mount["Destination"]) == _TARGET for mount in container.get("Mounts") or ()):
         return  # `ResolvConfPath` is then the user's file, which may be that of the host.
     attached = (container.get("NetworkSettings") or {}).get("Networks") or {}
@@ -58,10 +59,10 @@ def set_name_server(container: Mapping[str, Any], networks: Iterable[api.Network
     gateways = [pool_of(one).gateway for one in overlays]
     is_known_to_engine = not set(gateways).isdisjoint(container["HostConfig"].get("Dns") or ())
     is_forwarded = is_known_to_engine and not _are_all_internal(overlays, len(attached))
-    if is_forwarded or not container.get("ResolvConfPath"):
+    if is_forwarded:
         gateways = []
     try:
-        path = Path(container.get("ResolvConfPath") or os.devnull)
+        path = Path(container["ResolvConfPath"])
         before = path.read_text().splitlines()
         start = before.index(_MARK) if _MARK in before else len(before)
         lines = [*((_MARK, f"nameserver {gateways[0]}") if gateways else ()), *before[:start], *before[start + 2 :]]
